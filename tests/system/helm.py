@@ -40,7 +40,12 @@ from helm_cluster import (
 )
 
 OWN_SECRETS = "nodes.tokenSecret=node-token,sync.tokenSecret=sync-token"
+PORTS = (
+    "nodes.ports.lan.port=9443,nodes.ports.ssh.port=22,nodes.ports.ssh.containerPort=2222,nodes.ports.ssh.public=true,"
+    "sync.listeners.infra/edge:22=ssh,sync.listeners.infra/office:443=lan,sync.listeners.infra/office:80=lan"
+)
 VARIANTS = [
+    PORTS + ",nodes.internal.service.type=NodePort,nodes.ports.lan.nodePort=30943",
     "sync.secrets=true,sync.gatewayClass.create=true,sync.ingressClass.default=true,nodes.http3=true",
     "nodes.kind=DaemonSet,nodes.service.type=ClusterIP,nodes.service.httpNodePort=30080",
     OWN_SECRETS + ",orchestrator.enabled=false,orchestrators={http://a:7400}",
@@ -67,6 +72,11 @@ ARGUMENTS = {
     "sync.nginxConfigMap=a/b": "--nginx-config-map=a/b",
 }
 MISTAKES = {
+    "nodes.ports.lan.port=8443": "already use the port 8443",
+    "nodes.ports.ssh.port=22": "containerPort above 1023",
+    "nodes.ports.default.port=9000": "choose another name",
+    PORTS + ",nodes.ports.ssh.port=443": "already has the port 443",
+    "sync.listeners.infra/edge:22=ssh": "add it to nodes.ports",
     "orchestrator.service.enabled=true": "needs orchestrator.advertise",
     "sync.ingressClass.name=": "sync.ingressClass.name is missing",
     "sync.pools=Prod": "pools",
@@ -120,6 +130,16 @@ def check_rendering():
         refused = attempt("helm", "template", "edge", CHART, "--set", f"{IMAGE},{values}")
         require(refused.returncode != 0 and message in refused.stderr, f"{values}: {refused.stderr}")
     print("ok: the chart renders, passes the level `restricted`, and names wrong values")
+
+
+def check_named_ports():
+    rendered = run("helm", "template", "edge", CHART, "--set", f"{IMAGE},{PORTS}")
+    for text in ["--port=ssh=:2222", "containerPort: 9443", "--map-listener=infra/edge:22=ssh", "*,port=lan,port=ssh"]:
+        require(text in rendered, f"{text} is missing")
+    for port, kind in [(2222, "LoadBalancer"), (9443, "ClusterIP")]:
+        services = [one for one in rendered.split("---") if f"targetPort: {port}" in one]
+        require(len(services) == 1 and f"type: {kind}" in services[0], f"the port {port} is in {services}")
+    print("ok: only a public named port is at the load balancer")
 
 
 def sync_log():
@@ -350,6 +370,7 @@ def main():
         backend = http.server.ThreadingHTTPServer((HOST, 8000), Backend)
         threading.Thread(target=backend.serve_forever, daemon=True).start()
         check_rendering()
+        check_named_ports()
         release = Release(cluster)
         release.check_addresses()
         release.check_secrets()

@@ -63,6 +63,14 @@ nodes:
     externalIPs: []
     ipFamilyPolicy: ""
     ipFamilies: []
+  # Named ports, such as `ssh: { port: 22, containerPort: 2222, public: true }`. `port` is that of the
+  # Service, and the default of `containerPort`; `nodePort` is optional. Only a port with `public` is added
+  # to the Service above. With hostNetwork, each of them is open at all addresses of the machine.
+  ports: {}
+  # The Service for the named ports without `public`. It also takes externalTrafficPolicy.
+  internal:
+    service:
+      type: ClusterIP
   # Lets pools cross clusters while no orchestrator runs.
   gossip:
     # The Service of the peer port, 7500. LoadBalancer or NodePort exposes it to the other clusters.
@@ -123,6 +131,8 @@ sync:
     name: tradewind
   # The Gateways that this fleet serves, as NAMESPACE/NAME; needed if there are several.
   gateways: []
+  # The named ports for listeners of Gateways (--map-listener), such as `"infra/edge:22": ssh`.
+  listeners: {}
   # Write addresses into the status of Ingresses and Gateways: by default those of the nodes' Service.
   publish:
     enabled: true

@@ -137,6 +137,16 @@ type: {{ .type | default "ClusterIP" }}
 {{- end -}}
 {{- end -}}
 
+{{/* The named ports of a Service. Takes `ports`, `public`, and its `service` in the values. */}}
+{{- define "tradewind.namedPorts" -}}
+{{- range $name, $it := .ports }}
+{{- if eq ($it.public | default false) $.public }}
+- { name: {{ quote $name }}, port: {{ $it.port }}, targetPort: {{ $it.containerPort | default $it.port }}
+{{- include "tradewind.nodePort" (list (dict "type" $.service.type "nodePort" $it.nodePort) "nodePort") }} }
+{{- end }}
+{{- end }}
+{{- end -}}
+
 {{/* The value of the orchestrator's --advertise. */}}
 {{- define "tradewind.advertise" -}}
 {{- $values := .Values.orchestrator -}}

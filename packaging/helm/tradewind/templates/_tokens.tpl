@@ -43,6 +43,7 @@ group={{ .root.Values.nodes.group | default $name }}
 {{- else -}}
 writer={{ $sync.tokenName | default $name }},prefix={{ $sync.prefix }}
 {{- with include "tradewind.pools" .root }},pool={{ . }}/*{{ end -}}
+{{- range without (values ($sync.listeners | default dict)) "default" | uniq | sortAlpha }},port={{ . }}{{ end -}}
 {{- end -}}
 {{- end -}}
 

@@ -14,6 +14,26 @@
 {{- if not (or $nodes.tokenSecret $orchestrator.enabled) }}
 {{- $wrong = append $wrong "nodes.tokenSecret is missing: without an orchestrator in this release, name the Secret that has, or will have, the output of `tradewind join-token --group NAME --region REGION` under the key `token`" }}
 {{- end }}
+{{- $public := list (int $nodes.service.httpPort) (int $nodes.service.httpsPort) }}
+{{- $inPod := concat (ternary $public (list 8080 8443) ($nodes.hostNetwork | default false)) (list 7500 7600) }}
+{{- $inService := dict "true" $public "false" list }}
+{{- range $name, $it := $nodes.ports }}
+{{- if has $name (list "default" "http" "https" "http3") }}
+{{- $wrong = append $wrong (printf "nodes.ports.%s has the name of an ordinary port: choose another name" $name) }}
+{{- end }}
+{{- $number := int ($it.containerPort | default $it.port) }}
+{{- if has $number $inPod }}
+{{- $wrong = append $wrong (printf "nodes.ports.%s: the pods already use the port %d, so set another containerPort" $name $number) }}
+{{- else if and (lt $number 1024) (not $nodes.hostNetwork) }}
+{{- $wrong = append $wrong (printf "nodes.ports.%s: only root can open the port %d, so set a containerPort above 1023" $name $number) }}
+{{- end }}
+{{- $inPod = append $inPod $number }}
+{{- $isPublic := toString ($it.public | default false) }}
+{{- if has (int $it.port) (get $inService $isPublic) }}
+{{- $wrong = append $wrong (printf "nodes.ports.%s: its Service already has the port %d, so set another port" $name (int $it.port)) }}
+{{- end }}
+{{- $_ := set $inService $isPublic (append (get $inService $isPublic) (int $it.port)) }}
+{{- end }}
 {{- if and $nodes.relay.advertise (not $nodes.relay.enabled) }}
 {{- $wrong = append $wrong "nodes.relay.advertise needs nodes.relay.enabled" }}
 {{- end }}
@@ -22,6 +42,11 @@
 {{- if $sync.enabled }}
 {{- if not (or $sync.tokenSecret $orchestrator.enabled) }}
 {{- $wrong = append $wrong "sync.tokenSecret is missing: without an orchestrator in this release, name the Secret that has, or will have, the output of `tradewind token NAME --role writer` under the key `token`" }}
+{{- end }}
+{{- range $sync.listeners }}
+{{- if and $nodes.enabled (ne . "default") (not (hasKey ($nodes.ports | default dict) .)) }}
+{{- $wrong = append $wrong (printf "sync.listeners names the port %s: add it to nodes.ports" .) }}
+{{- end }}
 {{- end }}
 {{- if and $sync.publish.service $sync.publish.addresses }}
 {{- $wrong = append $wrong "sync.publish.service and sync.publish.addresses exclude each other: remove one" }}

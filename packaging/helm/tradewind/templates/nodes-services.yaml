@@ -19,6 +19,27 @@ spec:
     {{- if $values.http3 }}
     - { name: http3, port: {{ $values.service.httpsPort }}, targetPort: http3, protocol: UDP{{ include "tradewind.nodePort" (list $values.service "httpsNodePort") }} }
     {{- end }}
+    {{- with include "tradewind.namedPorts" (dict "ports" $values.ports "public" true "service" $values.service) }}
+    {{- trim . | nindent 4 }}
+    {{- end }}
+{{- $internal := ($values.internal).service | default dict }}
+{{- with include "tradewind.namedPorts" (dict "ports" $values.ports "public" false "service" $internal) }}
+---
+# For the clients of the named ports that are not public.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tradewind.metadata" (dict "root" $ "part" "nodes" "name" "internal" "annotations" $internal.annotations) | nindent 2 }}
+spec:
+  {{- include "tradewind.serviceType" $internal | nindent 2 }}
+  {{- if has $internal.type (list "NodePort" "LoadBalancer") }}
+  externalTrafficPolicy: {{ $internal.externalTrafficPolicy | default "Local" }}
+  {{- end }}
+  selector:
+    {{- include "tradewind.selector" $part | nindent 4 }}
+  ports:
+    {{- trim . | nindent 4 }}
+{{- end }}
 ---
 # The name under which a new node finds the others.
 apiVersion: v1

@@ -3,8 +3,10 @@
 {{- $onHost := $values.hostNetwork | default false }}
 {{- $http := ternary $values.service.httpPort 8080 $onHost | int }}
 {{- $https := ternary $values.service.httpsPort 8443 $onHost | int }}
+{{- $lowest := min $http $https }}
+{{- range $values.ports }}{{ $lowest = min $lowest (.containerPort | default .port) }}{{ end }}
 {{- /* Kubernetes gives the capability for ports below 1024 to no other user than root. */}}
-{{- $part := dict "root" . "part" "nodes" "asRoot" (lt (min $http $https) 1024) }}
+{{- $part := dict "root" . "part" "nodes" "asRoot" (lt $lowest 1024) }}
 apiVersion: apps/v1
 kind: {{ $values.kind }}
 metadata:
@@ -49,6 +51,9 @@ spec:
             - --label=host=$(POD_NAME)
             - --listen=:{{ $http }}
             - --listen-tls=:{{ $https }}
+            {{- range $name, $it := $values.ports }}
+            - --port={{ $name }}=:{{ $it.containerPort | default $it.port }}
+            {{- end }}
             - --peer-listen=:7500
             - --traffic-threads={{ $values.trafficThreads }}
             # The image has no shell for a preStop hook.
@@ -83,6 +88,9 @@ spec:
             - { name: https, containerPort: {{ $https }} }
             {{- if $values.http3 }}
             - { name: http3, containerPort: {{ $https }}, protocol: UDP }
+            {{- end }}
+            {{- range $values.ports }}
+            - { containerPort: {{ .containerPort | default .port }} }
             {{- end }}
             - { name: peer, containerPort: 7500 }
             {{- if $values.relay.enabled }}

@@ -41,6 +41,9 @@ spec:
             {{- range $values.gateways }}
             - {{ printf "--gateway=%s" . | quote }}
             {{- end }}
+            {{- range $listener, $port := $values.listeners }}
+            - {{ printf "--map-listener=%s=%s" $listener $port | quote }}
+            {{- end }}
             {{- if and $values.publish.enabled $values.publish.addresses }}
             - {{ printf "--publish-address=%s" (join "," $values.publish.addresses) | quote }}
             {{- else if $values.publish.enabled }}

@@ -57,8 +57,8 @@ pub(crate) struct OrchestratorArguments {
     pub(crate) token_file: Option<PathBuf>,
     /// Keep a valid token in an existing Secret of this pod's Kubernetes cluster. For nodes:
     /// secret=NAMESPACE/NAME,group=NAME, optionally with region= and prefix=. For sync:
-    /// secret=NAMESPACE/NAME,writer=NAME,prefix=TEXT, optionally with pool=. The token is stored
-    /// under `token`, or under key=. Separate several by ; in the variable (repeatable)
+    /// secret=NAMESPACE/NAME,writer=NAME,prefix=TEXT, optionally with pool= and port=. The token is
+    /// stored under `token`, or under key=. Separate several by ; in the variable (repeatable)
     #[arg(
         long = "token-secret",
         env = "TRADEWIND_TOKEN_SECRET",

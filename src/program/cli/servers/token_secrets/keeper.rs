@@ -138,7 +138,7 @@ impl TokenKeeper {
                 };
                 client.create_group_token(request).await?
             }
-            Holder::Writer { name } => {
+            Holder::Writer { name, ports } => {
                 let request = TokenRequest {
                     name,
                     role: Role::Writer.as_str().to_owned(),
@@ -146,6 +146,7 @@ impl TokenKeeper {
                     write: rights.prefixes,
                     hosts: vec!["*".to_owned()],
                     pools: rights.pools,
+                    ports: Vec::from_iter(ports),
                     valid_ms: millis(TOKEN_LIFETIME),
                     replace: false,
                 };

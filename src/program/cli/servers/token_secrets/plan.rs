@@ -55,7 +55,8 @@ impl StoredToken {
         let Grant { identity, key, expires, .. } =
             Grant::parse(text).filter(|grant| grant.identity.role == Role::Writer)?;
         let pools = identity.pools().map(str::to_owned).collect();
-        let holder = Holder::Writer { name: identity.name };
+        let ports = identity.ports().map(str::to_owned).collect();
+        let holder = Holder::Writer { name: identity.name, ports };
         let rights = Rights { holder, prefixes: identity.writes, pools };
         Some(StoredToken { rights, cluster: identity.cluster, signed_by: key, expires })
     }

@@ -1,15 +1,15 @@
 //! One value of `--token-secret`: where a token is stored, and what it allows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::marks::revocation_of_person;
 use tradewind_model::protocol::group::GroupName;
-use tradewind_platform::identity::pools::is_pool_pattern;
+use tradewind_platform::identity::pools::{is_pool_pattern, is_port_pattern};
 
 const FORM: &str = "give secret=NAMESPACE/NAME, and either group=NAME with an optional region= and \
-    prefix=, or writer=NAME,prefix=TEXT with an optional pool=";
+    prefix=, or writer=NAME,prefix=TEXT with an optional pool= and a port= for each named port";
 
 /// A token that the orchestrator keeps valid.
 #[derive(Clone, Debug)]
@@ -34,14 +34,14 @@ pub(super) struct Rights {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Holder {
     Group { name: GroupName, region: String },
-    Writer { name: String },
+    Writer { name: String, ports: BTreeSet<String> },
 }
 
 impl Holder {
     pub(super) fn name(&self) -> &str {
         match self {
             Holder::Group { name, .. } => name.as_str(),
-            Holder::Writer { name } => name,
+            Holder::Writer { name, .. } => name,
         }
     }
 
@@ -51,7 +51,7 @@ impl Holder {
             Holder::Group { name, .. } => {
                 name.revocation().into_iter().chain(name.revocation_of_tokens()).collect()
             }
-            Holder::Writer { name } => revocation_of_person(name).into_iter().collect(),
+            Holder::Writer { name, .. } => revocation_of_person(name).into_iter().collect(),
         }
     }
 }
@@ -61,9 +61,12 @@ impl FromStr for TokenSecret {
 
     fn from_str(text: &str) -> Result<TokenSecret, String> {
         let mut fields = BTreeMap::new();
+        let mut ports = BTreeSet::new();
         for field in text.split(',') {
             let (name, value) = field.trim().split_once('=').ok_or(FORM)?;
-            if value.is_empty() || fields.insert(name, value).is_some() {
+            if name == "port" {
+                ports.insert(value.to_owned());
+            } else if value.is_empty() || fields.insert(name, value).is_some() {
                 return Err(format!("give {name}= once, with a value"));
             }
         }
@@ -73,7 +76,7 @@ impl FromStr for TokenSecret {
             namespace: kubernetes_name(namespace)?,
             name: kubernetes_name(name)?,
             key: kubernetes_name(fields.remove("key").unwrap_or("token"))?,
-            rights: take_rights(&mut fields)?,
+            rights: take_rights(&mut fields, ports)?,
         };
         match fields.keys().next() {
             Some(field) => Err(format!("{field}= is not expected here: {FORM}")),
@@ -82,9 +85,15 @@ impl FromStr for TokenSecret {
     }
 }
 
-fn take_rights(fields: &mut BTreeMap<&str, &str>) -> Result<Rights, String> {
+fn take_rights(
+    fields: &mut BTreeMap<&str, &str>,
+    ports: BTreeSet<String>,
+) -> Result<Rights, String> {
     let prefixes = Vec::from_iter(fields.remove("prefix").map(str::to_owned));
     if let Some(group) = fields.remove("group") {
+        if !ports.is_empty() {
+            return Err(format!("port= is not expected here: {FORM}"));
+        }
         let name = GroupName::parse(group).ok_or("group= takes 1 to 52 of a-z, 0-9 and -")?;
         let region = fields.remove("region").unwrap_or_default().to_owned();
         return Ok(Rights { holder: Holder::Group { name, region }, prefixes, pools: Vec::new() });
@@ -98,7 +107,10 @@ fn take_rights(fields: &mut BTreeMap<&str, &str>) -> Result<Rights, String> {
     if !pools.iter().all(|pool| is_pool_pattern(pool)) {
         return Err("pool= takes the name of a pool, or a pattern such as prod/*".to_owned());
     }
-    Ok(Rights { holder: Holder::Writer { name }, prefixes, pools })
+    if !ports.iter().all(|port| is_port_pattern(port)) {
+        return Err("port= takes the name of a port, or a pattern such as spare-*".to_owned());
+    }
+    Ok(Rights { holder: Holder::Writer { name, ports }, prefixes, pools })
 }
 
 fn kubernetes_name(name: &str) -> Result<String, String> {

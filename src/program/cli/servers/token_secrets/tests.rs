@@ -103,7 +103,10 @@ fn setting(fields: &str) -> TokenSecret {
 async fn a_token_is_issued_for_each_setting_and_renewed_after_thirty_days() {
     let fixture = Fixture::start().await;
     let other_region = "group=edge,region=iad,prefix=a-";
-    for fields in [GROUP, other_region, "group=edge,prefix=*", WRITER, "writer=sync,prefix=b-"] {
+    let with_ports = "writer=sync,prefix=b-,port=ssh,port=db";
+    for fields in
+        [GROUP, other_region, "group=edge,prefix=*", WRITER, with_ports, "writer=sync,prefix=b-"]
+    {
         assert_eq!(fixture.update(fields, 0).await, Ok(true), "{fields}");
         assert_eq!(fixture.rights("token"), Some(setting(fields).rights));
         assert_eq!(fixture.update(fields, 29).await, Ok(false), "{fields}");
