@@ -41,8 +41,8 @@ def split(address):
     return host, int(port)
 
 
-def eventually(what, read, wanted):
-    deadline = time.monotonic() + 60
+def eventually(what, read, wanted, seconds=60):
+    deadline = time.monotonic() + seconds
     while (found := read()) != wanted and time.monotonic() < deadline:
         time.sleep(0.2)
     expect(what, found, wanted)
@@ -50,7 +50,8 @@ def eventually(what, read, wanted):
 
 class Fleet:
     def __init__(self, binary, stack):
-        self.binary, self.orchestrator, self.nodes, self.pids = binary, free_address(), {}, []
+        self.binary, self.orchestrator, self.stack = binary, free_address(), stack
+        self.nodes, self.ports, self.commands, self.processes = {}, {}, {}, {}
         serving = ["--data", "orchestrator", "--advertise", self.orchestrator]
         serving += ["--grpc-listen", self.orchestrator, "--http-listen", free_address()]
         stack.enter_context(running([binary, "orchestrator", *serving], self.orchestrator))
@@ -59,14 +60,18 @@ class Fleet:
         self.run("login", given=token.read_text())
         eventually("the orchestrator", lambda: subprocess.call([binary, "status"], **QUIET), 0)
         for region in ("sin", "fra"):
-            self.nodes[region] = free_address()
-            command = [
+            self.nodes[region], self.ports[region] = free_address(), free_address()
+            self.commands[region] = [
                 binary, "node", "--data", region, "--join", self.run("join-token", "--id", region, "--region", region),
                 "--listen", free_address(), "--listen-tls", self.nodes[region], "--certificate", "node.pem",
                 "--peer-listen", free_address(), "--relay-listen", free_address(), "--allow-target", "127.0.0.0/8",
+                "--port", f"tcp={self.ports[region]}", "--hand-over", f"./{region}.socket",
             ]  # fmt: skip
-            self.pids.append(stack.enter_context(running(command, self.nodes[region])).pid)
+            self.start(region)
         eventually("connected nodes", lambda: self.run("status", "-o", "json").count('"connected": true'), 2)
+
+    def start(self, region):
+        self.processes[region] = self.stack.enter_context(running(self.commands[region], self.nodes[region]))
 
     def run(self, *words, given=None):
         return subprocess.check_output([self.binary, *words], input=given, text=True).strip()
@@ -80,7 +85,7 @@ class Fleet:
         self.put(name, filters=[{"passthrough": settings}], timeouts={"idle": idle}, targets=[target])
 
     def descriptors(self):
-        return [len(os.listdir(f"/proc/{pid}/fd")) for pid in self.pids]
+        return [len(os.listdir(f"/proc/{it.pid}/fd")) for it in self.processes.values()]
 
 
 def check_redis(fleet):

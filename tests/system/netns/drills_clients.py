@@ -16,7 +16,7 @@ RATE = 20
 PROMPT_TIME, CLIENT_TIMEOUT = 2.5, 10
 # A large message needs packets of the full size.
 SMALL, LARGE = 130, 4000
-HTTP_PORT, TLS_PORT = 8080, 8443
+HTTP_PORT, TLS_PORT, TCP_PORT = 8080, 8443, 8022
 UPGRADE = {
     "connection": "upgrade",
     "upgrade": "websocket",
@@ -139,7 +139,7 @@ class Clients:
 
     @contextlib.asynccontextmanager
     async def connect(self, entry, user):
-        port = TLS_PORT if self.protocol == "passthrough" else HTTP_PORT
+        port = {"passthrough": TLS_PORT, "tcp": TCP_PORT}.get(self.protocol, HTTP_PORT)
         reader, writer = await asyncio.open_connection(NODES[entry], port, local_addr=(user, 0))
         try:
             if self.protocol == "websocket":

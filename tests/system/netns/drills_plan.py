@@ -60,12 +60,16 @@ class Plan:
         rng = random.Random(seed)
         self.seed = seed
         self.protocol = rng.choice(["http", "http", "http", "grpc", "websocket", "passthrough"])
+        # A generator of its own leaves the drills of the other seeds as they are.
+        if self.protocol in ("websocket", "passthrough") and random.Random(f"tcp {seed}").random() < 1 / 3:
+            self.protocol = "tcp"
+        self.has_requests = self.protocol not in ("passthrough", "tcp")
         self.shape = rng.choice(["addresses", "names", "pools"])
         self.via = rng.choice([None, None, "region", "region", "region", "fallback"])
         self.policy = rng.choice(["latency", "latency", "least_requests", "round_robin", "first", "hash"])
-        self.is_sticky = rng.random() < 0.25 and self.policy != "hash" and self.protocol != "passthrough"
+        self.is_sticky = rng.random() < 0.25 and self.policy != "hash" and self.has_requests
         self.has_checks = rng.random() < 0.4
-        self.timeouts = rng.choice(["default", "request"] if self.protocol == "passthrough" else list(TIMEOUTS))
+        self.timeouts = rng.choice(list(TIMEOUTS) if self.has_requests else ["default", "request"])
         self.nodes = list(NODES if self.via else ENTRIES)
         unused = iter(REPLICAS)
         self.targets = self._draw_targets(rng, unused)
@@ -77,7 +81,7 @@ class Plan:
 
     @property
     def has_tunnels(self):
-        return self.protocol in ("websocket", "passthrough")
+        return self.protocol in ("websocket", "passthrough", "tcp")
 
     @property
     def primaries(self):
@@ -95,8 +99,10 @@ class Plan:
 
     def _draw_fault(self, rng, unused):
         kinds = ["kill", "freeze", "silent", "vanish", "cut", "loss", "cut-off", "hand-over", "edit"]
-        if self.protocol != "passthrough":
+        if self.has_requests:
             kinds += ["503"]
+        if self.protocol == "tcp":
+            kinds.remove("freeze")
         if self.shape != "addresses":
             kinds += ["restart", "deployment"]
         if self.via == "region":
@@ -172,8 +178,10 @@ class Plan:
     def rules(self, phase):
         rule = {"match": {"hosts": [HOST]}, "targets": [], "balance": self._balance(), "health": self._health()}
         rule |= TIMEOUTS[self.timeouts]
-        if self.protocol == "passthrough":
-            rule["filters"] = [{"passthrough": {}}]
+        if not self.has_requests:
+            rule["filters"] = [{self.protocol: {}}]
+        if self.protocol == "tcp":
+            rule["match"] = {"ports": ["shop"]}
         if self.fault.kind == "edit" and phase == "during":
             rule["limits"] = {"maxInFlight": 10_000}
         pools = []
@@ -187,14 +195,14 @@ class Plan:
         return [*pools, {"id": "shop", "data": rule}]
 
     def _member(self, target, host):
-        scheme = {"grpc": "h2c", "passthrough": "https"}.get(self.protocol, "http")
+        scheme = {"grpc": "h2c", "passthrough": "https", "tcp": "tcp"}.get(self.protocol, "http")
         member = {"url": f"{scheme}://{host}:{PORT}", "region": "fra" if target.is_standby else "sin"}
         return member | {"via": self.via} if self.via else member
 
     def _balance(self):
         balance = {"policy": self.policy}
         if self.policy == "hash":
-            balance["hash"] = {"clientIp": True} if self.protocol == "passthrough" else {"header": "x-user"}
+            balance["hash"] = {"header": "x-user"} if self.has_requests else {"clientIp": True}
         if self.is_sticky:
             balance["sticky"] = {"cookie": "at"}
         return balance
@@ -203,8 +211,8 @@ class Plan:
         # With the default intervals, a repaired target may rightly stay unused for longer than SETTLE_TIME.
         health = {"outlier": {"ejectFor": "10s"}}
         if self.has_checks:
-            check = {"grpc": {"grpc": {}}, "passthrough": {"tcp": True}}.get(self.protocol, {"path": "/healthz"})
-            health["active"] = check | {"interval": "3s"}
+            check = {"grpc": {}} if self.protocol == "grpc" else {"path": "/healthz"}
+            health["active"] = (check if self.has_requests else {"tcp": True}) | {"interval": "3s"}
         return health
 
     def __str__(self):

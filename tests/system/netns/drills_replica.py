@@ -122,7 +122,7 @@ class Replica:
                 if protocol == "passthrough":
                     await skip_tls_record(reader)
                     writer.write(tls_greetings()[1])
-                else:
+                elif protocol != "tcp":
                     await self.serve_until_upgrade(reader, writer)
                 while True:
                     writer.write(frame(self.receive(await read_frame(reader))))

@@ -15,7 +15,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from drills_clients import HTTP_PORT, TLS_PORT
+from drills_clients import HTTP_PORT, TCP_PORT, TLS_PORT
 from drills_plan import HUB, NODES, REPLICAS, USERS
 from drills_replica import DIRECTORY, Replica
 from network import ID, PATIENCE, connected, machines, run, until
@@ -82,8 +82,10 @@ class World:
         subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
 
     def start_node(self, name, flags=""):
+        ports = f"--port shop=:{TCP_PORT}" if self.plan.protocol == "tcp" else ""
         self.nodes[name] = self.machines[name].starts(
             f"tradewind node --data ./node --listen :{HTTP_PORT} --listen-tls :{TLS_PORT} --relay-listen :7600 "
+            f"{ports} "
             f"--certificate {DIRECTORY}/tls.pem --traffic-threads 2 --hand-over ./hand-over "
             f"--max-idle-target-connections {MAX_IDLE_CONNECTIONS} --access-log {DIRECTORY}/{name}.access {flags}"
         )
