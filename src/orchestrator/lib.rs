@@ -47,6 +47,7 @@ pub(crate) mod store;
 
 pub use acme_settings::AcmeSettings;
 pub use certificates::names::certifiable_name;
+pub use indexes::passthrough::passthrough_warnings;
 pub use indexes::rollout_settings::RolloutSetting;
 pub use on_call::webhook::Webhook;
 pub use server::{Orchestrator, OrchestratorError, OrchestratorOptions};

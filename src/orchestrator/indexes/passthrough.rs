@@ -27,8 +27,8 @@ use tradewind_rules::wire::protection::{StoredRules, has_passthrough, has_tcp, n
 use super::ledger_index::LedgerIndex;
 
 const CLOSED_REMEDY: &str = "exempt the rule by the filter's `when` or the site's match.ports, or protect it by address only";
-const BYPASS_REMEDY: &str = "give the passthrough rule the same `access`; if its target checks clients \
-                             itself, limit the other rule to `scheme: http`";
+const BYPASS_REMEDY: &str = "if its target checks clients itself, limit the other rule to `scheme: http`; \
+                             otherwise delete it, or give it the other rule's `access` if that has one";
 /// How many conflicts are reported.
 const NAMED: usize = 20;
 
@@ -84,24 +84,8 @@ impl PassthroughIndex {
 
     /// The same for the rules and sites of a write.
     pub(crate) fn warnings(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
-        let entry = |intent: &Intent| Entry::of(&intent.id, intent.body.data()?);
-        let written: Entries =
-            intents.iter().filter_map(|it| Some((it.id.clone(), entry(it)?))).collect();
-        if written.is_empty() {
-            return Vec::new();
-        }
-        let mut entries = self.entries(ledger);
-        let exceptions = conflicts(&entries).into_iter().filter(|it| it.is_exception);
-        let known: BTreeSet<String> = exceptions.map(|it| it.text).collect();
-        intents.iter().for_each(|intent| _ = entries.remove(&intent.id));
-        entries.extend(written.clone());
-        let warning = |Conflict { passing, other, text, is_exception }| {
-            let cause = [passing, other].into_iter().find(|it| written.contains_key(&it.id))?;
-            let remedy = if other.outline.is_site { CLOSED_REMEDY } else { BYPASS_REMEDY };
-            (!is_exception || !known.contains(&text))
-                .then(|| (cause.id.clone(), format!("{text}; {remedy}")))
-        };
-        conflicts(&entries).into_iter().filter_map(warning).collect()
+        let writes = intents.iter().map(|intent| (&intent.id, intent.body.data())).collect();
+        warnings(|| self.entries(ledger), &writes)
     }
 
     /// The hosts that rules with `passthrough` name, as they are written, with the ports of these rules.
@@ -160,6 +144,41 @@ impl Decoded {
         let all = further.flat_map(|it| it.not.iter().flat_map(|not| &not.further).chain([it]));
         all.flat_map(|it| &it.client_addresses).copied()
     }
+}
+
+/// The warnings about `passthrough` and `tcp` that these writes would get from an orchestrator with the
+/// rules `held`. A write without data deletes its rule.
+pub fn passthrough_warnings(
+    held: &BTreeMap<&RuleId, &Bytes>,
+    writes: &BTreeMap<&RuleId, Option<&Bytes>>,
+) -> Vec<Warning> {
+    warnings(|| entries_of(held.iter().map(|(id, data)| (*id, *data))), writes)
+}
+
+fn warnings(
+    held: impl FnOnce() -> Entries,
+    writes: &BTreeMap<&RuleId, Option<&Bytes>>,
+) -> Vec<Warning> {
+    let written = entries_of(writes.iter().filter_map(|(id, data)| Some((*id, (*data)?))));
+    if written.is_empty() {
+        return Vec::new();
+    }
+    let mut entries = held();
+    let exceptions = conflicts(&entries).into_iter().filter(|it| it.is_exception);
+    let known: BTreeSet<String> = exceptions.map(|it| it.text).collect();
+    entries.retain(|id, _| !writes.contains_key(id));
+    entries.extend(written.clone());
+    let warning = |Conflict { passing, other, text, is_exception }| {
+        let cause = [passing, other].into_iter().find(|it| written.contains_key(&it.id))?;
+        let remedy = if other.outline.is_site { CLOSED_REMEDY } else { BYPASS_REMEDY };
+        (!is_exception || !known.contains(&text))
+            .then(|| (cause.id.clone(), format!("{text}; {remedy}")))
+    };
+    conflicts(&entries).into_iter().filter_map(warning).collect()
+}
+
+fn entries_of<'r>(rules: impl Iterator<Item = (&'r RuleId, &'r Bytes)>) -> Entries {
+    rules.filter_map(|(id, data)| Some((id.clone(), Entry::of(id, data)?))).collect()
 }
 
 /// The most serious conflict of each rule with `passthrough`.

@@ -1,5 +1,7 @@
 //! What `diff`, `apply` and `rule rollback` say about sites and protection before and after a change.
 
+use std::slice;
+
 use serde_json::{Value, json};
 
 use crate::harness::{Fleet, run};
@@ -86,6 +88,32 @@ fn diff_and_apply_say_what_a_site_affects() {
     rules.apply(&together);
     let (_, text) = rules.with_file(&["diff", "--prune"], &together[1..]);
     assert!(text.contains("site office no longer affects wiki.example and 1 of 3 rules"), "{text}");
+}
+
+#[test]
+fn diff_warns_about_lifted_protection_as_apply_does() {
+    let open = rule("shop", &["shop.example"]);
+    let locked = protected(open.clone());
+    let mut passing = rule("tls", &["shop.example"]);
+    passing["data"]["targets"] = json!(["https://127.0.0.1:9"]);
+    passing["data"]["filters"] = json!([{ "passthrough": {} }]);
+    for (before, after, count) in [
+        (&locked, &passing, 1),
+        (&passing, &locked, 1),
+        (&locked, &open, 1),
+        (&open, &locked, 0),
+        (&open, &passing, 0),
+    ] {
+        let rules = Rules::start();
+        rules.apply(slice::from_ref(before));
+        let [of_diff, of_apply] = ["diff", "apply"].map(|command| {
+            let (_, text) = rules.with_file(&[command], slice::from_ref(after));
+            let warnings =
+                text.lines().filter(|it| it.starts_with("warning") && it.contains("access"));
+            Vec::from_iter(warnings.map(str::to_owned))
+        });
+        assert_eq!((of_diff.len(), of_diff), (count, of_apply), "{before} {after}");
+    }
 }
 
 #[test]

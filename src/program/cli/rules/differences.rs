@@ -17,7 +17,7 @@ use tradewind_rules::wire::yaml::to_yaml;
 
 use super::rule_files::{Parsed, RulePaths};
 use super::site_effects::SiteEffects;
-use super::{empty_lists, never_matching, rule_files};
+use super::{empty_lists, lost_protection, never_matching, rule_files};
 use crate::cli::connection::ClientArguments;
 use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
@@ -76,6 +76,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     differences.extend(held.deleted(&gone));
     let effects = held.site_effects(&rules, &gone);
     effects.warn();
+    lost_protection::warn(&held.iter().collect(), &data_by_id(&rules, &gone));
     let format = arguments.what.client.fleet.output;
     if format != Format::Table {
         differences.iter_mut().for_each(|difference| effects.add_to(difference));
@@ -94,6 +95,15 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let all = plural(rules.len() + gone.len(), "rule");
     Err(Failure::not_met(format!("differences in {} of {all}", differences.len()))
         .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
+}
+
+/// What is written to each rule, or none if it is deleted.
+fn data_by_id<'w>(
+    rules: &'w [ParsedRule],
+    writes: &'w [Write],
+) -> BTreeMap<&'w RuleId, Option<&'w Bytes>> {
+    let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data)));
+    written.chain(writes.iter().map(|write| (&write.id, write.data.as_ref()))).collect()
 }
 
 impl FileArguments {
@@ -177,10 +187,7 @@ impl HeldRules {
 
     /// What the sites affect that are written or deleted.
     pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[Write]) -> SiteEffects {
-        let held = self.0.iter().map(|(id, held)| (id, &held.data)).collect();
-        let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data)));
-        let further = writes.iter().map(|write| (&write.id, write.data.as_ref()));
-        SiteEffects::of(&held, &written.chain(further).collect())
+        SiteEffects::of(&self.iter().collect(), &data_by_id(rules, writes))
     }
 
     /// A value per rule that is deleted.

@@ -8,6 +8,7 @@ pub(super) mod differences;
 mod empty_lists;
 pub(super) mod explain;
 pub(super) mod history;
+mod lost_protection;
 pub(super) mod maintenance;
 pub(super) mod never_matching;
 pub(super) mod pools;

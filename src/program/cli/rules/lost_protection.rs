@@ -1,0 +1,30 @@
+//! The warnings of `diff` about protection that a change would lift. A write gets the same ones from the
+//! server, but a reader's token may not ask for a dry run.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tradewind_control::wire::rules::scope::served_hosts;
+use tradewind_engine::protection::warnings::removed_protection;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::outline::{OutlineReader, RuleChange};
+use tradewind_orchestrator::passthrough_warnings;
+use tradewind_rules::wire::protection::{StoredRules, is_site};
+
+/// Prints the warnings to standard error. A write without data deletes its rule.
+pub(super) fn warn(held: &BTreeMap<&RuleId, &Bytes>, writes: &BTreeMap<&RuleId, Option<&Bytes>>) {
+    let changes = Vec::from_iter(writes.iter().map(|(id, data)| RuleChange {
+        id: RuleId::clone(id),
+        before: held.get(id).and_then(|data| StoredRules.outline(data)),
+        after: data.and_then(|data| StoredRules.outline(data)),
+    }));
+    let sites = held.iter().filter(|(_, data)| is_site(data));
+    let sites =
+        Vec::from_iter(sites.filter_map(|(id, data)| Some((*id, StoredRules.outline(data)?))));
+    let sites = sites.iter().map(|(id, site)| (*id, site));
+    let rules = held.iter().map(|(id, data)| (RuleId::clone(id), Bytes::clone(data)));
+    let removed = removed_protection(&changes, sites, || served_hosts(rules, writes));
+    for (id, warning) in removed.into_iter().chain(passthrough_warnings(held, writes)) {
+        eprintln!("warning: {id}: {warning}");
+    }
+}
