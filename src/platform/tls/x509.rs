@@ -56,10 +56,14 @@ impl<'a> X509<'a> {
         self.0.subject().iter_common_name().filter_map(|it| it.as_str().ok()).collect()
     }
 
-    /// Whether a trusted certificate is a CA, and not that of one client. A root of X.509 version 1
-    /// cannot say so, and is recognised by being its own issuer.
+    /// Whether a trusted certificate is a CA, and not that of one client. One without basic constraints,
+    /// such as a root of X.509 version 1, is a CA if it is its own issuer or may sign certificates.
     pub(super) fn may_issue(&self) -> bool {
-        self.0.is_ca() || self.is_self_issued()
+        if let Ok(Some(constraints)) = self.0.basic_constraints() {
+            return constraints.value.ca;
+        }
+        let usage = self.0.key_usage().ok().flatten();
+        self.is_self_issued() || usage.is_some_and(|it| it.value.key_cert_sign())
     }
 
     /// The name, in DER, by which a client finds what this trusted certificate admits: the subject of
@@ -168,13 +172,22 @@ fn elements(mut der: &[u8]) -> impl Iterator<Item = Any<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, CustomExtension, KeyPair};
+    use rcgen::{CertificateParams, CustomExtension, IsCa, KeyPair};
 
     use super::*;
     use crate::tls::pem::Pem;
 
     fn signed(parameters: &CertificateParams) -> Vec<u8> {
         parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+    }
+
+    #[test]
+    fn a_self_signed_certificate_is_no_ca_if_it_says_so() {
+        for (is_ca, expected) in [(IsCa::ExplicitNoCa, false), (IsCa::NoCa, true)] {
+            let mut parameters = CertificateParams::default();
+            parameters.is_ca = is_ca;
+            assert_eq!(X509::parse(&signed(&parameters)).unwrap().may_issue(), expected);
+        }
     }
 
     #[test]
