@@ -52,9 +52,11 @@ fn a_check_keeps_its_port_scheme_and_status_or_is_left_out() {
 }
 
 #[test]
-fn the_port_of_one_service_is_not_checked_at_another() {
+fn the_port_or_path_of_one_service_is_not_checked_at_another() {
     let own = json!({ "port": 81 });
-    for other in [own.clone(), json!({ "port": 82 }), Value::Null] {
+    for other in
+        [own.clone(), json!({ "port": 82 }), json!({ "port": 81, "path": "/b" }), Value::Null]
+    {
         let mut file =
             file(&json!({ "weighted": { "services": [{ "name": "a" }, { "name": "b" }] } }));
         let services = &mut file["http"]["services"];
@@ -62,6 +64,16 @@ fn the_port_of_one_service_is_not_checked_at_another() {
         services["b"] = service(&other);
         services["b"]["loadBalancer"]["servers"][0]["url"] = json!("http://other");
         assert_eq!(check_of(file).is_null(), other != own);
+    }
+}
+
+#[test]
+fn a_check_over_tls_uses_the_transport_of_plain_servers() {
+    for scheme in ["https", "http"] {
+        let mut file = file(&service(&json!({ "scheme": scheme })));
+        file["http"]["services"]["web"]["loadBalancer"]["serversTransport"] = json!("any");
+        file["http"]["serversTransports"]["any"]["insecureSkipVerify"] = json!(true);
+        assert_eq!(has(&import(&[file]).0[0], "targetTls"), scheme == "https");
     }
 }
 

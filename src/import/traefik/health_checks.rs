@@ -42,12 +42,14 @@ pub(super) fn apply(service: &str, sets: &[Set], route: &mut Route) {
     } else if route.checks.iter().all(|other| are_alike(active, other)) {
         route.draft.set_in("health", "active", active.clone());
     } else {
-        route.draft.note(note(service, "its services differ in the port, scheme or status"));
+        route.draft.note(note(service, "its services have different checks"));
     }
 }
 
+/// Whether a check suits a service that has the `other` one, or none.
 fn are_alike(one: &Value, other: &Value) -> bool {
-    ["port", "scheme", "statuses"].iter().all(|key| one[key] == other[key])
+    let agree = |keys: [&str; 3]| keys.iter().all(|key| one[key] == other[key]);
+    agree(["port", "scheme", "statuses"]) && (other.is_null() || agree(["path", "host", "grpc"]))
 }
 
 fn note(service: &str, why: &str) -> Note {

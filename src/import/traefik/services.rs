@@ -309,7 +309,7 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
     let mut transport = Settings::of(settings.clone());
     proxy_protocol(&mut transport, location, route);
     let server_name = transport.text("serverName");
-    let mut has_tls = false;
+    let mut has_tls = route.checks.last().is_some_and(|check| check["scheme"] == "https");
     for target in targets {
         if target["url"].as_str().is_some_and(|url| url.starts_with("https://")) {
             has_tls = true;
