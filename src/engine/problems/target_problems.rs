@@ -1,5 +1,6 @@
 //! What is wrong with single targets. Many targets with the same fault are one problem.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +8,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::places::ReplicaFault;
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Target, TargetAddress};
 
 use super::relay_problems::is_hidden_by_relays;
@@ -16,6 +18,9 @@ use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
 use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_nodes};
 use crate::traffic::replicas::ReplicaRows;
+
+const PASSED_HANDSHAKE: &str =
+    "fails the TLS handshake, which passthrough (`ssl-passthrough` on an Ingress) leaves to it";
 
 /// By target.
 pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
@@ -122,6 +127,7 @@ pub fn faults<'a>(
     let indispensable = indispensable(overview, traffic, rules, now);
     let avoiding = avoiding_nodes(traffic, rules, now);
     let fallbacks = traffic.outcomes.fallbacks();
+    let passed = LazyCell::new(|| passthrough_targets(rules));
     for (address, target) in &overview.targets {
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
@@ -143,7 +149,10 @@ pub fn faults<'a>(
             TargetState::Used | TargetState::Draining => continue,
         };
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
-        let error = error.filter(|_| !is_checked).map(TargetError::as_str);
+        let error = error.filter(|_| !is_checked).map(|error| match error {
+            TargetError::Handshake if passed.contains(address) => PASSED_HANDSHAKE,
+            _ => error.as_str(),
+        });
         let detail = match (kind, avoiding.get(address), replicas) {
             (Kind::Ejected, Some((nodes, _)), _) => format!("is not used at {}", node_names(nodes)),
             (Kind::Replicas | Kind::Planned, _, Some((_, text))) => text,
@@ -178,6 +187,11 @@ pub fn faults<'a>(
         }
     }
     faults
+}
+
+fn passthrough_targets(rules: &Rules) -> BTreeSet<&TargetAddress> {
+    let passing = rules.values().filter(|(_, rule)| Passthrough::of(rule).is_some());
+    passing.flat_map(|(_, rule)| rule.targets()).map(|target| &target.address).collect()
 }
 
 /// The kind and the text for a target of which some replicas are out of use.

@@ -5,8 +5,9 @@ use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
 use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
-use tradewind_model::rule::Action;
 use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
+use tradewind_model::rule::{Action, Filter};
 use tradewind_model::samples::{address, forwarding, hello};
 
 use super::*;
@@ -241,6 +242,24 @@ fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
         });
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("fail with 502 or fail with 503; "), "{text}");
+    }
+}
+
+#[test]
+fn a_failed_handshake_names_passthrough_only_if_a_rule_has_it() {
+    for passes in [true, false] {
+        let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+        let filter = Passthrough { carried: Carried::Tls, alpn: Vec::new(), proxy_protocol: false };
+        let (_, rule) = rules.values_mut().next().unwrap();
+        Arc::make_mut(rule).filters.extend(passes.then(|| Filter::Other(Arc::new(filter))));
+        let target_errors = vec![(address(8_080).to_string(), TargetError::Handshake)];
+        let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+        let (node, summary) =
+            (NodeId::parse("a").unwrap(), second(0, 10, TargetCondition::Ejected));
+        (0..5).for_each(|now| traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now)));
+        let text = texts(&traffic, &rules, 5).remove(0);
+        assert!(text.contains("fails the TLS handshake"), "{text}");
+        assert_eq!(text.contains("ssl-passthrough"), passes, "{text}");
     }
 }
 
