@@ -8,8 +8,8 @@ use tradewind_model::rule::{ClientScheme, PathMatch};
 
 use super::bucket::{Bucket, Entry};
 use super::expressions::Expressions;
+use super::route::{Matched, Route};
 use super::trie::{IsEmpty, Seed, Trie};
-use super::{Matched, Route};
 use crate::matching::matcher::MatchInput;
 
 /// Everything for one host pattern. In this order, so that a host whose only rule asks for no path

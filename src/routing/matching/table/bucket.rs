@@ -9,8 +9,8 @@ use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Alternative, PathMatch};
 
+use super::route::{Matched, Route};
 use super::trie::IsEmpty;
-use super::{Matched, Route};
 use crate::matching::matcher::Rank;
 use crate::matching::required_text::Requirement;
 

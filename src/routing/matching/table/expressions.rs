@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use imbl::OrdMap;
 
 use super::bucket::{Bucket, Entry};
+use super::route::{Matched, Route};
 use super::trie::IsEmpty;
-use super::{Matched, Route};
 use crate::matching::required_text::{Requirement, Text};
 
 /// Alternatives with expressions, in order and by text.

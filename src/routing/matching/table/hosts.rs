@@ -9,8 +9,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{HostPattern, Rule};
 
 use super::branch::Branch;
+use super::route::{Matched, Route};
 use super::trie::{Seed, Trie};
-use super::{Matched, Route};
 use crate::matching::matcher::MatchInput;
 
 /// What is in force for each host pattern.

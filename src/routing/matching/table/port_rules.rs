@@ -6,8 +6,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Action, Rule};
 
-use super::Route;
 use super::hosts::Hosts;
+use super::route::Route;
 use super::trie::Seed;
 use crate::matching::matcher::MatchInput;
 

@@ -9,7 +9,7 @@ use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, PathMatch};
 
-use super::Route;
+use super::route::Route;
 
 /// The `ready` rules and the drains of a table.
 #[derive(Debug)]

@@ -4,7 +4,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tradewind_model::rule::{Action, Alternative, ClientScheme, HostPattern, Respond};
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{
+    Action, Alternative, ClientScheme, HostPattern, PathMatch, Respond, Rule,
+};
 use tradewind_model::samples;
 
 use super::branch::prefixes;
