@@ -6,12 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::kubernetes::api::gateway::Listener;
-use super::kubernetes::api::object::Gateway;
+pub use super::draft::NodePort;
 use super::placement::Placement;
-
-/// A named port of the nodes. None stands for their ordinary ports.
-pub type NodePort = Option<String>;
 
 /// The entrances that the user has named. An empty list means that the flag was not given.
 #[derive(Clone, Debug, Default)]
@@ -63,20 +59,6 @@ impl Choices {
     /// Whether `--map-listener` names the Gateway with this `NAMESPACE/NAME`.
     pub fn maps_gateway(&self, gateway: &str) -> bool {
         self.mapped_listeners.keys().any(|(name, _)| name == gateway)
-    }
-
-    /// Where `--map-listener` puts a listener, if it names it.
-    pub fn mapping(&self, gateway: &Gateway, listener: &Listener) -> Option<&NodePort> {
-        self.mapped_listeners.get(&(gateway.full_name(), u16::try_from(listener.port?).ok()?))
-    }
-
-    /// The kinds of routes that a listener accepts; none if rules cannot serve it.
-    pub fn route_kinds(&self, gateway: &Gateway, listener: &Listener) -> &'static [&'static str] {
-        match self.mapping(gateway, listener) {
-            None if !listener.is_supported() => &[],
-            Some(None) if listener.route_kinds() == ["TCPRoute"] => &[],
-            _ => listener.route_kinds(),
-        }
     }
 }
 

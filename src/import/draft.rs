@@ -8,7 +8,6 @@ use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 
 use super::alternative::Alternative;
-use super::choices::NodePort;
 use super::filters::Filters;
 use super::missing::Note;
 use super::order::Order;
@@ -16,6 +15,9 @@ use super::passthrough::HostClaim;
 use super::placement::Regions;
 use super::sticky::cookie_name;
 use super::weights::{Set, targets};
+
+/// A named port of the nodes. None stands for their ordinary ports.
+pub type NodePort = Option<String>;
 
 /// A rule that another configuration stands for.
 #[derive(Clone, Debug, Default)]

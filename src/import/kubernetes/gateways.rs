@@ -10,7 +10,7 @@ use super::api::object::{Gateway, Route};
 use super::api::route::ParentReference;
 use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::route_rules::rule_names;
-use crate::choices::{Choices, Entrance, MissingChoice};
+use crate::choices::{Choices, Entrance, MissingChoice, NodePort};
 use crate::missing::Note;
 use crate::translation::Translation;
 
@@ -151,6 +151,22 @@ impl Gateways {
 
     fn missing_choice(&self) -> MissingChoice {
         MissingChoice { kind: Entrance::Gateway, names: self.names.clone() }
+    }
+}
+
+impl Choices {
+    /// Where `--map-listener` puts a listener, if it names it.
+    pub fn mapping(&self, gateway: &Gateway, listener: &Listener) -> Option<&NodePort> {
+        self.mapped_listeners.get(&(gateway.full_name(), u16::try_from(listener.port?).ok()?))
+    }
+
+    /// The kinds of routes that a listener accepts; none if rules cannot serve it.
+    pub fn route_kinds(&self, gateway: &Gateway, listener: &Listener) -> &'static [&'static str] {
+        match self.mapping(gateway, listener) {
+            None if !listener.is_supported() => &[],
+            Some(None) if listener.route_kinds() == ["TCPRoute"] => &[],
+            _ => listener.route_kinds(),
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use crate::choices::NodePort;
 use crate::missing::Note;
 
 const NO_LISTENER: &str = "no listener has this name or port, and is served for this kind of route";
+const UNMAPPED: &str = "its listener is served only if --map-listener gives it a named port";
 
 /// A condition of a status: whether it holds, with reason and message.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,9 +168,14 @@ impl Attachment {
         let Surroundings { cluster, gateways, policies } = surroundings;
         let Some(object) = gateway.object else { return };
         let mut refusal = Condition::fails("NoMatchingParent", NO_LISTENER);
-        for listener in &object.spec.listeners {
+        for listener in
+            object.spec.listeners.iter().filter(|it| is_referenced(it, &parent.reference))
+        {
             let kinds = gateways.choices.route_kinds(object, listener);
-            if !kinds.contains(&&*route.key.0) || !is_referenced(listener, &parent.reference) {
+            if !kinds.contains(&&*route.key.0) {
+                if listener.route_kinds().contains(&&*route.key.0) {
+                    refusal = Condition::fails("NoMatchingParent", UNMAPPED);
+                }
                 continue;
             }
             let mapping = gateways.choices.mapping(object, listener);

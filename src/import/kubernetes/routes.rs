@@ -78,11 +78,10 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         };
         for (index, rule) in rules(route).iter().enumerate() {
             let position = [ages[&route.key], index];
-            for Variant { port, carried, groups } in &variants {
-                let mut candidate =
-                    read_rule(rule, position, route, *carried, &surroundings, &mut state, all);
-                candidate.draft.port.clone_from(port);
-                candidates.extend(for_each_group(&candidate, groups));
+            for variant in &variants {
+                let candidate =
+                    read_rule(rule, position, route, variant, &surroundings, &mut state, all);
+                candidates.extend(for_each_group(&candidate, &variant.groups));
             }
         }
         state.sources.dedup();
@@ -166,7 +165,7 @@ fn read_rule(
     rule: &Checked<RouteRule>,
     position: [usize; 2],
     route: &Route,
-    carried: Option<Carried>,
+    variant: &Variant,
     surroundings: &Surroundings<'_>,
     state: &mut RouteState,
     all: &mut Translation,
@@ -177,10 +176,11 @@ fn read_rule(
         name: rule_name(rule, number, route),
         source: format!("{}, rule {number}", route.source()),
         claim: Some(route.claim()),
+        port: variant.port.clone(),
         ..Draft::default()
     };
     state.sources.push(draft.source.clone());
-    if let Some(carried) = carried {
+    if let Some(carried) = variant.carried {
         draft.carry(carried);
     }
     let read_match =
@@ -192,7 +192,7 @@ fn read_rule(
     let mut notes = route.spec.notes("spec");
     notes.extend(rule.notes("spec.rules"));
     notes.extend(policy_notes(rule, route, &surroundings.policies));
-    if surroundings.gateways.needs_choice() {
+    if variant.port.is_none() && surroundings.gateways.needs_choice() {
         notes.push(surroundings.gateways.choice_note());
         draft.order = Some(precedence::last());
     }
@@ -208,7 +208,7 @@ fn read_rule(
     OwnFilters::of(route).apply(&mut draft);
     if !draft.data.contains_key("redirect") {
         route_filters::policies(rule, &mut draft);
-        let scheme = match carried {
+        let scheme = match variant.carried {
             Some(Carried::Tls) => "https",
             Some(Carried::Tcp | Carried::TerminatedTls) => "tcp",
             None if is_grpc => "h2c",

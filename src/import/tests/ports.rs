@@ -154,7 +154,8 @@ fn manifests() -> Vec<Value> {
 #[test]
 fn mapped_listeners_get_their_routes_and_change_no_other_rule() {
     let text = json!(manifests()).to_string();
-    let (public, _) = import(&text, Choices::default());
+    let (public, file) = import(&text, Choices::default());
+    assert!(file.contains("only if --map-listener"), "{file}");
     assert_eq!(ids(&public), "default.plain.01 default.shop.01");
     let (mut rules, file) =
         import(&text, listeners(&[(8443, "in"), (8883, "mqtt"), (22, "ssh"), (23, "x")]));
@@ -179,4 +180,24 @@ fn a_private_or_missing_gateway_publishes_nothing_at_the_ordinary_ports() {
     objects.pop();
     let (rules, file) = import(&json!(objects).to_string(), listeners(&[(443, "in")]));
     assert!(rules.is_empty() && file.contains("there is no such Gateway"), "{file}");
+}
+
+#[test]
+fn a_missing_choice_of_gateways_closes_only_the_ordinary_ports() {
+    let mut objects = manifests();
+    let mut second = objects.last().unwrap().clone();
+    second["metadata"]["name"] = json!("office");
+    objects.push(second);
+    let (rules, file) = import(&json!(objects).to_string(), listeners(&[(8443, "in")]));
+    let closed = ["default.shop.01", "default.admin.01.at-in"].map(|id| has(&rules[id], "access"));
+    assert_eq!(closed, [true, false], "{file}");
+}
+
+#[test]
+fn a_router_without_entry_points_is_at_mapped_ones_without_a_static_configuration() {
+    let text = &TRAEFIK[TRAEFIK.find("tls: { options").unwrap()..];
+    let (rules, file) = import(text, entry_points(&[("lans", "in"), ("ssh", "ssh")]));
+    let found = ["all", "all.at-in", "all.at-ssh", "shop.at-in"].map(|id| rules.contains_key(id));
+    assert_eq!(found, [true, true, false, false], "{file}");
+    assert_eq!(file.matches("takes the whole port ssh").count(), 1, "{file}");
 }

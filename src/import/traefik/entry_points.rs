@@ -153,10 +153,12 @@ impl EntryPoints {
     }
 
     /// Whether a router that names these entry points belongs to this port. Without any mapped
-    /// entry point it belongs to the ordinary ports, even if it is closed or left out there.
+    /// entry point it belongs to the ordinary ports, even if it is closed or left out there. One that
+    /// names none is at all entry points, unless a static configuration says otherwise.
     pub(super) fn includes(&self, names: &[String]) -> bool {
         self.or_defaults(names).iter().any(|name| self.served.contains(*name))
             || self.port.is_none() && self.mapped_ports(names).is_empty()
+            || self.port.is_some() && names.is_empty() && !self.are_defined
     }
 
     fn or_defaults<'a>(&'a self, names: &'a [String]) -> Vec<&'a str> {
@@ -260,7 +262,10 @@ impl EntryPoints {
             // Within one scheme, a redirect that names no port keeps that of the request.
             let usual = if from == Scheme::Https { 443 } else { 80 };
             let port = port.filter(|port| *port != 443);
-            if let Some(port) = port.or((redirection.scheme == from.name()).then_some(usual)) {
+            let port = port.or((redirection.scheme == from.name()).then_some(usual));
+            // So does one to HTTPS at a named port.
+            let leaves_port = self.port.is_some() && redirection.scheme == "https";
+            if let Some(port) = port.or(leaves_port.then_some(443)) {
                 redirect["port"] = json!(port);
             }
             let mut draft = Draft {
