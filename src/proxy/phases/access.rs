@@ -35,7 +35,11 @@ pub(super) fn reply_of(
         Answer::Refuse(status) => Some(Failure::Denied(status).into()),
         Answer::Close => Some(Failure::Closed.into()),
         Answer::Redirect(rule) => match filler.redirect(rule) {
-            Ok(rule) => {
+            Ok(mut rule) => {
+                // A named port also takes TLS, whereas port 443 has other rules.
+                if filler.asked.port.is_some() && rule.host.is_none() && rule.port.is_none() {
+                    rule.to_mut().port = filler.url.authority.port();
+                }
                 redirect::respond_elsewhere(&rule, prefix, filler.url, method).map(Reply::from)
             }
             Err(failure) => Some(failure.into()),

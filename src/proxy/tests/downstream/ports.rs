@@ -246,3 +246,21 @@ fn a_port_can_be_limited_to_one_protocol_and_is_not_redirected_to_https() {
     plain.write_all(b"\x16\x03\x01\0\0").unwrap();
     assert_eq!(status(&read_all(&mut plain)), 400);
 }
+
+#[test]
+fn a_filter_that_redirects_to_https_stays_at_a_named_port() {
+    let data = json!({
+        "match": { "ports": ["default", "internal"] },
+        "filters": [{ "redirect": { "scheme": "https" } }],
+        "respond": {},
+    });
+    let bed =
+        Bed::set_up(rule(&data), Setup { ports: &["internal=127.0.0.1:0"], ..Setup::default() });
+    for (port, host, expected) in [
+        ("internal", "a.example:8443", "https://a.example:8443/"),
+        ("internal", "a.example", "https://a.example/"),
+        ("default", "a.example:8080", "https://a.example/"),
+    ] {
+        assert_eq!(field(&ask(bed.client_at(port), "/", host), "location").unwrap(), expected);
+    }
+}
