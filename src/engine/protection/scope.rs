@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{HostPattern, NodeSelector, Rule};
 
 use super::host_index::HostIndex;
@@ -36,7 +37,16 @@ pub struct ServedHosts {
 impl Scope {
     /// The scope of a rule or a site.
     pub fn of(rule: &Rule) -> Scope {
+        if Passthrough::of(rule).is_some_and(|it| it.carried == Carried::Tcp) {
+            return Scope::of_plain_tcp(rule.nodes.clone());
+        }
         Scope { hosts: rule.hosts.clone(), nodes: rule.nodes.clone() }
+    }
+
+    /// The scope of connections that have no host, to which only sites without hosts apply.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_plain_tcp(nodes: NodeSelector) -> Scope {
+        Scope { hosts: vec![HostPattern::Exact("plain TCP".to_owned())], nodes }
     }
 
     /// Its host patterns; a single `None` stands for every host.

@@ -117,6 +117,29 @@ fn diff_warns_about_lifted_protection_as_apply_does() {
 }
 
 #[test]
+fn diff_knows_that_a_tcp_rule_has_a_whole_port_and_no_host() {
+    let tcp = |id: &str, port: &str| {
+        let data = json!({
+            "match": { "ports": [port] },
+            "filters": [{ "tcp": {} }],
+            "targets": ["tcp://127.0.0.1:9"],
+        });
+        json!({ "id": id, "data": data })
+    };
+    let rules = Rules::start();
+    rules.apply(&[tcp("git", "ssh")]);
+    let first = rules.0.rules_file("first.json", &tcp("orders", "db").to_string());
+    for (port, conflicts) in [("ssh", true), ("db", true), ("smtp", false)] {
+        let (_, text) = rules.with_file(&["diff", "-f", &first], &[tcp("other", port)]);
+        assert_eq!(text.contains("cannot share the port"), conflicts, "{text}");
+    }
+    for hosts in [&[][..], &["shop.example"]] {
+        let (_, text) = rules.with_file(&["diff"], &[site(hosts)]);
+        assert_eq!(text.contains("(git)"), hosts.is_empty(), "{text}");
+    }
+}
+
+#[test]
 fn a_site_that_leaves_a_host_removes_protection_only_if_a_rule_stays() {
     let rules = Rules::start();
     let (both, one) = (&["a.example", "b.example"], &["a.example"]);

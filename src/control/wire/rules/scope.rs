@@ -49,10 +49,11 @@ fn decode(data: &[u8]) -> Option<proto::RuleData> {
 
 fn scope(rule: proto::RuleData) -> Scope {
     let (hosts, nodes) = (rule.r#match.unwrap_or_default().hosts, rule.nodes.unwrap_or_default());
-    Scope {
-        hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
-        nodes: NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() },
+    let nodes = NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
+    if rule.filters.iter().flat_map(|filter| &filter.tcp).any(|tcp| !tcp.terminate_tls) {
+        return Scope::of_plain_tcp(nodes);
     }
+    Scope { hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(), nodes }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
 use tradewind_rules::wire::yaml::to_yaml;
 
@@ -76,7 +77,12 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     differences.extend(held.deleted(&gone));
     let effects = held.site_effects(&rules, &gone);
     effects.warn();
-    lost_protection::warn(&held.iter().collect(), &data_by_id(&rules, &gone));
+    let writes = data_by_id(&rules, &gone);
+    lost_protection::warn(&held.iter().collect(), &writes);
+    let claims = || held.iter().filter_map(|(id, data)| PortClaim::of(id, data)).collect();
+    if let Some(conflict) = PortConflict::of_write(&writes, claims) {
+        eprintln!("warning: {conflict}; {}", PortConflict::REMEDY);
+    }
     let format = arguments.what.client.fleet.output;
     if format != Format::Table {
         differences.iter_mut().for_each(|difference| effects.add_to(difference));

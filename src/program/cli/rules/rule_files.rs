@@ -19,6 +19,7 @@ use tradewind_rules::schema::read_state::{IsStored, ReadState};
 use tradewind_rules::wire::document::{ParsedRule, read_file};
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
+use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::warnings::warnings;
 
@@ -190,6 +191,10 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
                 format!("{id}: it is unchanged, but its next change has to correct {problem}")
             }));
         }
+    }
+    let claims = Vec::from_iter(rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)));
+    for conflict in PortConflict::among(claims.iter()) {
+        wrong.push(format!("{}: {conflict}; {}", locations[&conflict.other], PortConflict::REMEDY));
     }
     if wrong.is_empty() {
         return Ok(Parsed { rules, empty_lists, warnings });
