@@ -19,6 +19,8 @@ use crate::fleet::problem::{Finding, named};
 /// The first rule format whose nodes answer 503 for protection that they reject, and apply the
 /// protection of all sites of a host.
 const FAILS_CLOSED: u32 = 2;
+/// The first rule format with `match.ports`.
+const NAMED_PORTS: u32 = 17;
 
 /// A rule with protection or a cache that the release of some nodes does not understand. Nothing was
 /// written.
@@ -147,6 +149,29 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
         problems.push(Finding::new(Severity::Error, KIND, text, "update these nodes".to_owned()));
     }
     problems
+}
+
+/// An error if nodes that know no named ports take the protection of such a port for that of their
+/// ordinary ports. They cannot apply it, so they refuse its hosts.
+pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
+    let mut older = Vec::from_iter(followers.iter().filter(|it| !it.shut_down).map(|it| &it.hello));
+    older.retain(|node| (FAILS_CLOSED..NAMED_PORTS).contains(&node.rule_format));
+    let closing = rules.iter().filter(|Held { outline, .. }| {
+        older.iter().any(|node| selects(outline, node))
+            && outline.protects()
+            && !outline.ports().has(None)
+    });
+    let Held { id, outline, .. } = closing.min_by_key(|rule| !rule.outline.hosts.is_empty())?;
+    older.retain(|node| selects(outline, node));
+    let text = format!(
+        "requests for {} get 503 at {}, whose release takes the {} of {} {id} for that of the ordinary ports",
+        host_text(outline.hosts.first()),
+        named(&Vec::from_iter(older.iter().map(|node| node.node.as_str())), "nodes"),
+        outline.kinds(),
+        outline.noun(),
+    );
+    let next = "update these nodes, or keep the rule from them with `nodes`";
+    Some(Finding::new(Severity::Error, "host_closed", text, next).with_rule(id.clone()))
 }
 
 /// The nodes of earlier releases, in groups that have the same gaps, so that rules are compared once

@@ -17,7 +17,9 @@ use tradewind_engine::protection::auth_services::{
 };
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::older_jwt::refused_tokens;
-use tradewind_engine::protection::older_nodes::{Held, NodesTooOld, check_sites, open_hosts};
+use tradewind_engine::protection::older_nodes::{
+    Held, NodesTooOld, check_sites, closed_hosts, open_hosts,
+};
 use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{
     Compared, Loss, Warning, applies_nowhere, lost_protection, removed_protection,
@@ -104,7 +106,9 @@ impl Protection {
     /// Hosts that are open at nodes of earlier releases, and protection that applies at no node.
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
         let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
-        let mut problems = open_hosts(&versions.collect::<Vec<_>>(), followers);
+        let versions = Vec::from_iter(versions);
+        let mut problems = open_hosts(&versions, followers);
+        problems.extend(closed_hosts(&versions, followers));
         problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
         problems.extend(self.approvals_by_url());
         // Many rules have the same selector, and a fleet may have thousands of nodes.

@@ -92,3 +92,21 @@ async fn rules_of_other_ports_neither_hide_nor_protect_each_other() {
         assert_eq!(found.unwrap().len(), hidden, "{write}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_node_that_refuses_hosts_for_the_lock_of_a_named_port_is_an_error() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let mut everywhere = tcp("db", "other");
+    everywhere.as_object_mut().unwrap().remove("nodes");
+    let rules =
+        json!({ "orders": everywhere, "git": tcp("ssh", "other"), "admin": web("internal") });
+    apply(&orchestrator, rules).await.unwrap();
+    let is_closed = || problems_by_kind(&orchestrator).contains_key("host_closed");
+    let _current = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
+    assert!(!is_closed());
+    let _older = Node::join_with_format(&orchestrator, "eu2", 14).await;
+    assert!(is_closed());
+    apply(&orchestrator, json!({ "orders": null })).await.unwrap();
+    assert!(!is_closed());
+}
