@@ -19,6 +19,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::ports::{NamedPort, Ports};
 use tradewind_model::rule::{Action, Rule, TargetAddress};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::telemetry::histogram::Histogram;
@@ -53,6 +55,7 @@ pub(crate) struct LocalNode {
     pub(crate) id: NodeId,
     pub(crate) region: String,
     pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) ports: Vec<NamedPort>,
     pub(crate) policy: Arc<AddressPolicy>,
 }
 
@@ -293,6 +296,11 @@ impl LocalNode {
         if !rule.nodes.selects(&self.region, &self.labels) {
             return Ok(None);
         }
+        // Such a rule stays active for `forwardAuth` and `explain`, but its targets may be out of reach.
+        let is_unused = !self.gets_traffic_of(&rule);
+        if is_unused {
+            rule.health.active = None;
+        }
         let targets = rule.written_targets();
         let mut usable = targets.is_empty() || rule.pools.is_some();
         let is_pool = matches!(rule.action, Action::Pool(_));
@@ -300,6 +308,7 @@ impl LocalNode {
         for address in targets.iter().map(|target| &target.address) {
             match self.refused_address(address) {
                 None => usable = true,
+                Some(_) if is_unused => return Ok(None),
                 // `sync` makes a pool of every service, also of the fleet's own. If a route uses
                 // such a pool, the address policy refuses its connections.
                 Some(at) if is_pool && self.is_control_port(at) => {}
@@ -323,6 +332,15 @@ impl LocalNode {
             expect_distances(targets, &self.region);
         }
         Ok(Some(Arc::new(rule)))
+    }
+
+    /// Whether this node has one of a rule's ports, or may be a relay to its targets.
+    fn gets_traffic_of(&self, rule: &Rule) -> bool {
+        let (ports, extensions) = (Ports::of(rule), RuleExtensions::of(rule));
+        ports.has(None)
+            || ports.names().any(|name| self.ports.iter().any(|own| own.has_name(name)))
+            || rule.pools.is_some()
+            || rule.targets().iter().any(|target| extensions.is_relayed_by(target, &self.region))
     }
 
     /// The literal address of a target, if this node would connect to it and the address policy

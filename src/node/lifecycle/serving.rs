@@ -67,6 +67,7 @@ impl Serving {
             id: options.id.clone(),
             region: options.region.clone(),
             labels: options.labels.clone(),
+            ports: options.traffic.ports.clone(),
             policy: policy.clone(),
         };
         let (active_at, active) = watch::channel::<Option<Position>>(None);

@@ -10,6 +10,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::rule_set::FileRule;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage};
 use tradewind_model::rule::{Action, Target};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
@@ -23,7 +24,7 @@ use super::*;
 fn local_node() -> LocalNode {
     let policy = Arc::new(AddressPolicy::default());
     let id = NodeId::parse("n1").unwrap();
-    LocalNode { id, region: String::new(), labels: BTreeMap::new(), policy }
+    LocalNode { id, region: String::new(), labels: BTreeMap::new(), ports: Vec::new(), policy }
 }
 
 fn file_rule(set: &mut RuleSet, id: &RuleId, version: u64, data: &Bytes) {
@@ -240,4 +241,22 @@ fn a_node_uses_the_version_that_its_stage_says_and_the_old_one_if_it_cannot() {
     assert_eq!(activate(&staged_data(None, new, &["n1"]), None), (Some(202), Some(true), vec![]));
     let plain = rules_from_yaml_or_json(&format!("id: a\ndata: {old}")).unwrap().remove(0).data;
     assert_eq!(activate(&plain, None), (Some(201), None, vec![]));
+}
+
+#[test]
+fn a_node_without_the_port_of_a_rule_neither_checks_nor_rejects_its_targets() {
+    let is_checked = |port: &str, target: &str| {
+        let text = format!(
+            "id: one\ndata: {{ match: {{ ports: [{port}] }}, health: {{ active: {{ tcp: true }} }}, \
+             targets: [{target}] }}"
+        );
+        let ports = vec![NamedPort::parse("own=127.0.0.1:1").unwrap()];
+        let node = LocalNode { ports, region: "sin".to_owned(), ..local_node() };
+        let rule = node.check(&rules_from_yaml_or_json(&text).unwrap()[0].data).ok()?;
+        Some(rule.is_some_and(|rule| rule.health.active.is_some()))
+    };
+    let at_ports = |target| ["default", "own", "other"].map(|port| is_checked(port, target));
+    assert_eq!(at_ports("'http://10.1.0.1'"), [Some(true), Some(true), Some(false)]);
+    assert_eq!(at_ports("'http://127.0.0.1:2'"), [None, None, Some(false)]);
+    assert_eq!(at_ports("{ url: 'http://10.1.0.1', region: sin, via: region }"), [Some(true); 3]);
 }
