@@ -146,6 +146,11 @@ impl RequestRecord {
 
     /// The place of a target's response in `Responses`; none where the client left before its end.
     pub fn response_class(&self) -> Option<usize> {
+        if self.is_tcp && self.outcome == Outcome::Tunnelled {
+            // Sizes would mislead, because the short connections of a new version end first.
+            let is_answered = self.hidden != Some(Symptom::Empty);
+            return Some(Responses::place(200, u64::from(is_answered), true));
+        }
         let is_complete = self.outcome != Outcome::Truncated;
         let status = if self.hidden == Some(Symptom::Rejected) { 400 } else { self.status };
         let response_class = || Responses::place(status, self.sent, is_complete);

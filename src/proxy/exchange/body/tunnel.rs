@@ -205,6 +205,9 @@ impl Running<'_> {
             }
             Err(error) => Err(Failed::Reading(error)),
         };
+        if self.carried.is_some_and(Carried::is_tcp) && !self.up.has_ended.get() {
+            self.recorder.closed_by_target();
+        }
         if !is_orderly_end(copied, self.carried.is_none()) || self.is_broken.get() {
             // Over HTTP/2 the connection's task sends what was written; a reset discards it.
             yield_now().await;

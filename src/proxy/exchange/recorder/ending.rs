@@ -35,6 +35,16 @@ impl RequestRecorder {
         }
     }
 
+    /// The target has ended a TCP connection before its client. Without any byte, that counts as an empty
+    /// response: it is normal for some protocols, but rollouts and `check` notice a change.
+    pub(crate) fn closed_by_target(&self) {
+        let record = &mut *self.record.borrow_mut();
+        if record.sent == 0 && self.from.get().is_none() {
+            record.hidden = Some(Symptom::Empty);
+            self.count_symptom(record);
+        }
+    }
+
     /// Counts a connection that is passed through as open, unless another node does.
     pub(crate) fn open_tunnel(&self) -> Option<Arc<TunnelBytes>> {
         let route = self.route.get()?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
+use tradewind_model::reports::responses::Responses;
 use tradewind_platform::telemetry::request_record::RequestRecord;
 
 use super::passthrough::{reset, rule};
@@ -114,6 +115,24 @@ fn a_server_may_speak_first_and_a_fin_and_a_reset_are_passed_on() {
             shown.contains("protocol=\"tcp\"} 3") && shown.contains("target=\"tcp://127."),
             "{shown}"
         );
+    }
+}
+
+#[test]
+fn a_connection_is_empty_only_if_its_target_closes_it_without_a_byte() {
+    for is_relayed in [false, true] {
+        let node = Node::start(is_relayed, |_, _| ());
+        let is_empty = |closing: TcpStream, mut other: TcpStream| {
+            drop(closing);
+            assert_eq!(read_all(&mut other), "");
+            drop(other);
+            node.record().response_class() == Some(Responses::place(200, 0, true))
+        };
+        let client = node.bed.client_at("ssh");
+        assert!(is_empty(node.accept(), client));
+        assert!(!is_empty(node.bed.client_at("ssh"), node.accept()));
+        let (client, server) = node.establish();
+        assert!(!is_empty(server, client));
     }
 }
 
