@@ -180,6 +180,9 @@ impl Attachment {
             }
             let mapping = gateways.choices.mapping(object, listener);
             if mapping.is_none() && !gateways.serves(&parent.gateway) && !gateways.needs_choice() {
+                let message =
+                    format!("its listener needs --gateway {} or --map-listener", parent.gateway);
+                refusal = Condition::fails("NoMatchingParent", message);
                 continue;
             }
             let port = mapping.cloned().flatten();

@@ -229,7 +229,7 @@ impl Failure {
                 "the request needs a client certificate; connect over TCP with this host as server name (SNI)"
             }
             Failure::PassedThrough => {
-                "this host ends TLS itself; connect over TCP with it as server name (SNI)"
+                "this host takes whole connections; connect over TCP with it as server name (SNI)"
             }
             Failure::CertificateRefused => "the request needs a valid client certificate",
             Failure::PurgeDenied => "this client may not purge",

@@ -83,6 +83,7 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
     let is_address =
         host.is_empty() || host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
     let name = Some(host).filter(|_| !is_address);
+    let host = if host.is_empty() { "clients without a server name" } else { host };
     let step = match certificates.choose(name).filter(|identity| identity.suits(name)) {
         Some(_) => Step::new("tls", None, format!("the node has a certificate for {host}")),
         None => {
