@@ -3826,7 +3826,7 @@ components:
       type: object
     RuleClientCertificate:
       additionalProperties: false
-      description: Requires a client certificate (mutual TLS). The rule needs match.hosts.
+      description: Requires a client certificate (mutual TLS), at match.hosts or at named ports.
       properties:
         ca:
           description: >-

@@ -43,9 +43,9 @@ class Server(socketserver.ThreadingTCPServer):
     request_queue_size = 1024
 
 
-def forward(fleet, address, **settings):
+def forward(fleet, address):
     target = {"url": f"tcp://{address}", "region": "sin", "via": "region"}
-    fleet.put("tcp", match={"ports": ["tcp"]}, filters=[{"tcp": settings}], targets=[target])
+    fleet.put("tcp", match={"ports": ["tcp"]}, filters=[{"tcp": {}}], targets=[target])
 
 
 @contextlib.contextmanager
@@ -102,9 +102,10 @@ def check_postgres(fleet):
 def check_redis(fleet):
     address = free_address()
     with running(["redis-server", "--bind", "127.0.0.1", "--port", str(split(address)[1])], address):
-        forward(fleet, address, terminateTls=True)
         filters = [{"tcp": {"terminateTls": True}}, {"clientCertificate": {"ca": pathlib.Path("ca.pem").read_text()}}]
-        fleet.put("redis", filters=filters, targets=[{"url": f"tcp://{address}", "region": "sin", "via": "region"}])
+        targets = [{"url": f"tcp://{address}", "region": "sin", "via": "region"}]
+        fleet.put("tcp", match={"ports": ["tcp"]}, filters=filters, targets=targets)
+        fleet.put("redis", filters=filters, targets=targets)
 
         def answers(node, *flags):
             command = ["redis-cli", "--tls", "--cacert", "ca.pem", "-p", str(split(node)[1]), *flags, "ping"]
@@ -112,7 +113,7 @@ def check_redis(fleet):
 
         name, identity = ["--sni", "redis.shop.test"], ["--cert", "good.pem", "--key", "good.key"]
         for region, node in fleet.nodes.items():
-            found = [answers(fleet.ports[region]), answers(node, *name, *identity), answers(node, *name)]
+            found = [answers(fleet.ports[region], *identity), answers(node, *name, *identity), answers(node, *name)]
             expect(f"redis-cli at {region} by port, by name, and without a certificate", found, [True, True, False])
 
 

@@ -18,6 +18,8 @@ use tradewind_rules::filters::CertificateAuth;
 const MAX_NAMES_BYTES: usize = 16_000;
 /// Each name is sent with its length.
 const LENGTH_BYTES: usize = 2;
+/// The key of rules without hosts, which only named ports have.
+const ANY_NAME: &str = "*";
 
 /// A copy is a few pointers.
 #[derive(Clone, Default)]
@@ -47,7 +49,8 @@ impl AskingHosts {
             |der| X509::parse(der).map(|it| Arc::from(it.authority_name())).unwrap_or_default();
         let authorities = CertificateAuth::of(rule).flat_map(|it| &it.authorities);
         let names: Vec<Authority> = authorities.map(|der| (name(der), Ports::of(rule))).collect();
-        let keys: Vec<String> = rule.hosts.iter().map(key).collect();
+        let mut keys: Vec<String> = rule.hosts.iter().map(key).collect();
+        keys.extend(rule.hosts.is_empty().then(|| ANY_NAME.to_owned()));
         for key in &keys {
             let counts = self.counts.entry(key.clone()).or_default();
             names.iter().for_each(|name| *counts.entry(name.clone()).or_default() += 1);
@@ -104,7 +107,7 @@ impl AskingHosts {
 /// The keys of the hosts that cover a requested name.
 fn keys_for(name: Option<&str>) -> impl Iterator<Item = &str> {
     let name = name.unwrap_or_default();
-    name.match_indices('.').map(|(at, _)| &name[at..]).chain([name])
+    name.match_indices('.').map(|(at, _)| &name[at..]).chain([name, ANY_NAME])
 }
 
 fn key(host: &HostPattern) -> String {

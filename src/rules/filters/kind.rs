@@ -122,8 +122,8 @@ pub(crate) struct Reading<'r> {
 /// What filters need to know of the conditions of their rule.
 #[derive(Default)]
 pub(crate) struct RuleMatch {
-    /// Whether it names hosts.
-    pub(crate) has_hosts: bool,
+    /// Whether it names hosts, or only named ports.
+    pub(crate) has_hosts_or_own_ports: bool,
     /// Whether every alternative asks for a prefix, or is too malformed to tell.
     pub(crate) only_prefixes: bool,
     /// The names of the parts that every alternative captures.

@@ -8,6 +8,7 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
 use tradewind_model::reports::responses::Responses;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::request_record::RequestRecord;
 
 use super::passthrough::{reset, rule};
@@ -256,5 +257,23 @@ fn the_client_certificate_of_a_site_applies_where_tls_is_terminated() {
         } else {
             assert!(node.record().auth_failure.is_some());
         }
+    }
+}
+
+#[test]
+fn a_whole_port_asks_for_a_client_certificate_with_and_without_a_server_name() {
+    let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
+    let node = Node::start(false, |data, _| {
+        data["filters"] =
+            json!([{ "tcp": { "terminateTls": true } }, { "clientCertificate": { "ca": ca } }]);
+    });
+    for enable_sni in [true, false] {
+        let mut config = node.wardrobe.client(&[]);
+        Arc::make_mut(&mut config).enable_sni = enable_sni;
+        let mut connection =
+            ClientConnection::new(config, "first.example".try_into().unwrap()).unwrap();
+        let mut stream = node.bed.client_at("ssh");
+        connection.complete_io(&mut stream).unwrap();
+        assert_eq!(node.record().auth_failure, Some(AuthFailure::NoCertificate));
     }
 }

@@ -45,13 +45,13 @@ fn read(
     reading: &mut Reading<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
-    if !reading.matching.has_hosts && !reading.matching.has_problems {
+    if !reading.matching.has_hosts_or_own_ports && !reading.matching.has_problems {
         let flaw = Flaw::new(
             "needs match.hosts, because browsers would ask for a certificate at every host",
         );
         findings.add(
             &settings.at,
-            flaw.code(ProblemCode::Missing).hint("name the hosts that need one"),
+            flaw.code(ProblemCode::Missing).hint("name the hosts that need one, or a named port"),
         );
     }
     settings.require("ca", findings);

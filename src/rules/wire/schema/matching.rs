@@ -4,7 +4,7 @@
 //! alternative.
 
 use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
-use tradewind_model::rule::ports::{PORT_NAME_FORM, PORTS_PER_RULE, is_port_name};
+use tradewind_model::rule::ports::{DEFAULT_PORT, PORT_NAME_FORM, PORTS_PER_RULE, is_port_name};
 use tradewind_model::rule::{Alternative, HostPattern};
 use tradewind_routing::matching::captures;
 
@@ -54,7 +54,9 @@ pub(super) fn read(
         }
         matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
     }
-    matching.for_filters.has_hosts = !matching.hosts.is_empty();
+    let has_own_ports =
+        !matching.ports.is_empty() && matching.ports.iter().all(|it| it != DEFAULT_PORT);
+    matching.for_filters.has_hosts_or_own_ports = !matching.hosts.is_empty() || has_own_ports;
     matching.for_filters.only_prefixes = data.tree("match").is_some_and(may_ask_for_prefixes);
     matching.for_filters.has_problems = findings.count() > known_problems;
     if matching.alternatives.is_empty() {

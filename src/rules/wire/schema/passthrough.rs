@@ -159,6 +159,13 @@ mod tests {
             (&port, json!([plain]), "tcp", "valid"),
             (&port, json!([secured]), "tcp", "valid"),
             (&host, json!([secured, { "clientCertificate": { "ca": ca } }]), "tcp", "valid"),
+            (&port, json!([secured, { "clientCertificate": { "ca": ca } }]), "tcp", "valid"),
+            (
+                &json!({ "ports": ["ssh", "default"] }),
+                json!([{ "clientCertificate": { "ca": ca } }]),
+                "http",
+                "needs match.hosts",
+            ),
             (&host, json!([plain]), "tcp", "names no host"),
             (&json!({}), json!([secured]), "tcp", "takes a whole port"),
             (&json!({ "ports": ["ssh", "default"] }), json!([plain]), "tcp", "takes a whole port"),
