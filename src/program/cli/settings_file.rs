@@ -279,6 +279,7 @@ mod tests {
                     "500",
                     "'1s'",
                     "'secret=a/b,group=c'",
+                    "'ssh=:2222'",
                 ];
                 let is_set = |value: &&str| source(value) == Some(ValueSource::CommandLine);
                 assert!(values.iter().any(is_set), "{name} of {}", role.get_name());
