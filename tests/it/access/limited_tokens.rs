@@ -102,8 +102,8 @@ fn a_limited_token_takes_no_host_and_no_rule_of_others() {
     let replaces_bank = rule(&cluster, "bank", "eu.shop.example", "a");
     for place in [&[][..], &["--node", &node]] {
         by_prefix.may_not(&[&["apply", "-f", &takes_mail], place].concat(), "hosts of mail");
-        by_host.may_not(&[&["apply", "-f", &replaces_bank], place].concat(), "other hosts");
-        by_host.may_not(&[&["rule", "delete", "bank"], place].concat(), "other hosts");
+        by_host.may_not(&[&["apply", "-f", &replaces_bank], place].concat(), "port or host");
+        by_host.may_not(&[&["rule", "delete", "bank"], place].concat(), "port or host");
         for shop in [&by_prefix, &by_host] {
             shop.may(&[&["apply", "-f", &own], place].concat());
             shop.may(&[&["rule", "delete", "shop-eu"], place].concat());
