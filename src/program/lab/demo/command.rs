@@ -100,14 +100,15 @@ fn remove(directory: &Path) {
 
 /// Checks what the demo shows: steering, propagation, no failed request.
 async fn verify(fleet: &Fleet) -> Result<(), Failure> {
-    let begun = Instant::now();
-    let is_steered = || fleet.sent() >= ENOUGH && fleet.local_share() >= 0.9;
-    while !is_steered() && begun.elapsed() < Duration::from_secs(15) {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    // A busy machine answers few requests, which says nothing about where they go.
+    if !becomes_true(LOAD_TIMEOUT, || fleet.sent() >= ENOUGH).await {
+        let failure = Failure::not_met(format!("only {} requests were answered", fleet.sent()));
+        return Err(failure.next("raise --rate, or try again when the machine is less busy"));
     }
+    let is_steered = becomes_true(STEERING_TIMEOUT, || fleet.local_share() >= 0.9).await;
     let share = 100.0 * fleet.local_share();
     say!("steering   {share:.0} % of requests are answered in their own region");
-    if !is_steered() {
+    if !is_steered {
         return Err(Failure::not_met("requests do not go to the nearest target"));
     }
     let client = Client::connect(&fleet.orchestrator_url(), None).await?;
@@ -120,6 +121,15 @@ async fn verify(fleet: &Fleet) -> Result<(), Failure> {
     say!("failures   {failures} of {} requests", fleet.sent());
     let failed = || Failure::not_met(format!("{failures} requests failed"));
     if failures > 0 { Err(failed().evidence(fleet.reason())) } else { Ok(()) }
+}
+
+async fn becomes_true(within: Duration, claim: impl Fn() -> bool) -> bool {
+    let waiting = async {
+        while !claim() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(within, waiting).await.is_ok()
 }
 
 fn status_text(status: &Value) -> String {
@@ -158,3 +168,6 @@ fn status_text(status: &Value) -> String {
 
 /// Requests after which the shares of the targets are meaningful.
 const ENOUGH: u64 = 200;
+/// How long those requests may take, and how long the nodes may then need to find the nearest targets.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
+const STEERING_TIMEOUT: Duration = Duration::from_secs(15);
