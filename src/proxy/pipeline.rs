@@ -30,8 +30,8 @@ use crate::phases::auth::state::AuthState;
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::phases::{
     access, acme, admission, affinity, auth, compress, edit_response, error_page, keep_alive,
-    local, observe, passthrough, preconditions, purge, rate_limit, ready, redirect, refusal,
-    relayed, rewrite, route, sticky,
+    local, mirror, observe, passthrough, preconditions, purge, rate_limit, ready, redirect,
+    refusal, relayed, rewrite, route, sticky,
 };
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
@@ -146,6 +146,8 @@ impl Pipeline {
         // After authentication, because a template may use the name of the user.
         rewrite::apply(exchange)?;
         local::answer_without_targets(exchange)?;
+        local::abort(exchange)?;
+        mirror::send_copies(exchange);
         affinity::set_hash_key(exchange);
         sticky::read_cookie(exchange);
         preconditions::restore_tags(exchange);

@@ -6,7 +6,8 @@
 //! all rules: call them where blocking is allowed.
 //!
 //! A rule that adds to a pool gets its traffic, and one that uses a pool reaches its targets. So a token
-//! with any limit needs the pool for both. It also needs each named port of its rules.
+//! with any limit needs the pool for both. It also needs each named port of its rules. Mirrored requests
+//! bypass the protection of the rule that gets them, so the token must be allowed to change that rule.
 
 use std::collections::BTreeSet;
 
@@ -38,13 +39,18 @@ pub fn refuse_changes(
              allows that"
         ));
     }
-    let mut ports = written
-        .clone()
-        .flat_map(|data| NamedHosts::of_versions(data).pop())
-        .flat_map(|named| named.ports);
+    let named =
+        Vec::from_iter(written.clone().flat_map(|data| NamedHosts::of_versions(data).pop()));
+    let mut ports = named.iter().flat_map(|it| &it.ports);
     if let Some(port) = ports.find(|port| !identity.has_port(port)) {
         return Some(format!(
             "{identity} may not write rules for the port {port}: a token with --port {port} allows that"
+        ));
+    }
+    let mirrors: BTreeSet<String> = named.into_iter().flat_map(|it| it.mirrors).collect();
+    if let Some(id) = mirrors.iter().find(|id| !identity.may_write(id)) {
+        return Some(format!(
+            "{identity} may not mirror to rule {id}: a token that may change that rule allows it"
         ));
     }
     if identity.has_all_hosts() {
@@ -70,9 +76,10 @@ pub fn refuse_changes(
         hosts.extend(newest.patterns);
     }
     if !identity.has_unclaimed_hosts() {
-        let changed: BTreeSet<&RuleId> = changes.iter().map(|(id, _)| id).collect();
+        let mut changed: BTreeSet<&str> = changes.iter().map(|(id, _)| id.as_str()).collect();
+        changed.extend(mirrors.iter().map(String::as_str));
         let foreign =
-            rules.find(|(id, data)| changed.contains(id) && !has_hosts_of(identity, data));
+            rules.find(|(id, data)| changed.contains(id.as_str()) && !has_hosts_of(identity, data));
         if let Some((id, _)) = foreign {
             let own = scope(identity);
             return Some(format!(
@@ -351,6 +358,22 @@ mod tests {
             let refused =
                 is_refused_beside(&further, &[UNCLAIMED], "shop-eu", Some(&for_host(written)));
             assert_eq!(refused, expected, "{written} beside {action} for {named}");
+        }
+    }
+
+    #[test]
+    fn a_limited_token_mirrors_only_to_rules_that_it_may_change() {
+        for (hosts, receiver, expected) in [
+            (&[][..], "shop-mail", false),
+            (&[], "bank", true),
+            (&["*.shop.example"], "shop-eu", false),
+            (&["*.shop.example"], "shop-mail", true),
+        ] {
+            let data = format!(
+                "match: {{ hosts: [a.shop.example] }}, targets: ['http://10.0.0.1'], \
+                 filters: [{{ mirror: {{ rule: {receiver} }} }}]"
+            );
+            assert_eq!(is_refused(hosts, "shop-a", Some(&data)), expected, "{hosts:?} {receiver}");
         }
     }
 }

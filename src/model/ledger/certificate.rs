@@ -22,6 +22,9 @@ pub const MANUAL_SOURCE: &str = "upload";
 /// What follows the prefix of a `sync` in the source of its `--default-certificate`. No name of a
 /// Secret has an underscore.
 pub const DEFAULT_SOURCE: &str = "secret/_default";
+/// The name under which a certificate without DNS names is uploaded for all hosts. The token of every `sync`
+/// allows it.
+pub const LAST_DEFAULT_NAME: &str = "default.owner.invalid";
 
 /// A record about certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,6 +12,9 @@ use crate::rule::{ClientScheme, Filter, FilterSettings, Rule, Target, TargetAddr
 /// The value of `via` for a target that is reached through a relay only while it cannot be reached directly.
 pub const VIA_FALLBACK: &str = "fallback";
 
+/// The `Redirect::port` that stands for `keepPort`. No rule can name this port.
+pub const REQUESTED_PORT: u16 = 0;
+
 /// The later fields of a rule or site, as it gives them itself.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleExtensions {

@@ -218,7 +218,8 @@ fn plan(
             begins: pair.begins,
             ends: pair.ends,
         };
-        let is_self_signed = pair.is_self_signed;
+        // Browsers accept neither, so the fleet still orders a certificate for the name.
+        let is_self_signed = pair.is_self_signed || pair.names.is_empty();
         let upload = Upload { certificate, source: source.clone(), generation, is_self_signed };
         let version = known.map_or(0, |known| known.version);
         let body = Body::Live(encode_upload(&upload, team.as_deref().unwrap_or_default()));

@@ -59,9 +59,12 @@ pub(super) async fn put(
     }
     let (names, patterns) = read_names(&names)?;
     Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
-    let pair = CertificatePair::of_der(chain, key);
+    let mut pair = CertificatePair::of_der(chain, key);
+    if source == MANUAL_SOURCE {
+        pair = pair.and_then(CertificatePair::with_names);
+    }
     let pair = pair.map_err(|why| Status::invalid_argument(format!("the certificate {why}")))?;
-    if let Some(name) = names.iter().find(|name| !pair.covers(name)) {
+    if let Some(name) = names.iter().find(|name| !pair.names.is_empty() && !pair.covers(name)) {
         let why = format!("the certificate is for {}, and not for {name}", pair.names.join(", "));
         return Err(Status::invalid_argument(why));
     }

@@ -14,6 +14,7 @@ pub mod histogram;
 pub mod json_text;
 pub mod logs;
 pub mod metric_text;
+pub mod mirror_counters;
 pub mod otlp;
 pub mod prefetch;
 pub(crate) mod protection_counters;

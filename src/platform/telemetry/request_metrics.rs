@@ -13,6 +13,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::refusal::{Refusals, StatusClasses};
 
+use super::mirror_counters::MirrorCounters;
 use super::tunnel_counters::TunnelCounters;
 use crate::telemetry::cache_counters::{self, ReasonCounts};
 use crate::telemetry::cuts::Cuts;
@@ -66,6 +67,7 @@ pub struct RequestMetrics {
     pub unstored: ReasonCounts,
     pub cuts: Cuts,
     pub tunnels: TunnelCounters,
+    pub mirrors: MirrorCounters,
     options: MetricOptions,
     tallies: Mutex<Vec<Arc<Tally>>>,
     /// Requests that no rule matched, and those refused before routing.
@@ -299,6 +301,7 @@ impl RequestMetrics {
         self.unstored.write(out);
         self.cuts.write(out);
         self.tunnels.write(out);
+        self.mirrors.write(out);
         self.collected_refusals().write(out);
         let together = self.together();
         write_target_connections(&together, out);

@@ -2,6 +2,7 @@
 //!
 //! Of several certificates for a name the valid one that lasts longest is used. An expired one is
 //! used only where no other covers the name, and a self-signed upload only where no other valid one does.
+//! An upload without DNS names comes after all others.
 //!
 //! They are read from PEM files, and again when these change. Where a file is not valid its last
 //! valid certificate stays in use, and other files are not affected. The fleet may have further
@@ -20,7 +21,7 @@ use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ProducesTickets, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tradewind_model::ledger::certificate::{DEFAULT_SOURCE, Upload};
+use tradewind_model::ledger::certificate::{DEFAULT_SOURCE, LAST_DEFAULT_NAME, Upload, covers};
 use tradewind_model::lock::Locked;
 
 use crate::tls::certificate_request::CertificateRequest;
@@ -175,7 +176,7 @@ impl Certificates {
 
     /// Whether a certificate has this name, which is in lower case.
     pub fn covers(&self, name: &str) -> bool {
-        self.current.load().with_name(name).next().is_some()
+        self.current.load().covering(name).next().is_some()
     }
 
     /// Whether the fleet orders certificates when clients ask for them.
@@ -310,12 +311,10 @@ impl Identity {
     /// certificate covers the name, or the client got the default one and no other covers the name
     /// either (RFC 9110, section 15.5.20). The name of the handshake stays allowed when it gets a certificate.
     pub fn serves(&self, host: &str) -> bool {
-        let covers = self.certificate.names.iter().any(|name| match name.strip_prefix("*.") {
-            Some(suffix) => host.split_once('.').is_some_and(|(_, rest)| rest == suffix),
-            None => name == host,
-        });
+        let mut names = self.certificate.names.iter().chain(&self.certificate.only_for);
+        let is_covered = names.any(|name| covers(name, host));
         let has_no_other = || self.current.load().with_name(host).next().is_none();
-        covers || !self.matched && (self.requested_name() == Some(host) || has_no_other())
+        is_covered || !self.matched && (self.requested_name() == Some(host) || has_no_other())
     }
 }
 
@@ -347,9 +346,15 @@ impl CertificateSet {
         of_files.chain(all.filter(|index| *index >= self.of_files))
     }
 
+    /// Those of them that have the name themselves.
+    fn covering(&self, name: &str) -> impl Iterator<Item = usize> {
+        self.with_name(name).filter(|index| !self.all[*index].is_nameless_upload())
+    }
+
     /// The certificate for a name: the first that is valid, or else the first.
     fn find(&self, name: &str, now: u64) -> Option<usize> {
-        self.first_valid(self.with_name(name), now).or_else(|| self.with_name(name).next())
+        let first = || self.covering(name).chain(self.with_name(name)).next();
+        self.first_valid(self.covering(name), now).or_else(first)
     }
 
     /// The first of these that is valid. A placeholder counts only if no other one is.
@@ -366,9 +371,10 @@ impl CertificateSet {
 
     /// The certificate for clients that request no name, or an unknown one.
     fn default(&self, now: u64) -> Option<usize> {
-        let mut allowed = (0..self.all.len()).filter(|index| self.all[*index].may_be_default);
+        let mut all = (0..self.all.len()).filter(|index| self.all[*index].may_be_default);
+        let mut allowed = all.clone().filter(|index| !self.all[*index].is_nameless_upload());
         let valid = allowed.clone().find(|index| self.all[*index].is_valid(now));
-        let first = valid.or_else(|| allowed.next())?;
+        let first = valid.or_else(|| allowed.next()).or_else(|| all.next())?;
         let name = self.all[first].selected_for().first();
         let preferred = name.and_then(|name| self.find(name, now));
         Some(preferred.filter(|index| self.all[*index].may_be_default).unwrap_or(first))
@@ -411,6 +417,10 @@ impl Certificate {
         self.only_for.as_ref().map_or(self.names.as_slice(), std::slice::from_ref)
     }
 
+    fn is_nameless_upload(&self) -> bool {
+        self.only_for.is_some() && self.names.is_empty()
+    }
+
     fn is_valid(&self, now: u64) -> bool {
         (self.begins..=self.expires).contains(&now)
     }
@@ -444,10 +454,13 @@ impl Certificate {
     }
 
     /// Limits it to the name for which it was uploaded. The certificate of a Secret becomes the default
-    /// only with `--default-certificate`, or a team would have it served for the hosts of others.
+    /// only with `--default-certificate`, or a team would have it served for the hosts of others. One
+    /// without names claims no host, so it may be the last default.
     pub fn limited_to(self, upload: &Upload) -> Certificate {
         let only_for = Some(upload.name().to_owned());
-        let may_be_default = upload.is_manual() || upload.source.ends_with(DEFAULT_SOURCE);
+        let may_be_default = upload.is_manual()
+            || upload.source.ends_with(DEFAULT_SOURCE)
+            || self.names.is_empty() && upload.name() == LAST_DEFAULT_NAME;
         Certificate { only_for, may_be_default, is_placeholder: upload.is_self_signed, ..self }
     }
 }
@@ -612,5 +625,33 @@ mod tests {
         assert!(connection.serves("shop.example") && connection.serves("blog.example"));
         certificates.set_fleet(&["first.example", "shop.example", "blog.example"].map(issued));
         assert!(connection.serves("shop.example") && !connection.serves("blog.example"));
+    }
+
+    #[test]
+    fn an_upload_without_names_comes_after_every_other_certificate() {
+        let nameless = |name: &str| {
+            let only_for = Some(name.to_owned());
+            let may_be_default = name == LAST_DEFAULT_NAME;
+            Arc::new(Certificate {
+                names: Vec::new(),
+                only_for,
+                may_be_default,
+                ..self_signed().unwrap()
+            })
+        };
+        let all =
+            [nameless("a.shop.example"), nameless(LAST_DEFAULT_NAME), issued("*.shop.example")];
+        let certificates = Certificates::of_fleet();
+        let chosen = |name| {
+            let chosen = certificates.choose(name).unwrap().certificate;
+            all.iter().position(|it| Arc::ptr_eq(it, &chosen)).unwrap()
+        };
+        let names = [Some("a.shop.example"), Some("blog.example"), None];
+        certificates.set_fleet(&all[..2]);
+        assert_eq!(names.map(chosen), [0, 1, 1]);
+        assert!(certificates.choose(names[0]).unwrap().serves("a.shop.example"));
+        assert!(!certificates.covers("a.shop.example"), "one may still be ordered");
+        certificates.set_fleet(&all);
+        assert_eq!(names.map(chosen), [2, 2, 2]);
     }
 }

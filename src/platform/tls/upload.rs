@@ -18,7 +18,7 @@ pub struct CertificatePair {
     pub chain: Vec<Bytes>,
     /// In DER.
     pub key: Bytes,
-    /// Its DNS names in lower case, sorted; there is at least one.
+    /// Its DNS names in lower case, sorted. An old certificate names its host only in its subject.
     pub names: Vec<String>,
     pub begins: WallTime,
     pub ends: WallTime,
@@ -43,9 +43,6 @@ impl CertificatePair {
         let mut names = certificate.dns_names();
         names.sort_unstable();
         names.dedup();
-        if names.is_empty() {
-            return Err(CertificateError::NoNames);
-        }
         let (begins, ends) = certificate.validity();
         let is_self_signed = certificate.is_self_issued();
         let private = PrivateKeyDer::try_from(key.to_vec()).map_err(|_| CertificateError::NoKey)?;
@@ -60,6 +57,11 @@ impl CertificatePair {
             ends: time(ends),
             is_self_signed,
         })
+    }
+
+    /// Refuses a certificate without DNS names.
+    pub fn with_names(self) -> Result<CertificatePair, CertificateError> {
+        if self.names.is_empty() { Err(CertificateError::NoNames) } else { Ok(self) }
     }
 
     /// Whether clients accept it for this host, or for all hosts of this wildcard.

@@ -21,4 +21,4 @@ pub(super) mod upgrade;
 pub(super) mod url;
 pub(super) mod worker;
 
-pub(crate) use request::{Exchange, OutgoingUrl};
+pub(crate) use request::{Exchange, Mirrored, OutgoingUrl};

@@ -94,6 +94,9 @@ enum Role {
     Client,
     /// Both, for a request of this node to an auth service.
     Subrequest,
+    /// Like `Fetch`, for the copy of a request. It does not count towards `--max-requests`, and no
+    /// shutdown waits for it.
+    Mirror,
     /// Neither: it only collects what happens to one attempt of a hedged request.
     Attempt,
 }
@@ -167,6 +170,14 @@ impl RequestRecorder {
         let own = RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), parts, true);
         own.role.set(role);
         own
+    }
+
+    /// The recorder of a copy that a `mirror` filter sends.
+    pub(crate) fn for_mirror(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
+        let activity = Rc::new(Activity::new());
+        let copy = RequestRecorder::new(&self.worker, &activity, parts, Instant::now());
+        copy.role.set(Role::Mirror);
+        copy
     }
 
     /// The recorder of an attempt that may outlive this request.
@@ -371,7 +382,7 @@ impl RequestRecorder {
     pub(crate) fn respond(&self, status: StatusCode) {
         let mut record = self.record.borrow_mut();
         record.status = status.as_u16();
-        if self.is_omitted.get() || self.role.get() == Role::Fetch {
+        if self.is_omitted.get() || matches!(self.role.get(), Role::Fetch | Role::Mirror) {
             return;
         }
         if self.from.get().is_some() {

@@ -21,7 +21,7 @@ use tradewind_rules::filters::{
     ActiveFilters, Coding, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
 };
 
-use super::client::Client;
+use super::client::{Client, Gateway};
 use super::forwarded;
 use super::grpc::Call;
 use super::parent::ParentRequest;
@@ -32,11 +32,13 @@ use super::upgrade::UpgradeRequest;
 use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
 use crate::routes::active::ActiveRoute;
+use crate::transport::body_copy::BodyCopy;
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers::{REQUEST_ID, TrustedForwarding};
 use crate::transport::received_stream::Interim;
+use crate::transport::replay::Replay;
 
 /// One request. The first group of fields is known from the start; phases fill in the others.
 pub(crate) struct Exchange {
@@ -58,6 +60,10 @@ pub(crate) struct Exchange {
     /// Whether the cache has made the request, see `for_fetch`.
     pub(crate) is_fetch: bool,
 
+    /// Present if this is the copy of a request, see `for_mirror`.
+    pub(crate) mirrored: Option<Rc<Mirrored>>,
+    /// The copies of its body that mirrors wait for.
+    pub(crate) body_copies: Vec<BodyCopy>,
     /// The request id that this node generated, because the client sent none.
     pub(crate) generated_id: Option<HeaderValue>,
     pub(crate) trace: Option<Rc<RequestTrace>>,
@@ -99,6 +105,13 @@ pub(crate) struct Exchange {
     pub(crate) head_timeout: Duration,
     /// By when the whole response has to be complete.
     pub(crate) deadline: Option<Instant>,
+}
+
+/// What the copy of a request has from its original.
+pub(crate) struct Mirrored {
+    /// The fields that the targets of the original get, without Host.
+    pub(crate) fields: HeaderMap,
+    pub(crate) body: Option<Replay>,
 }
 
 /// The path, query and Host that a target receives.
@@ -152,6 +165,8 @@ impl Exchange {
             call,
             is_subrequest: false,
             is_fetch: false,
+            mirrored: None,
+            body_copies: Vec::new(),
             generated_id: None,
             trace: None,
             stored_url: StoredUrl::default(),
@@ -192,6 +207,26 @@ impl Exchange {
         subrequest
     }
 
+    /// The copy of this request with this head, for the targets of `route`. It shares nothing with the
+    /// client's connection, and its timeouts begin now.
+    pub(crate) fn for_mirror(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
+        let recorder = self.recorder.for_mirror(&parts);
+        let gateway = Gateway { ended_tls: self.scheme() == "https", ..self.client.gateway() };
+        let client = Rc::new(Client::new(self.client.address(), None, gateway));
+        let mut copy = Exchange {
+            trusted: self.trusted.clone(),
+            is_subrequest: true,
+            generated_id: self.generated_id.clone(),
+            stored_url: self.stored_url.clone(),
+            outgoing: self.outgoing.clone(),
+            added_headers: self.added_headers.clone(),
+            input: route.payload.policy.filters.input(&self.match_input(&self.url()), None),
+            ..Exchange::new(self.worker.clone(), client, recorder, parts, ClientBody::Empty)
+        };
+        copy.set_route(route);
+        copy
+    }
+
     /// A copy of a request without a body that has passed all phases, which the cache sends to a
     /// target. It may outlive the request, and its timeout for the response head begins now.
     pub(crate) fn for_fetch(&self) -> Exchange {
@@ -209,6 +244,7 @@ impl Exchange {
             trusted: self.trusted.clone(),
             generated_id: self.generated_id.clone(),
             trace: self.trace.clone(),
+            mirrored: self.mirrored.clone(),
             stored_url: self.stored_url.clone(),
             route: self.route.clone(),
             prefix: self.prefix,

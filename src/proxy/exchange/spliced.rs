@@ -16,7 +16,7 @@ use crate::transport::splice::upload::SplicedUpload;
 /// Begins to splice the body of the request, if it may be.
 #[inline]
 pub(crate) fn upload(exchange: &Exchange, body: &RequestBody) -> Option<Box<SplicedUpload>> {
-    if !body.is_from_client() {
+    if !body.may_be_spliced() {
         return None;
     }
     let splicing = splicing(exchange, body.size_hint().exact()?)?;

@@ -25,13 +25,12 @@ use crate::transport::{headers, unused_body};
 /// Sends the request to the targets of its rule, and returns the response with its body still on
 /// the way.
 pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
-    let body = exchange.body.take().unwrap_or(ClientBody::Empty);
+    let progress = Progress::new(exchange.worker.clock, exchange.begun());
+    let mut body = take_body(exchange, &progress)?;
     let Exchange { worker, recorder, .. } = &*exchange;
     let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
-    let progress = Progress::new(worker.clock, exchange.begun());
-    let mut body = request_body(route, exchange, body, &progress)?;
     let mut now = recorder.begun_at();
-    if !body.is_end_stream() && !recorder.is_limit_reached() {
+    if !body.is_end_stream() && exchange.mirrored.is_none() && !recorder.is_limit_reached() {
         // Boxed, as most requests have no body.
         body = Box::pin(take_in(body, exchange, route.payload.policy.buffering.request)).await?;
         now = worker.clock.now();
@@ -111,6 +110,21 @@ fn prepare(
     if retries.allows_timeout(now) {
         attempt.limit_trial(now);
     }
+}
+
+/// The body of the client, with the copies that mirrors wait for; or else that of such a copy.
+#[inline]
+fn take_body(exchange: &mut Exchange, progress: &Rc<Progress>) -> Result<RequestBody, Failure> {
+    let body = exchange.body.take().unwrap_or(ClientBody::Empty);
+    if let Some(copy) = exchange.mirrored.as_ref().and_then(|it| it.body.as_ref()) {
+        return Ok(RequestBody::again(copy.clone(), progress));
+    }
+    let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
+    let mut body = request_body(route, exchange, body, progress)?;
+    if !exchange.body_copies.is_empty() {
+        body.copy_to(std::mem::take(&mut exchange.body_copies));
+    }
+    Ok(body)
 }
 
 /// The body as it is read for targets, with its limits.

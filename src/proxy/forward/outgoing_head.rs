@@ -1,6 +1,6 @@
 //! The head of a request as its target sees it, in HTTP/1.1 and in HTTP/2.
 
-use http::header::{CONTENT_LENGTH, HeaderMap, HeaderValue, MAX_FORWARDS, TE, TRAILER};
+use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, MAX_FORWARDS, TE, TRAILER};
 use http::{Method, Request};
 use http_body::Body;
 
@@ -8,6 +8,7 @@ use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::grpc_retry;
 use crate::forward::target_path::TargetPath;
+use crate::routes::active::RouteTargets;
 use crate::transport::body::RequestBody;
 use crate::transport::headers::{Fields, Hop};
 use crate::transport::{headers, parent_headers, relay_headers};
@@ -43,6 +44,11 @@ impl TargetAttempt<'_> {
         } else {
             None
         };
+        if let Some(mirrored) = &exchange.mirrored {
+            let host = exchange.outgoing.host.as_ref().or(own.as_ref());
+            host.into_iter().for_each(|host| out.add(&HOST, host));
+            return mirrored.fields.iter().for_each(|(name, value)| out.add(name, value));
+        }
         let traceparent = exchange.trace.as_ref().and_then(|trace| trace.traceparent());
         if let TargetPath::Relayed = self.path {
             let host = exchange.outgoing.host.as_ref().or(own.as_ref());
@@ -70,6 +76,11 @@ impl TargetAttempt<'_> {
         }
         let filters = &self.route.payload.policy.filters.request;
         exchange.edit(filters, &mut out);
+        for (group, edits) in filters.applying(&exchange.input).filter_map(|it| it.for_group()) {
+            if self.route.target(self.index).group.as_deref() == Some(group) {
+                edits.edit(&mut out, &exchange.received());
+            }
+        }
         if let Some(fields) = self.relay_fields(exchange) {
             // Neither a filter nor authentication may say where the request goes.
             relay_headers::remove_all(&mut out);
@@ -112,7 +123,7 @@ impl TargetAttempt<'_> {
     }
 }
 
-/// The fields that any target of the rule would receive, for the cache.
+/// The fields that any target of the rule would receive, for the cache and for mirrors.
 pub(crate) fn outgoing_fields(exchange: &Exchange) -> HeaderMap {
     let mut out = HeaderMap::with_capacity(exchange.parts.headers.len() + 8);
     write_fields(exchange, None, None, &mut out);

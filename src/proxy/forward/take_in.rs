@@ -16,7 +16,7 @@ use crate::transport::body::{BodyError, RequestBody};
 use crate::transport::buffers::Held;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
-use crate::transport::replay::Replay;
+use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 
 /// For how long more of a body is awaited.
 enum WaitFor {
@@ -87,8 +87,6 @@ async fn receive(
     Ok(body.repeated(received.holding(held)))
 }
 
-/// What each piece of a body takes besides its bytes.
-const PIECE_OVERHEAD: usize = 128;
 /// Bodies up to this size are received before a target is chosen.
 const SHORT: u64 = 64 << 10;
 /// After which a body of unknown length does not count as short.

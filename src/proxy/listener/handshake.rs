@@ -109,6 +109,12 @@ async fn with_client(
         certificates.wait_for(name.as_deref()).await;
     }
     let identity = certificates.and_then(|all| all.choose(name.as_deref()));
+    if let Some(name) = &name
+        && is_unknown(name, identity.as_ref(), port, &worker.routes.load())
+    {
+        outcomes.handshake(name, false);
+        return Err(io::Error::new(io::ErrorKind::NotFound, format!("no rule takes {name}")));
+    }
     let has_certificate = identity.as_ref().is_some_and(|identity| !identity.is_fallback());
     if !has_certificate {
         static LOGGED: std::sync::Once = std::sync::Once::new();
@@ -141,6 +147,17 @@ async fn with_client(
     let chain =
         asks.then(|| ClientChain::new(stream.get_ref().1.peer_certificates().unwrap_or_default()));
     Ok(Handshake::Secured(Secured { stream, identity, chain, is_tcp }))
+}
+
+/// Whether a port that routes connections by their server name has nothing for this one. The connection is
+/// then closed without an alert, as if the node did not speak TLS itself.
+fn is_unknown(name: &str, identity: Option<&Identity>, port: &Port, routes: &Routes) -> bool {
+    let is_useful = |identity: &Identity| {
+        routes.takes_requests(port.name)
+            || routes.passthrough(port.name, identity.requested_name()).is_some()
+            || port.name.is_none() && identity.suits(Some(name))
+    };
+    port.serves_tls && routes.takes_connections(port.name) && !identity.is_some_and(is_useful)
 }
 
 /// What the rules of a port demand of a handshake.

@@ -48,7 +48,11 @@ pub(crate) fn decide(
     // The filter is newer than the connection, so it applies only to the next handshake.
     let is_outdated = failure.is_some_and(Failure::needs_own_handshake)
         && exchange.client.server_name() == Some(&exchange.url().authority.host);
-    let reconnects = is_outdated || ends_for_drain(exchange, response.status());
+    // A port without rules may be given to another use, which its former clients must not reach.
+    let is_vacant = failure == Some(Failure::NoRoute)
+        && exchange.client.port.is_some()
+        && !exchange.worker.routes.load().takes_requests(exchange.client.port);
+    let reconnects = is_outdated || is_vacant || ends_for_drain(exchange, response.status());
     if version >= Version::HTTP_2 {
         if reconnects {
             activity.set_goes_away();

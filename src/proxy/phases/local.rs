@@ -2,6 +2,7 @@
 
 use http::header::ALLOW;
 use http::{Method, Response, request};
+use rand::RngExt;
 use tradewind_model::rule::Action;
 use tradewind_platform::telemetry::request_record::Outcome;
 use tradewind_rules::filters::vary_by_templates;
@@ -55,6 +56,17 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
             Failure::NoTarget.into()
         }
     })
+}
+
+/// Fails the share of the requests that the filter `abort` gives.
+#[inline]
+pub(crate) fn abort(exchange: &Exchange) -> Result<(), Failure> {
+    match exchange.filters().and_then(|it| it.abort.applying(&exchange.input).next()) {
+        Some(share) if exchange.worker.rng.borrow_mut().random_bool(*share) => {
+            Err(Failure::Aborted)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Turns the reply of a phase into the result of the request.

@@ -12,6 +12,7 @@ pub(super) mod error_page;
 pub mod explain;
 pub(super) mod keep_alive;
 pub(super) mod local;
+pub(super) mod mirror;
 pub(super) mod observe;
 pub(super) mod passthrough;
 pub(super) mod preconditions;

@@ -1,5 +1,5 @@
-//! Redirects, as `requestRedirect` of HTTPRoute has them (Gateway API); only the port of the
-//! request is not kept for another host.
+//! Redirects, as `requestRedirect` of HTTPRoute has them (Gateway API). For another host, the port of
+//! the request is kept only with `keepPort`.
 //!
 //! A redirect to the requested URL would be a loop, so such a rule is passed over if another one takes
 //! the request.
@@ -10,6 +10,7 @@ use std::fmt::Write;
 use http::header::{HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::{Action, PathRewrite, Redirect};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::Matched;
@@ -163,7 +164,10 @@ impl<'r> Location<'r> {
             let same = rule.host.is_none() && scheme == url.scheme;
             url.authority.port().filter(|_| same)
         };
-        let port = rule.port.or(named).or_else(received);
+        let port = match rule.port {
+            Some(REQUESTED_PORT) => url.authority.port(),
+            given => given.or(named).or_else(received),
+        };
         // `*` asks about the host itself (RFC 9112, section 3.2.4), and is no path.
         let sent = if url.uri.path() == "*" { "/" } else { url.uri.path() };
         let received = url.uri.query();

@@ -17,6 +17,7 @@ use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::cuts::{self, Cut};
+use crate::transport::body_copy::BodyCopy;
 use crate::transport::client_body::ClientBody;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
@@ -54,6 +55,7 @@ struct Received {
     body: ClientBody,
     watch: Watch,
     progress: Rc<Progress>,
+    copies: Vec<BodyCopy>,
 }
 
 /// The progress of an exchange: of its request's body, for the task that waits for the response,
@@ -240,7 +242,12 @@ impl RequestBody {
         } else {
             progress.may_pile_up.set(body.size_hint().lower() > LARGE_BODY_BYTES);
             let watch = Watch::new(timeouts, named);
-            Source::Client(Box::new(Received { body, watch, progress: progress.clone() }))
+            Source::Client(Box::new(Received {
+                body,
+                watch,
+                progress: progress.clone(),
+                copies: Vec::new(),
+            }))
         };
         Ok(RequestBody { replay: None, source, room, progress })
     }
@@ -282,9 +289,16 @@ impl RequestBody {
         RequestBody { replay: Some(Box::new(copy)), ..RequestBody::empty(progress) }
     }
 
-    /// Whether its rest is read from the client.
-    pub(crate) fn is_from_client(&self) -> bool {
-        matches!(self.source, Source::Client(_))
+    /// Gives these copies everything that is read from the client.
+    pub(crate) fn copy_to(&mut self, copies: Vec<BodyCopy>) {
+        if let Source::Client(received) = &mut self.source {
+            received.copies = copies;
+        }
+    }
+
+    /// Whether its rest is read from the client, and only the target needs it.
+    pub(crate) fn may_be_spliced(&self) -> bool {
+        matches!(&self.source, Source::Client(received) if received.copies.is_empty())
     }
 
     /// The progress of its exchange.
@@ -367,7 +381,7 @@ impl Body for RequestBody {
             }
             body.replay = None;
         }
-        let Received { body: received, watch, .. } = match &mut body.source {
+        let Received { body: received, watch, copies, .. } = match &mut body.source {
             Source::Empty => return Poll::Ready(None),
             Source::Own(bytes) => {
                 body.progress.whole.set(true);
@@ -403,9 +417,15 @@ impl Body for RequestBody {
             }));
         }
         let broken = matches!(frame, Some(Err(_)));
+        if !copies.is_empty()
+            && let Some(frame) = &frame
+        {
+            *copies = copies.drain(..).filter_map(|copy| copy.add(frame.as_ref().ok()?)).collect();
+        }
         if !broken && (ends(&frame) || received.is_end_stream()) && !progress.is_complete() {
             progress.whole.set(true);
             progress.ended.set(Some(progress.clock.now()));
+            copies.drain(..).for_each(BodyCopy::complete);
             progress.wake();
         }
         Poll::Ready(frame)

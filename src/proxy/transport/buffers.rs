@@ -52,7 +52,15 @@ impl Default for Buffers {
 impl Held {
     /// Takes so many bytes more; false if they are not left.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
-        let more = self.buffers.hold(bytes);
+        self.join(self.buffers.hold(bytes))
+    }
+
+    /// The same within the limit of `hold_for_long`.
+    pub(crate) fn grow_for_long(&mut self, bytes: usize) -> bool {
+        self.join(self.buffers.hold_for_long(bytes))
+    }
+
+    fn join(&mut self, more: Option<Held>) -> bool {
         more.map(|mut more| self.bytes += std::mem::take(&mut more.bytes)).is_some()
     }
 }

@@ -76,6 +76,8 @@ pub enum Failure {
     Denied(StatusCode),
     /// The same without a response: the connection is closed.
     Closed,
+    /// The request is among those that the filter `abort` fails.
+    Aborted,
     /// A defect in this proxy.
     Internal,
 }
@@ -129,7 +131,7 @@ impl Failure {
             Failure::PurgeDenied | Failure::CertificateRefused | Failure::Closed => {
                 StatusCode::FORBIDDEN
             }
-            Failure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Failure::Aborted | Failure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
@@ -177,7 +179,7 @@ impl Failure {
             | Failure::NoAllowedTarget
             | Failure::AuthUnavailable
             | Failure::NoRelay => "destination_unavailable",
-            Failure::ProtectionRejected => "proxy_configuration_error",
+            Failure::ProtectionRejected | Failure::Aborted => "proxy_configuration_error",
             Failure::NameUnknown => "dns_error",
             Failure::AddressRefused => "destination_ip_prohibited",
             Failure::ConnectRefused => "connection_refused",
@@ -237,6 +239,7 @@ impl Failure {
             Failure::Limited(_) => "too many requests; come again later",
             Failure::Denied(StatusCode::UNAUTHORIZED) => "the request needs valid credentials",
             Failure::Denied(_) | Failure::Closed => "the request is not allowed",
+            Failure::Aborted => "the rule fails a share of its requests",
             Failure::Internal => "the proxy has an internal error",
         }
     }

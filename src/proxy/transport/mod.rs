@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod body;
+pub(super) mod body_copy;
 pub mod buffers;
 pub(crate) mod client_body;
 pub(crate) mod cuts;

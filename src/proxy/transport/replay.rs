@@ -107,6 +107,9 @@ impl Replay {
 
 /// Bytes to keep of a body: as many as may wait in h2 for a target that reads nothing.
 const BYTES_MAX: usize = 64 << 10;
+/// What each piece of a body takes besides its bytes.
+pub(crate) const PIECE_OVERHEAD: usize = 128;
+
 /// Pieces to keep; each has a memory overhead.
 const PIECES_MAX: usize = 1 << 10;
 /// One more for so many bytes of a larger body.

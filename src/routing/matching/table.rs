@@ -209,6 +209,12 @@ impl<T> Table<T> {
         self.at(port).is_some_and(PortRules::takes_connections)
     }
 
+    /// Whether any rule of this port answers requests.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn takes_requests(&self, port: Option<&str>) -> bool {
+        self.at(port).is_some_and(PortRules::takes_requests)
+    }
+
     /// The settings of the rule that takes a whole connection; none if that carries HTTP.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn passthrough(

@@ -25,6 +25,7 @@ use super::coding::CompressResponse;
 use super::error_response::ReplaceError;
 use super::filter_input::FilterInput;
 use super::header_spelling::is_read_as;
+use super::mirror::Mirror;
 use super::received_request::ReceivedRequest;
 use super::source::FilterSource;
 use super::vary::{headers_in, vary_by};
@@ -42,6 +43,10 @@ pub struct ActiveFilters {
     pub auth: Stage<AuthMethod>,
     /// Change URL and Host when the rule is chosen: the first that applies.
     pub rewrite: Stage<Rewrite>,
+    /// The share of the requests that fails: the first that applies.
+    pub abort: Stage<f64>,
+    /// Send copies of requests elsewhere.
+    pub mirrors: Stage<Mirror>,
     /// Edit the head that a target receives, once it is complete.
     pub request: Stage<dyn EditHead>,
     /// Store responses and answer from the store: the first that applies.
@@ -90,6 +95,11 @@ pub(super) struct Step<T: ?Sized> {
 pub trait EditHead: Debug + Send + Sync {
     /// Edits the fields of this head; `request` is what the client sent.
     fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>);
+
+    /// A group of targets, and the edits that follow all others if one of these gets the request.
+    fn for_group(&self) -> Option<(&str, &dyn EditHead)> {
+        None
+    }
 
     /// The fields that it edits by their names.
     fn names(&self) -> Vec<HeaderName> {
@@ -296,6 +306,18 @@ impl Activation<'_> {
     pub(super) fn rewrite(&mut self, does: Arc<Rewrite>) {
         let step = self.step(does);
         self.filters.rewrite.0.push(step);
+    }
+
+    /// It fails this share of the requests.
+    pub(super) fn abort(&mut self, share: f64) {
+        let step = self.step(Arc::new(share));
+        self.filters.abort.0.push(step);
+    }
+
+    /// It copies requests.
+    pub(super) fn mirror(&mut self, mirror: Mirror) {
+        let step = self.step(Arc::new(mirror));
+        self.filters.mirrors.0.push(step);
     }
 
     /// It edits heads of requests.

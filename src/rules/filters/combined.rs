@@ -47,6 +47,8 @@ impl ActiveFilters {
             auth,
             limits: most_specific_first(answering, |filters| &filters.limits),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
+            abort: most_specific_first(&levels, |filters| &filters.abort),
+            mirrors: most_specific_first(&levels, |filters| &filters.mirrors),
             request: edits(&levels, |filters| &filters.request),
             cache: most_specific_first(&levels, |filters| &filters.cache),
             response: edits(&levels, |filters| &filters.response),
@@ -71,7 +73,8 @@ impl ActiveFilters {
     pub fn for_connections(mut self) -> ActiveFilters {
         let limits = std::mem::take(&mut self.limits);
         let auth = std::mem::take(&mut self.auth);
-        ActiveFilters { limits, auth, ..self.only_access() }
+        let abort = std::mem::take(&mut self.abort);
+        ActiveFilters { limits, auth, abort, ..self.only_access() }
     }
 
     /// The filters that protect, without the others.

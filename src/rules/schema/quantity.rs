@@ -166,6 +166,12 @@ impl Percent {
     }
 }
 
+/// A share from 0 to 1 as the nearest percentage that rules can have. Only 0 becomes `0%`.
+pub fn show_share(share: f64) -> String {
+    let least = if share > 0.0 { 1.0 } else { 0.0 };
+    format!("{}%", (share * 10_000.0).round().clamp(least, 10_000.0) / 100.0)
+}
+
 impl Normal for Percent {
     fn normal(&self) -> Cow<'_, str> {
         let (whole, part) = (self.0 / 100, self.0 % 100);

@@ -11,6 +11,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::limits::{
     FIELD_VALUE_BYTES, HEADER_NAME_BYTES, HOST_BYTES, LABEL_BYTES, PATH_BYTES,
 };
+use tradewind_model::rule::pool::{POOL_NAME_BYTES, PoolName};
 use tradewind_model::rule::{ClientScheme, HostPattern};
 use tradewind_routing::matching::matcher;
 
@@ -139,6 +140,25 @@ impl Normal for RuleId {
     fn normal(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.as_str())
     }
+}
+
+impl Normal for PoolName {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.as_str())
+    }
+}
+
+/// Reads the name of a pool.
+pub(crate) fn pool_name(text: &str) -> Result<PoolName, Flaw> {
+    PoolName::parse(text).ok_or_else(|| {
+        let flaw = Flaw::new(format!("{} is not the name of a pool", quoted(text)));
+        match PoolName::parse(&text.to_ascii_lowercase()) {
+            Some(name) => flaw.hint(format!("did you mean \"{name}\"?")),
+            None => flaw.hint(format!(
+                "1 to {POOL_NAME_BYTES} of a-z, 0-9 and, inside, any of \"-_./\", such as prod/shop"
+            )),
+        }
+    })
 }
 
 impl Normal for ClientScheme {

@@ -39,6 +39,7 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (1, "targets[].", "idleTimeout via", Never, Applies),
     (6, "targets[].", "pool priority leaving", Never, Applies),
     (1, "redirect.", "hostTemplate pathTemplate", Never, Refused),
+    (18, "redirect.", "keepPort", Never, Refused),
 ];
 
 /// The fields that are newer than their filter, whose `Kind` has their other facts.

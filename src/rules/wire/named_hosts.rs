@@ -27,6 +27,8 @@ pub struct NamedHosts {
     pub ports: Vec<String>,
     /// Whether it is a TCP rule without hosts, which shares its ports with no other rule.
     pub takes_whole_ports: bool,
+    /// The ids of the rules whose targets get copies of its requests.
+    pub mirrors: Vec<String>,
 }
 
 impl NamedHosts {
@@ -54,6 +56,7 @@ impl NamedHosts {
             is_site: data.site.is_some(),
             ports,
             takes_whole_ports,
+            mirrors: data.filters.into_iter().filter_map(|it| Some(it.mirror?.rule)).collect(),
         }
     }
 }

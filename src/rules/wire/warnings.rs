@@ -24,6 +24,7 @@ pub fn warnings(data: &[u8]) -> Vec<Problem> {
     let Ok(data) = proto::RuleData::decode(data) else { return Vec::new() };
     balance::check(&data, &mut warnings);
     unused_hedge(&data, &mut warnings);
+    unknown_groups(&data, &mut warnings);
     let timeouts = data.timeouts.unwrap_or_default();
     let retry = data.retry.unwrap_or_default();
     unreachable_limits(&timeouts, &mut warnings);
@@ -113,6 +114,20 @@ fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
         return;
     };
     warnings.push(warning("retry/hedge", detail, Some(hint)));
+}
+
+/// `groupHeaders` for targets that the rule does not have. A site has no targets of its own.
+fn unknown_groups(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
+    for (index, filter) in data.filters.iter().enumerate() {
+        if let Some(proto::GroupHeaders { group, pool, .. }) = &filter.group_headers
+            && data.site.is_none()
+            && !data.targets.iter().any(|target| target.group == *group && target.pool == *pool)
+        {
+            let detail = format!("no entry of targets has the group or pool {group}{pool}");
+            let at = format!("filters/{index}/groupHeaders");
+            warnings.push(warning(&at, detail, Some("correct the name")));
+        }
+    }
 }
 
 /// A limit that was given; `0s` is none.

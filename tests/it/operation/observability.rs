@@ -12,8 +12,9 @@ use serde_json::json;
 use crate::harness::{Fleet, eventually, free_ports, http, ok};
 
 /// Documented metrics that have samples only after an event that does not happen here.
-const RARE: [&str; 10] = [
+const RARE: [&str; 11] = [
     // No connection is passed through here. The tests of passthrough read it.
+    "tradewind_mirrored_requests_total",
     "tradewind_passed_connections",
     // A peer or an orchestrator sends something that is not believed.
     "tradewind_verification_failures_total",

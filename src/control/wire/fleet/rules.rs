@@ -9,6 +9,7 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::network::Party;
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
+use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
@@ -218,7 +219,7 @@ fn destination(redirect: &Redirect) -> String {
     if is_elsewhere {
         url.push_str(host.or(redirect.host.as_deref()).unwrap_or("{host}"));
     }
-    if let Some(port) = redirect.port {
+    if let Some(port) = redirect.port.filter(|port| *port != REQUESTED_PORT) {
         url.push_str(&format!(":{port}"));
     }
     url.push_str(match &redirect.path {

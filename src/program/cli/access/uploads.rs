@@ -265,7 +265,8 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
         Some(key) => CertificateFiles::read_with_key(file, key),
         None => CertificateFiles::read(file).map_err(|why| why.at(file)),
     };
-    CertificatePair::of_files(&files.map_err(unusable)?).map_err(|why| {
+    let pair = CertificatePair::of_files(&files.map_err(unusable)?);
+    pair.and_then(CertificatePair::with_names).map_err(|why| {
         let next = match why {
             CertificateError::NoKey => Some("or name the file with the key: --key FILE"),
             CertificateError::NoCertificate(_) => {

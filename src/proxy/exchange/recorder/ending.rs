@@ -166,7 +166,7 @@ impl RequestRecorder {
                 exchanges.ended(response_class);
             }
         }
-        if self.role.get() == Role::Fetch {
+        if matches!(self.role.get(), Role::Fetch | Role::Mirror) {
             return;
         }
         let (relay, from) = (self.relay.take(), self.from.get());
@@ -213,8 +213,10 @@ impl RequestRecorder {
 impl Drop for RequestRecorder {
     fn drop(&mut self) {
         self.leave_limit();
-        if self.role.get() == Role::Attempt {
-            return;
+        match self.role.get() {
+            Role::Attempt => return,
+            Role::Mirror => return self.finish(),
+            _ => {}
         }
         let now = Instant::now();
         self.worker.metrics.in_flight.add(-1);

@@ -20,7 +20,7 @@ use super::targets::{self, ExplainedTarget};
 use crate::exchange::OutgoingUrl;
 use crate::forward::hedge;
 use crate::phases::rewrite::{Rewriting, check_published, rewritten_within_protection};
-use crate::phases::{redirect, rewrite_protection};
+use crate::phases::{mirror, redirect, rewrite_protection};
 use crate::routes::active::{RouteTargets, RouteTraffic};
 use crate::transport::failure::Failure;
 use crate::transport::headers;
@@ -91,6 +91,32 @@ pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) ->
             }
         }
     })
+}
+
+/// The first `abort` that applies. It decides only if it fails every request.
+pub(super) fn abort(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    let mut filters = request.filters().abort.sourced(&request.input);
+    let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return Ok(()) };
+    let step = request.described(filter.source);
+    if *filter.does >= 1.0 {
+        return Err(step.refuses("abort", Failure::Aborted));
+    }
+    trace.steps.push(step);
+    Ok(())
+}
+
+/// The `mirror` filters. Only a node is known to have all rules.
+pub(super) fn mirrors(request: &Routed<'_>, trace: &mut Trace) {
+    for filter in request.filters().mirrors.sourced(&request.input) {
+        if !request.applies(&filter, trace) {
+            continue;
+        }
+        let mut step = request.described(filter.source);
+        if request.node.is_some() && mirror::receiver(request.routes, filter.does).is_none() {
+            step.text = format!("copies nothing: no rule {} forwards requests", filter.does.rule);
+        }
+        trace.steps.push(step);
+    }
 }
 
 /// The answer of a `ready` rule, which only a node knows.

@@ -40,6 +40,9 @@ pub(super) fn edit_headers(request: &Routed<'_>, stage: &Stage<dyn EditHead>, tr
     // Filters with templates have a further step, which only adds `Vary`.
     for same in steps.chunk_by(|one, next| one.source == next.source) {
         let source = same[0].source;
+        if same[0].does.for_group().is_some() && request.applies(&same[0], trace) {
+            trace.steps.push(request.described(source));
+        }
         let (Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits)) =
             request.filter(source).parts().0
         else {

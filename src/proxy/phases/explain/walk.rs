@@ -249,7 +249,11 @@ fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let rewritten = forwarding::rewrite(request, trace)?;
     // Phase: local::answer_without_targets
     forwarding::answer_without_targets(request, trace)?;
+    // Phase: local::abort
+    forwarding::abort(request, trace)?;
     // These end no request.
+    // Phase: mirror::send_copies
+    forwarding::mirrors(request, trace);
     // Phase: affinity::set_hash_key
     // Phase: sticky::read_cookie
     // Phase: preconditions::restore_tags

@@ -13,7 +13,7 @@ mod idle_connections;
 mod impatient_clients;
 mod key_exchange;
 mod lingering;
-mod passthrough;
+pub(super) mod passthrough;
 mod ports;
 mod proxy_protocol;
 mod tcp;

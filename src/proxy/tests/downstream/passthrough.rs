@@ -36,7 +36,7 @@ struct Shop {
     wardrobe: Wardrobe,
 }
 
-pub(super) fn rule(data: &Value) -> Rule {
+pub(crate) fn rule(data: &Value) -> Rule {
     rule_data_from_json("rule", data).unwrap().rule
 }
 
@@ -496,4 +496,19 @@ fn a_connection_and_its_bytes_are_counted_while_it_is_open_and_not_again_at_its_
     shop.record();
     assert!(shows("passed_connections", 0) && shows("request_body_bytes_total", hello.len()));
     assert_eq!([reported(), reported()], [vec![0], vec![]]);
+}
+
+#[test]
+fn a_port_that_only_passes_connections_closes_those_for_other_names_without_an_alert() {
+    let mut shop = Shop::start(|_, _| {});
+    let answers = |shop: &Shop| {
+        let mut client = shop.bed.client();
+        client.write_all(&shop.hello("unknown.test")).unwrap();
+        client.read(&mut [0]).is_ok_and(|read| read == 1)
+    };
+    assert!(answers(&shop), "a rule for requests may take it");
+    let setup =
+        Setup { certificates: Some(shop.wardrobe.certificates.clone()), ..Setup::default() };
+    shop.bed = Bed::set_up(rule(&passing(closed_port())), setup);
+    assert!(!answers(&shop));
 }

@@ -264,3 +264,14 @@ fn a_filter_that_redirects_to_https_stays_at_a_named_port() {
         assert_eq!(field(&ask(bed.client_at(port), "/", host), "location").unwrap(), expected);
     }
 }
+
+#[test]
+fn a_port_without_rules_keeps_no_connection_for_its_next_use() {
+    let matching = json!({ "ports": ["used"], "hosts": [HOSTS[0]] });
+    let setup = Setup { ports: &["used=127.0.0.1:0", "vacant=127.0.0.1:0"], ..Setup::default() };
+    let bed = Bed::set_up(rule(&json!({ "match": matching, "respond": {} })), setup);
+    for (port, connection) in [("vacant", Some("close")), ("used", None), ("default", None)] {
+        let head = ask(bed.client_at(port), "/", HOSTS[1]);
+        assert_eq!((status(&head), field(&head, "connection")), (404, connection), "{port}");
+    }
+}

@@ -39,6 +39,9 @@ fn example(kind: &str, rng: &mut ChaCha8Rng) -> Value {
         "basicAuth" => json!({ "usersFile": "staff" }),
         "forwardAuth" => json!({ "rule": "auth", "path": "/" }),
         "jwt" => json!({ "keysFile": "keys", "issuer": "a", "audience": ["a"] }),
+        "mirror" => json!({ "rule": "copy" }),
+        "abort" => json!({ "percent": "1%" }),
+        "groupHeaders" => json!({ "group": "canary", "remove": [header()] }),
         "rewrite" => json!({ "path": "/a" }),
         "requestHeaders" | "responseHeaders" => {
             json!({ "set": [{ "name": header(), "value": "1" }], "remove": [header()] })
@@ -173,6 +176,10 @@ fn running(filters: &ActiveFilters, levels: &[Level], path: &str) -> Vec<Effect>
     if matches!(levels[0].rule.action, Action::Forward(_)) {
         sources.extend(applying(&filters.rewrite, input).next());
         sources.extend(applying(&filters.cache, input).next());
+        sources.extend(applying(&filters.abort, input).next());
+        sources.extend(applying(&filters.mirrors, input));
+        let for_groups = |it: &FilterSource| entry(it)["groupHeaders"].is_object();
+        sources.extend(applying(&filters.request, input).filter(for_groups));
         edits.extend(filters.request.sourced(input));
     }
     let mut effects: Vec<Effect> = sources.into_iter().map(|source| effect(source, "")).collect();

@@ -44,6 +44,8 @@ fn a_redirect_keeps_the_port_of_the_request_with_its_scheme_and_host_only() {
         (json!({ "scheme": "https", "port": 8443 }), "http://shop/x", "https://shop:8443/x"),
         (json!({ "host": "new:81" }), "https://shop:8443/x", "https://new:81/x"),
         (json!({ "host": "new:81", "port": 82 }), "http://shop/x", "http://new:82/x"),
+        (json!({ "host": "new", "keepPort": true }), "http://shop:81/x", "http://new:81/x"),
+        (json!({ "host": "new", "keepPort": true }), "https://shop/x", "https://new/x"),
         // None with another scheme or host.
         (json!({ "scheme": "https" }), "http://shop:8080/x", "https://shop/x"),
         (json!({ "scheme": "https", "host": "new" }), "https://shop:8443/x", "https://new/x"),

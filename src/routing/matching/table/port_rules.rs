@@ -44,6 +44,10 @@ impl<T> PortRules<T> {
         !self.whole_port.is_empty() || !self.by_server_name.is_empty()
     }
 
+    pub(super) fn takes_requests(&self) -> bool {
+        ![&self.hosts, &self.ready, &self.maintenance].into_iter().all(Hosts::is_empty)
+    }
+
     /// The rule that takes the whole connection. One with hosts does so unless a rule for HTTPS has a more
     /// specific pattern.
     pub(super) fn for_connection(

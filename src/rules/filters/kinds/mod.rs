@@ -1,5 +1,6 @@
 //! The filters that rules can have, a file for each, and what several of them share.
 
+pub mod abort;
 pub(super) mod access;
 pub mod access_log;
 pub(super) mod basic_auth;
@@ -10,7 +11,9 @@ pub(super) mod compression;
 pub(super) mod cors;
 pub(super) mod errors;
 pub(super) mod forward_auth;
+pub mod group_headers;
 pub(super) mod jwt;
+pub mod mirror;
 pub mod passthrough;
 pub(super) mod rate_limit;
 pub(super) mod redirect;
@@ -39,8 +42,11 @@ pub static KINDS: &[Kind] = &[
     forward_auth::KIND,
     jwt::KIND,
     rewrite::KIND,
+    abort::KIND,
     client_headers::KIND,
     request_headers::KIND,
+    group_headers::KIND,
+    mirror::KIND,
     cache::KIND,
     target_tls::KIND,
     passthrough::KIND,

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::{Filter, PathRewrite, Redirect};
 use tradewind_routing::matching::matcher::MatchInput;
 
@@ -69,6 +70,11 @@ pub(crate) fn read_redirect(
     let scheme = section.read("scheme", text::client_scheme, findings);
     let host = section.read("host", url_templates::fixed_host, findings);
     let port = section.whole("port", 1..=u32::from(u16::MAX), findings);
+    let keeps_port = section.only_true("keepPort", findings).is_some();
+    if keeps_port && port.is_some() {
+        let detail = "only one of port, keepPort may be given";
+        findings.note(&section.pointer_to("keepPort"), ProblemCode::Conflict, detail);
+    }
     let path = section.read("path", redirect_path, findings).map(PathRewrite::Whole);
     let prefix = section.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);
     let status = section.whole("status", 0..=u32::MAX, findings);
@@ -81,7 +87,9 @@ pub(crate) fn read_redirect(
     Redirect {
         scheme: scheme.map(|scheme| scheme.as_str().to_owned()),
         host,
-        port: port.and_then(|port| u16::try_from(port).ok()),
+        port: port
+            .and_then(|port| u16::try_from(port).ok())
+            .or(keeps_port.then_some(REQUESTED_PORT)),
         path: path.or(prefix),
         status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(302),
         templates,

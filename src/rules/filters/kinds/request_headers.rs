@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tradewind_model::rule::Filter;
+use tradewind_model::rule::{Filter, HeaderEdits};
 
 use super::header_edits::{self, ActiveEdits};
 use crate::filters::active::Activation;
@@ -30,6 +30,15 @@ fn read(
     reading: &mut Reading<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
+    Some(Filter::RequestHeaders(read_edits(settings, reading, findings)))
+}
+
+/// Reads the edits, and refuses those that no request may have.
+pub(super) fn read_edits(
+    settings: &mut Section<'_>,
+    reading: &Reading<'_>,
+    findings: &mut Findings,
+) -> HeaderEdits {
     let edits = header_edits::read(settings, reading.matching, findings);
     if edits.security {
         let flaw = Flaw::new("these headers are for responses").code(ProblemCode::Conflict);
@@ -42,7 +51,7 @@ fn read(
             findings.note(&at, ProblemCode::Invalid, detail);
         }
     }
-    Some(Filter::RequestHeaders(edits))
+    edits
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {

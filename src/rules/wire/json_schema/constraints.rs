@@ -44,6 +44,9 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         "BasicAuth" => json!({ "anyOf": each_required(&["users", "usersFile"]) }),
         "Redirect" | "Rewrite" => json!({ "minProperties": 1 }),
         "ForwardAuth" => json!({ "required": ["rule", "path"] }),
+        "Mirror" => json!({ "required": ["rule"] }),
+        "GroupHeaders" => one_of(&["group", "pool"]),
+        "Abort" => json!({ "required": ["percent"] }),
         "RememberBy" => json!({
             "required": ["identityHeader"],
             "anyOf": each_required(&["cookies", "headers"]),
@@ -68,7 +71,9 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
 /// The keywords for the value of a field, or for each item of its list.
 pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
     Some(match (message.name.as_str(), field.name.as_str()) {
-        ("Rule", "id") | ("ForwardAuth", "rule") | ("Ready", "rules") => pattern(RULE_ID),
+        ("Rule", "id") | ("ForwardAuth" | "Mirror", "rule") | ("Ready", "rules") => {
+            pattern(RULE_ID)
+        }
         ("Timeouts", _)
         | ("Target", "latencyHint" | "idleTimeout")
         | ("ActiveHealth", "interval" | "timeout")
@@ -77,10 +82,11 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         | ("Cache", "ttl" | "staleIfError" | "staleWhileRevalidate" | "errorTtl")
         | ("Cors" | "Sticky", "maxAge")
         | ("ForwardAuth", "remember") => pattern(DURATION),
-        ("Buffering", _) | ("Limits", "maxRequestBody") | ("Compression", "minSize") => {
-            pattern(SIZE)
-        }
-        ("RetryBudget", "percent") | ("Outlier", "maxEjected") | ("Balance", "spillBelow") => {
+        ("Buffering", _)
+        | ("Limits", "maxRequestBody")
+        | ("Compression", "minSize")
+        | ("Mirror", "maxBody") => pattern(SIZE),
+        (_, "percent") | ("Outlier", "maxEjected") | ("Balance", "spillBelow") => {
             pattern(PERCENTAGE)
         }
         ("PathMatch", "prefix" | "exact")
@@ -91,7 +97,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("ForwardAuth", "signInUrl") => pattern(r"^(/|(https?|\{scheme\})://)"),
         ("Match", "ports") => pattern("^[a-z][-a-z0-9]{0,62}$"),
         ("RateLimit", "rate") => pattern(RATE),
-        ("Pool", "name") | ("Target", "pool") => pattern(POOL_NAME),
+        ("Pool", "name") | ("Target" | "GroupHeaders", "pool") => pattern(POOL_NAME),
         ("Target", "url") => pattern(TARGET_URL),
         (_, "scheme") => words_in_any_case(&["http", "https"]),
         ("Target", "protocol") => words_in_any_case(&["http/1.1"]),
@@ -110,7 +116,10 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
             "maximum": 599,
         }),
         ("ErrorPage", "statuses") => error_status_or(&["4xx", "5xx"]),
-        ("HashKey", "clientIp") | ("ActiveHealth", "tcp") | ("TargetTls", "insecureSkipVerify") => {
+        ("HashKey", "clientIp")
+        | ("ActiveHealth", "tcp")
+        | ("Redirect", "keepPort")
+        | ("TargetTls", "insecureSkipVerify") => {
             json!({ "const": true })
         }
         ("Redirect", "status") => json!({ "enum": [301, 302, 303, 307, 308] }),

@@ -3,23 +3,15 @@
 //! A pool rule has targets and nothing else. An entry of `targets` that names a pool has only the
 //! settings that apply to the pool as a whole.
 
-use std::borrow::Cow;
-
 use tradewind_model::limits::TARGET_WEIGHT;
-use tradewind_model::rule::pool::{Home, POOL_NAME_BYTES, POOLS_PER_RULE, PoolEntry, PoolName};
+use tradewind_model::rule::pool::{Home, POOLS_PER_RULE, PoolEntry, PoolName};
 
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
-use crate::schema::section::{Normal, Section};
+use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::section::Section;
 use crate::schema::text;
 
 /// The highest value of `priority`.
 const MAX_PRIORITY: u32 = 7;
-
-impl Normal for PoolName {
-    fn normal(&self) -> Cow<'_, str> {
-        Cow::Borrowed(self.as_str())
-    }
-}
 
 /// Reads the name in `pool`, and refuses every field beside it except `targets`.
 pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<PoolName> {
@@ -30,7 +22,7 @@ pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<Po
     }
     let mut section = data.section("pool", findings)?;
     section.require("name", findings);
-    section.read("name", pool_name, findings)
+    section.read("name", text::pool_name, findings)
 }
 
 /// Refuses what a target of a pool cannot have.
@@ -72,7 +64,7 @@ pub(super) fn add_entry(
     let weight = target.whole("weight", 0..=TARGET_WEIGHT, findings).unwrap_or(1);
     let priority = target.whole("priority", 0..=MAX_PRIORITY, findings);
     let priority = priority.and_then(|priority| u8::try_from(priority).ok()).unwrap_or(0);
-    let Some(name) = target.read("pool", pool_name, findings) else { return };
+    let Some(name) = target.read("pool", text::pool_name, findings) else { return };
     if entries.iter().any(|entry| entry.name == name) {
         let detail = format!("the rule uses the pool {name} already");
         findings.note(&target.pointer_to("pool"), ProblemCode::Duplicate, detail);
@@ -89,18 +81,6 @@ pub(super) fn home(data: &mut Section<'_>, findings: &mut Findings) -> Option<Ho
     let region = |name: &str| text::label(name).map(|name| name.to_ascii_lowercase());
     let region = data.read("home", region, findings)?;
     Some(Home { region: region.into(), is_here: false })
-}
-
-fn pool_name(text: &str) -> Result<PoolName, Flaw> {
-    PoolName::parse(text).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not the name of a pool", quoted(text)));
-        match PoolName::parse(&text.to_ascii_lowercase()) {
-            Some(name) => flaw.hint(format!("did you mean \"{name}\"?")),
-            None => flaw.hint(format!(
-                "1 to {POOL_NAME_BYTES} of a-z, 0-9 and, inside, any of \"-_./\", such as prod/shop"
-            )),
-        }
-    })
 }
 
 #[cfg(test)]

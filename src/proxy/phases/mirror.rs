@@ -1,0 +1,143 @@
+//! Sends copies of a request to the targets of other rules, each in a task of its own.
+//!
+//! Invariant: the request never waits for a copy. A copy that would exceed a limit is counted and dropped.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::HeaderMap;
+use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
+use http_body::Body;
+use http_body_util::BodyExt;
+use rand::RngExt;
+use tokio::time::timeout;
+use tradewind_model::reports::outcome::RequestOutcome;
+use tradewind_platform::telemetry::mirror_counters::{MirrorResult, RunningCopy};
+use tradewind_rules::filters::Mirror;
+
+use crate::exchange::{Exchange, Mirrored, outcome};
+use crate::forward::attempts;
+use crate::forward::outgoing_head::outgoing_fields;
+use crate::phases::{affinity, rewrite};
+use crate::routes::active::{ActiveRoute, RouteTraffic};
+use crate::routes::sites::Routes;
+use crate::transport::body_copy::{BodyCopy, CopiedBody};
+
+/// The copies that a rule gets at once from one node, unless it has `limits.maxInFlight`.
+const COPIES_PER_RULE: u32 = 256;
+/// The copies of a node at once. Each takes a connection.
+const COPIES_PER_NODE: usize = 2_048;
+/// No client ends a copy by leaving, so even an endless response has this limit.
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A copy that has not been sent yet.
+struct RequestCopy {
+    exchange: Exchange,
+    fields: HeaderMap,
+    body: Option<CopiedBody>,
+}
+
+/// Starts the copies that the filters of the request ask for.
+#[inline]
+pub(crate) fn send_copies(exchange: &mut Exchange) {
+    if let Some(route) = &exchange.route
+        && !route.payload.policy.filters.mirrors.is_empty()
+        && !exchange.upgrade.is_tunnel()
+    {
+        start(&route.clone(), exchange);
+    }
+}
+
+fn start(route: &ActiveRoute, exchange: &mut Exchange) {
+    let input = exchange.input.clone();
+    for mirror in route.payload.policy.filters.mirrors.applying(&input) {
+        if !exchange.worker.rng.borrow_mut().random_bool(mirror.share) {
+            continue;
+        }
+        let running = exchange.worker.metrics.mirrors.begin(&mirror.rule);
+        match RequestCopy::of(exchange, mirror, &running) {
+            Err(result) => running.end(result),
+            Ok(copy) => drop(tokio::task::spawn_local(async move {
+                let mut result = MirrorResult::Body;
+                // After the timeout, the result so far counts.
+                let _ = timeout(COPY_TIMEOUT, copy.send(&mut result)).await;
+                running.end(result);
+            })),
+        }
+    }
+}
+
+/// The rule that gets the copies, if it exists and its targets take requests.
+pub(super) fn receiver<'r>(routes: &'r Routes, mirror: &Mirror) -> Option<&'r Arc<ActiveRoute>> {
+    routes.route(&mirror.rule).filter(|it| it.forwards() && it.payload.policy.passthrough.is_none())
+}
+
+impl RequestCopy {
+    fn of(
+        original: &mut Exchange,
+        mirror: &Mirror,
+        running: &RunningCopy,
+    ) -> Result<RequestCopy, MirrorResult> {
+        let route = receiver(&original.worker.routes.load(), mirror).cloned();
+        let route = route.ok_or(MirrorResult::NoRule)?;
+        let limit = route.payload.policy.limits.max_in_flight.unwrap_or(COPIES_PER_RULE);
+        if running.at_rule() > limit as usize || running.at_node() > COPIES_PER_NODE {
+            return Err(MirrorResult::Busy);
+        }
+        let mut parts = original.parts.clone();
+        parts.headers.remove(EXPECT);
+        let mut body = None;
+        match (original.body.as_ref().filter(|it| !it.is_end_stream()), mirror.max_body) {
+            (None, _) => {}
+            (Some(_), None) => {
+                parts.headers.remove(CONTENT_LENGTH);
+                parts.headers.remove(TRANSFER_ENCODING);
+            }
+            (Some(own), Some(limit)) => {
+                let (copy, copied) = BodyCopy::of(own, limit, &original.worker.shedding.buffers)?;
+                original.body_copies.push(copy);
+                body = Some(copied);
+            }
+        }
+        let mut fields = outgoing_fields(original);
+        fields.remove(HOST);
+        fields.remove(EXPECT);
+        Ok(RequestCopy { exchange: original.for_mirror(parts, route), fields, body })
+    }
+
+    /// Sends it, and reads the response to its end, so that the connection is used again.
+    async fn send(self, result: &mut MirrorResult) -> Option<()> {
+        let RequestCopy { mut exchange, fields, body: awaited } = self;
+        let mut body = None;
+        if let Some(awaited) = awaited {
+            body = Some(awaited.await.ok()?.map_err(|why| *result = why).ok()?);
+            // The target has its whole time, however slow the upload was.
+            exchange = exchange.for_mirror(exchange.parts.clone(), exchange.route.clone()?);
+        }
+        *result = MirrorResult::Unanswered;
+        exchange.mirrored = Some(Rc::new(Mirrored { fields, body }));
+        if exchange.filters()?.rewrite.applying(&exchange.input).next().is_some() {
+            rewrite::apply(&mut exchange).ok()?;
+        }
+        affinity::set_hash_key(&mut exchange);
+        let (head, mut body) = attempts::forward(&mut exchange).await.ok()?.into_parts();
+        exchange.recorder.respond(head.status);
+        *result = result_of(outcome::of_head(head.status, &head.headers, exchange.call.is_some()));
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|_| *result = MirrorResult::Failed).ok()?;
+            if let (Some(trailers), Some(_)) = (frame.trailers_ref(), exchange.call) {
+                *result = result_of(outcome::of_grpc_status(trailers));
+            }
+        }
+        Some(())
+    }
+}
+
+fn result_of(outcome: RequestOutcome) -> MirrorResult {
+    match outcome {
+        RequestOutcome::Good => MirrorResult::Good,
+        RequestOutcome::Refused => MirrorResult::Refused,
+        RequestOutcome::Failed(_) | RequestOutcome::Abandoned => MirrorResult::Failed,
+    }
+}

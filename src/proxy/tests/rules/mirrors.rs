@@ -1,0 +1,134 @@
+//! The filter `mirror`: what the copy has, and that the original never notices it.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+
+use serde_json::{Value, json};
+
+use crate::tests::bed::{
+    Bed, Origin, PATIENCE, closed_port, echo, eventually, field, ok, read_until, silent, status,
+};
+use crate::tests::downstream::passthrough::rule;
+
+/// A rule that mirrors with these settings to the rule `copy`, which refuses all clients.
+fn bed(origin: &Origin, mut mirror: Value, receiver: SocketAddr) -> Bed {
+    mirror["rule"] = json!("copy");
+    let filters = json!([
+        { "access": { "deny": [{ "path": { "prefix": "/admin" } }] } },
+        { "requestHeaders": { "remove": ["x-user"] } },
+        { "rewrite": { "pathTemplate": "/v1{path}" } },
+        { "mirror": mirror },
+    ]);
+    let targets = [format!("http://{}", origin.address)];
+    let mut bed = Bed::start(rule(&json!({ "filters": filters, "targets": targets })));
+    let copy = json!({
+        "match": { "hosts": ["copy.invalid"] },
+        "filters": [
+            { "access": { "deny": [{ "path": { "prefix": "/" } }] } },
+            { "requestHeaders": { "set": [{ "name": "x-copy", "value": "1" }] } },
+        ],
+        "targets": [format!("http://{receiver}")],
+    });
+    assert!(bed.put("copy", rule(&copy)).is_empty());
+    bed
+}
+
+fn count(bed: &Bed, result: &str) -> u64 {
+    let name = format!("tradewind_mirrored_requests_total{{rule=\"copy\",result=\"{result}\"}} ");
+    bed.shown().lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).unwrap_or(0)
+}
+
+fn post(bed: &Bed, path: &str, body: &str) -> String {
+    let fields = format!("host: a\r\nx-user: me\r\ncontent-length: {}", body.len());
+    bed.raw(&format!("POST {path} HTTP/1.1\r\n{fields}\r\nconnection: close\r\n\r\n{body}"))
+}
+
+fn accept(listener: &TcpListener) -> TcpStream {
+    socket2::SockRef::from(listener).set_read_timeout(Some(PATIENCE)).unwrap();
+    listener.accept().unwrap().0
+}
+
+#[test]
+fn the_copy_is_the_request_that_the_target_gets_and_is_counted_apart() {
+    // The original of the larger body would be spliced without a mirror.
+    for size in [10, 900_000] {
+        let (origin, receiver) = (Origin::start(echo), TcpListener::bind("127.0.0.1:0").unwrap());
+        let bed = bed(&origin, json!({}), receiver.local_addr().unwrap());
+        assert_eq!(status(&post(&bed, "/admin", "secret")), 403);
+        let body = "0123456789".repeat(size / 10);
+        assert!(post(&bed, "/a?b", &body).ends_with(&body), "the mirror has not read anything yet");
+
+        let mut stream = accept(&receiver);
+        let (head, original) = (read_until(&mut stream, "\r\n\r\n").unwrap(), origin.next().1);
+        assert!(head.starts_with("POST /v1/a?b "), "{head}");
+        for name in ["host", "x-request-id", "x-forwarded-for", "content-length", "x-user"] {
+            assert_eq!(field(&head, name), field(&original, name), "{name}");
+        }
+        assert_eq!([&head, &original].map(|it| field(it, "x-copy")), [Some("1"), None]);
+        let mut copied = vec![0; size];
+        stream.read_exact(&mut copied).unwrap();
+        assert!(copied == body.as_bytes());
+        stream.write_all(b"HTTP/1.1 500 Bad\r\ncontent-length: 0\r\n\r\n").unwrap();
+        eventually("the copy is counted", || count(&bed, "failed") == 1);
+        assert!(!bed.shown().contains("tradewind_requests_total{rule=\"copy\""));
+    }
+}
+
+#[test]
+fn a_hanging_mirror_gets_a_limited_number_of_copies_and_delays_nothing() {
+    let (origin, receiver) = (Origin::start(ok), Origin::start(silent));
+    let mut bed = bed(&origin, json!({}), receiver.address);
+    let limited = json!({
+        "match": { "hosts": ["copy.invalid"] },
+        "limits": { "maxInFlight": 3 },
+        "targets": [format!("http://{}", receiver.address)],
+    });
+    bed.put("copy", rule(&limited));
+    (0..10).for_each(|_| assert_eq!(status(&bed.get()), 200));
+    assert_eq!(count(&bed, "busy"), 7);
+}
+
+#[test]
+fn a_dead_or_missing_mirror_fails_nothing() {
+    let origin = Origin::start(ok);
+    let mut bed = bed(&origin, json!({}), closed_port());
+    assert_eq!(status(&bed.get()), 200);
+    eventually("the copy has failed", || count(&bed, "unanswered") == 1);
+    bed.put("copy", rule(&json!({ "match": { "hosts": ["copy.invalid"] }, "respond": {} })));
+    assert_eq!((status(&bed.get()), count(&bed, "no_rule")), (200, 1));
+}
+
+#[test]
+fn a_body_is_copied_whole_or_not_at_all() {
+    let read_chunks = |head: &str, stream: &mut TcpStream| {
+        read_until(stream, "0\r\n\r\n").is_some() && ok(head, stream)
+    };
+    let (origin, receiver) = (Origin::start(read_chunks), Origin::start(echo));
+    let bed = bed(&origin, json!({ "maxBody": "1KiB" }), receiver.address);
+    let begun = |size: usize| {
+        let fields = "host: a\r\ntransfer-encoding: chunked\r\nconnection: close";
+        format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n{size:x}\r\n{}\r\n", "x".repeat(size))
+    };
+    let mut leaving = bed.client();
+    leaving.write_all(begun(5).as_bytes()).unwrap();
+    origin.next();
+    drop(leaving);
+    for size in [1_025, 1_024] {
+        assert_eq!(status(&bed.raw(&(begun(size) + "0\r\n\r\n"))), 200);
+    }
+    eventually("all are counted", || count(&bed, "body") == 2 && count(&bed, "good") == 1);
+    assert_eq!(field(&receiver.next().1, "content-length"), Some("1024"));
+    assert!(receiver.is_left_alone());
+}
+
+#[test]
+fn a_share_of_the_requests_is_copied_without_their_bodies() {
+    let (origin, receiver) = (Origin::start(echo), Origin::start(ok));
+    let mut bed = bed(&origin, json!({ "percent": "50%", "omitBody": true }), receiver.address);
+    (0..40).for_each(|_| assert!(post(&bed, "/", "body").ends_with("body")));
+    assert_eq!(field(&receiver.next().1, "content-length"), Some("0"));
+    // Without a receiver, each copy is counted before its original is answered.
+    bed.put("copy", rule(&json!({ "match": { "hosts": ["copy.invalid"] }, "respond": {} })));
+    (0..100).for_each(|_| drop(bed.get()));
+    assert!((20..80).contains(&count(&bed, "no_rule")));
+}

@@ -1,0 +1,51 @@
+//! What differs between the shares of a rule: `groupHeaders` and `abort`.
+
+use serde_json::{Value, json};
+
+use crate::tests::bed::{Bed, Origin, closed_port, field, ok, status};
+use crate::tests::downstream::passthrough::rule;
+
+fn track(value: &str) -> Value {
+    json!([{ "name": "x-track", "value": value }])
+}
+
+#[test]
+fn each_target_gets_the_headers_of_its_own_group_even_after_a_retry() {
+    let [stable, canary, pooled] = [(); 3].map(|()| Origin::start(ok));
+    let url = |origin: &Origin| format!("http://{}", origin.address);
+    let mut bed = Bed::start(rule(&json!({
+        "filters": [
+            { "groupHeaders": { "group": "canary", "set": track("canary") } },
+            { "groupHeaders": { "group": "dead", "set": track("dead") } },
+            { "groupHeaders": { "pool": "next", "remove": ["x-track"] } },
+            { "requestHeaders": { "set": track("any") } },
+        ],
+        "targets": [
+            { "url": url(&stable) },
+            { "url": url(&canary), "group": "canary" },
+            { "url": format!("http://{}", closed_port()), "group": "dead" },
+            { "pool": "next" },
+        ],
+    })));
+    bed.put("next", rule(&json!({ "pool": { "name": "next" }, "targets": [url(&pooled)] })));
+    (0..20).for_each(|_| assert_eq!(status(&bed.get()), 200));
+    for (origin, expected) in [(stable, Some("any")), (canary, Some("canary")), (pooled, None)] {
+        for (_, head) in std::iter::successors(Some(origin.next()), |_| origin.soon().ok()) {
+            assert_eq!(field(&head, "x-track"), expected);
+        }
+    }
+}
+
+#[test]
+fn a_share_of_the_requests_fails_without_reaching_a_target() {
+    for (percent, expected) in [("0%", 0..=0), ("50%", 20..=80), ("100%", 100..=100)] {
+        let origin = Origin::start(ok);
+        let bed = Bed::start(rule(&json!({
+            "filters": [{ "abort": { "percent": percent } }],
+            "targets": [format!("http://{}", origin.address)],
+        })));
+        let failed = (0..100).filter(|_| status(&bed.get()) == 500).count();
+        assert!(expected.contains(&failed), "{percent}: {failed}");
+        assert_eq!(std::iter::from_fn(|| origin.soon().ok()).count(), 100 - failed);
+    }
+}

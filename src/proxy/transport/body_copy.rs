@@ -1,0 +1,61 @@
+//! Keeps a copy of a request's body while that is read for its target.
+//!
+//! Invariant: the body never waits for its copy. A copy that finds no memory is given up.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body::{Body, Frame};
+use tokio::sync::oneshot::{Receiver, Sender, channel};
+use tradewind_platform::telemetry::mirror_counters::MirrorResult;
+
+use crate::transport::buffers::{Buffers, Held};
+use crate::transport::replay::{PIECE_OVERHEAD, Replay};
+
+/// A copy that is not complete yet.
+pub(crate) struct BodyCopy {
+    kept: Replay,
+    held: Held,
+    result: Sender<Result<Replay, MirrorResult>>,
+}
+
+/// The complete copy, or why there is none. It closes if the body is too large or breaks off.
+pub(crate) type CopiedBody = Receiver<Result<Replay, MirrorResult>>;
+
+impl BodyCopy {
+    /// Begins to copy a body of at most `limit` bytes.
+    pub(crate) fn of(
+        body: &impl Body,
+        limit: u64,
+        buffers: &Arc<Buffers>,
+    ) -> Result<(BodyCopy, CopiedBody), MirrorResult> {
+        if body.size_hint().lower() > limit {
+            return Err(MirrorResult::Body);
+        }
+        let held = buffers.hold_for_long(0).ok_or(MirrorResult::Busy)?;
+        let kept = Replay::up_to(body, usize::try_from(limit).unwrap_or(usize::MAX));
+        let (result, copied) = channel();
+        Ok((BodyCopy { kept, held, result }, copied))
+    }
+
+    /// Adds a frame; none if the copy is given up.
+    pub(crate) fn add(mut self, frame: &Frame<Bytes>) -> Option<BodyCopy> {
+        let copy = match frame.data_ref() {
+            Some(data) if !self.held.grow_for_long(data.len() + PIECE_OVERHEAD) => {
+                // The receiver may have stopped waiting.
+                drop(self.result.send(Err(MirrorResult::Busy)));
+                return None;
+            }
+            // A clone would keep the whole buffer of the connection in memory.
+            Some(data) => Frame::data(Bytes::copy_from_slice(data)),
+            None => Frame::trailers(frame.trailers_ref()?.clone()),
+        };
+        (self.kept.keep::<()>(&Some(Ok(copy))) && !self.result.is_closed()).then_some(self)
+    }
+
+    /// The body has ended.
+    pub(crate) fn complete(mut self) {
+        self.kept.keep::<()>(&None);
+        drop(self.result.send(Ok(self.kept.holding(self.held))));
+    }
+}

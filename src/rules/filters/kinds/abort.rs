@@ -1,0 +1,56 @@
+//! `abort`: fails a share of the requests, as the Gateway API demands for a backend that does not exist.
+
+use std::sync::Arc;
+
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use crate::filters::active::Activation;
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::schema::problems::Findings;
+use crate::schema::quantity::{Percent, show_share};
+use crate::schema::section::Section;
+
+pub const KIND: Kind = Kind {
+    name: "abort",
+    format: 18,
+    effect: Effect::Responds,
+    inheritance: Inheritance::MostSpecific,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::Applies,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
+
+/// The share of the requests, from 0 to 1.
+#[derive(Debug, PartialEq)]
+pub struct Abort(f64);
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    settings.require("percent", findings);
+    let percent = settings.read("percent", Percent::parse, findings)?;
+    Some(Filter::Other(Arc::new(Abort(percent.ratio()))))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(Abort(share)) = filter.settings() {
+        activation.abort(*share);
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    filter.settings().map(|Abort(share)| format!("fails {} of the requests", show_share(*share)))
+}
+
+impl FilterSettings for Abort {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+}
