@@ -27,6 +27,17 @@ pub struct Choices {
     /// The Gateways that `sync` has seen listening both at port 80 or 443 and at another port, as
     /// `NAMESPACE/NAME`. Their other ports may be private, even once they are the only ones.
     pub mixed_gateways: BTreeSet<String>,
+    /// Whether `sync` gives Gateways Services of their own, and follows the Gateway API where earlier
+    /// releases differ from it.
+    pub has_gateway_services: bool,
+    /// The Gateways with an address of their own. `mapped_listeners` has those ports that are assigned.
+    pub own_addresses: BTreeSet<String>,
+    /// Those of them whose published routes also stay at the ordinary ports.
+    pub still_shared: BTreeSet<String>,
+    /// The Gateways that lack an address which they ask for, with the reason and the message for their status.
+    pub missing_addresses: BTreeMap<String, (&'static str, String)>,
+    /// Whether mirrors are left out, because a second backend may not expect their requests.
+    pub ignores_mirrors: bool,
     /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
     pub nginx_config_map: Option<(String, String)>,
     /// Whether ingress-nginx runs without `--enable-ssl-passthrough`.
@@ -56,9 +67,10 @@ impl Choices {
         self.mapped_entry_points.values().chain(self.mapped_listeners.values()).any(Option::is_some)
     }
 
-    /// Whether `--map-listener` names the Gateway with this `NAMESPACE/NAME`.
+    /// Whether the Gateway with this `NAMESPACE/NAME` has its own address, or `--map-listener` names it.
     pub fn maps_gateway(&self, gateway: &str) -> bool {
-        self.mapped_listeners.keys().any(|(name, _)| name == gateway)
+        self.own_addresses.contains(gateway)
+            || self.mapped_listeners.keys().any(|(name, _)| name == gateway)
     }
 }
 

@@ -26,7 +26,9 @@ pub(super) fn refusing_rule(draft: &Draft, id: &str) -> Option<ParsedRule> {
         return None;
     }
     widen(&mut closed.alternatives);
-    closed.check(id).ok().or_else(|| Draft { alternatives: Vec::new(), ..closed }.check(id).ok())
+    closed.check(id).ok().or_else(|| {
+        Draft { alternatives: Vec::new(), exclusions: Vec::new(), ..closed }.check(id).ok()
+    })
 }
 
 /// Checks hosts and alternatives as the `match` of a rule.

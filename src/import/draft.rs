@@ -32,7 +32,11 @@ pub(crate) struct Draft {
     /// Sorted; none for all.
     pub(super) hosts: Vec<String>,
     pub(super) alternatives: Vec<Alternative>,
+    /// Conditions for the `not` of every alternative, which play no part in the order of routes.
+    pub(super) exclusions: Vec<Value>,
     pub(super) filters: Filters,
+    /// The settings of each `mirror` filter, and the targets of its rule, which has no id yet.
+    pub(super) mirrors: Vec<(Value, Draft)>,
     /// None if it is for requests.
     pub(super) carried: Option<Carried>,
     /// `targets`, `redirect`, `respond` or `site`, and settings beside it.
@@ -133,6 +137,16 @@ impl Draft {
         }
     }
 
+    fn with_exclusions(&self) -> Vec<Alternative> {
+        let mut alternatives = self.all_alternatives();
+        for alternative in alternatives.iter_mut().filter(|_| !self.exclusions.is_empty()) {
+            if let Value::Array(not) = alternative.entry("not").or_insert(json!([])) {
+                not.extend_from_slice(&self.exclusions);
+            }
+        }
+        alternatives
+    }
+
     /// The rule, checked like one from a file.
     pub(super) fn check(&self, id: &str) -> Result<ParsedRule, Problems> {
         let mut rules = rules_from_yaml_or_json(&self.document(id).to_string())?;
@@ -164,6 +178,9 @@ impl Draft {
                 !["clientHeaders", "passthrough", "tcp"].iter().any(|key| one.contains_key(*key))
             });
         }
+        for set in self.sets.iter().filter(|set| self.has_targets() && !set.active().is_empty()) {
+            set.add_headers("group", &set.name, &mut filters);
+        }
         if data.get("targets") == Some(&no_endpoints()) {
             // A health check would look the name up.
             remove_in(&mut data, "health", "active");
@@ -177,10 +194,10 @@ impl Draft {
         if !self.hosts.is_empty() {
             matching.insert("hosts".to_owned(), json!(self.hosts));
         }
-        let is_any =
-            self.alternatives.iter().any(Map::is_empty) || self.passes() && self.has_targets();
-        if !is_any && !self.alternatives.is_empty() {
-            matching.insert("any".to_owned(), json!(self.alternatives));
+        let alternatives = self.with_exclusions();
+        let is_any = alternatives.iter().any(Map::is_empty) || self.passes() && self.has_targets();
+        if !is_any {
+            matching.insert("any".to_owned(), json!(alternatives));
         }
         if !matching.is_empty() {
             data.insert("match".to_owned(), Value::Object(matching));

@@ -1,6 +1,6 @@
 //! The filters of a rule as they are gathered from settings of several places.
 //!
-//! Invariant: no key occurs twice without `when`.
+//! Invariant: no key occurs twice without `when`, unless its kind allows that.
 
 use serde_json::{Map, Value, json};
 
@@ -20,6 +20,11 @@ impl Filters {
         if self.0.iter().any(|one| one.contains_key(key) && !one.contains_key("when")) {
             return self.add_when(key, settings, json!([{ "path": { "prefix": "/" } }]));
         }
+        self.push(key, settings);
+    }
+
+    /// Adds a filter of a kind that may be repeated.
+    pub(super) fn push(&mut self, key: &str, settings: Value) {
         self.0.push(Map::from_iter([(key.to_owned(), settings)]));
     }
 

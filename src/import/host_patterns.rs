@@ -1,5 +1,10 @@
 //! Host patterns of drafts: exact names, wildcards such as `*.example.com`, and `ANY_HOST`.
 
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tradewind_model::limits::REGEX_BYTES;
+
 use super::draft::Draft;
 use super::expression::literal;
 
@@ -24,6 +29,22 @@ pub(super) fn covering(pattern: &str) -> Vec<String> {
 /// Whether this pattern is the name of one host.
 pub(super) fn is_exact(pattern: &str) -> bool {
     pattern != ANY_HOST && !pattern.starts_with('*')
+}
+
+/// The conditions of which a request meets one if it has this scheme, and one of these patterns.
+pub(super) fn conditions(patterns: &BTreeSet<String>, scheme: Option<&str>) -> Vec<Value> {
+    let mut joined: Vec<String> = Vec::new();
+    for one in patterns.iter().map(|pattern| expression(pattern)) {
+        match joined.last_mut() {
+            Some(last) if last.len() + one.len() < REGEX_BYTES / 2 => last.extend(["|", &one]),
+            _ => joined.push(one),
+        }
+    }
+    let condition = |regex| match scheme {
+        Some(scheme) => json!({ "hostRegex": regex, "scheme": scheme }),
+        None => json!({ "hostRegex": regex }),
+    };
+    joined.into_iter().map(condition).collect()
 }
 
 /// The pattern as a value of `hostRegex`.

@@ -34,6 +34,7 @@ mod host_patterns;
 mod ids;
 mod labels;
 mod left_out;
+mod mirrors;
 pub mod missing;
 mod older_releases;
 mod order;

@@ -69,7 +69,6 @@ pub(super) enum Missing {
     LoginService,
     ClientCertificate,
     ErrorService,
-    Mirror,
     Plugin,
     GrpcWeb,
     Snippet,
@@ -112,7 +111,6 @@ impl Missing {
                 "write them into a filter: errors: { pages: [{ statuses, html }] }",
                 false,
             ),
-            Missing::Mirror => ("requests are not mirrored", "copy them in the application", false),
             Missing::Plugin => (
                 "there are no plugins",
                 "see whether filters with `when` do it; a service as target can do the rest",

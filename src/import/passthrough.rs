@@ -138,7 +138,7 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
 fn reduce(draft: &mut Draft) {
     draft.order = None;
     let is_kept = |key: &String| {
-        ["passthrough", "tcp", "accessLog"].contains(&key.as_str())
+        ["passthrough", "tcp", "abort", "accessLog"].contains(&key.as_str())
             || named(key).is_some_and(Kind::protects)
     };
     draft.filters.0.retain(|filter| filter.keys().any(is_kept));
@@ -151,6 +151,9 @@ fn reduce(draft: &mut Draft) {
     draft.alternatives.iter_mut().for_each(|it| _ = it.remove("scheme"));
     if !draft.all_alternatives().iter().any(Alternative::is_empty) {
         draft.filters.add("access", json!({ "allow": draft.alternatives }));
+    }
+    if !draft.exclusions.is_empty() {
+        draft.filters.add("access", json!({ "deny": draft.exclusions }));
     }
     // It counts only if the rule is closed, and so has to answer requests after all.
     draft.alternatives = vec![Alternative::from_iter([("scheme".to_owned(), json!("https"))])];

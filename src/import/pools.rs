@@ -36,7 +36,7 @@ impl<'a> Pools<'a> {
 
     /// Replaces the targets of a draft by the pools of its services.
     pub(super) fn take_targets(&mut self, draft: &mut Draft) {
-        if !draft.has_targets() {
+        if !draft.has_targets() || draft.sets.is_empty() {
             return;
         }
         // A rule can name a pool only once.
@@ -47,6 +47,7 @@ impl<'a> Pools<'a> {
             if *priority == set.priority {
                 *weight = weight.saturating_add(set.weight);
             }
+            set.add_headers("pool", &format!("{}/{}", self.name, set.service), &mut draft.filters);
             self.add(set);
         }
         let highest = shares.values().map(|(_, weight)| *weight).max().unwrap_or_default();

@@ -19,7 +19,7 @@ use super::older_releases::{Substitute, substitute};
 use super::pools::Pools;
 use super::summary::Summary;
 use super::weights::Set;
-use super::{auth_services, closed, order, passthrough, shared_sites};
+use super::{auth_services, closed, mirrors, order, passthrough, shared_sites};
 
 /// What was translated so far.
 #[derive(Debug, Default)]
@@ -111,6 +111,12 @@ impl Translation {
         let mut ids = BTreeSet::new();
         let mut drafts =
             auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
+        let new_id = |name: &str| id(prefix, name, &mut ids);
+        drafts.extend(mirrors::extract_rules(
+            &mut self.drafts,
+            self.choices.ignores_mirrors,
+            new_id,
+        ));
         drafts.extend(self.drafts.drain(..).map(|it| (id(prefix, &it.name, &mut ids), it)));
         let pools = self.location(&mut drafts, |name| id(prefix, name, &mut ids));
         let mut rules: Vec<Imported> =

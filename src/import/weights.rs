@@ -3,6 +3,8 @@
 use serde_json::{Value, json};
 use tradewind_model::limits::TARGET_WEIGHT;
 
+use super::filters::Filters;
+
 /// Targets that share a weight, such as the servers of a service.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Set {
@@ -17,12 +19,22 @@ pub(super) struct Set {
     pub(super) targets: Vec<Value>,
     /// Targets that are shutting down and still serve.
     pub(super) leaving: Vec<Value>,
+    /// Edits of the requests that only these targets get.
+    pub(super) request_headers: Option<Value>,
 }
 
 impl Set {
     /// The targets that take new clients. Those that shut down do so only if there are no others.
     pub(super) fn active(&self) -> &[Value] {
         if self.targets.is_empty() { &self.leaving } else { &self.targets }
+    }
+
+    /// Adds the filter for its `request_headers`, which selects its targets by this `group` or `pool`.
+    pub(super) fn add_headers(&self, key: &str, name: &str, filters: &mut Filters) {
+        if let Some(mut settings) = self.request_headers.clone() {
+            settings[key] = json!(name);
+            filters.push("groupHeaders", settings);
+        }
     }
 
     /// The targets that shut down, marked as `leaving`.
@@ -54,7 +66,7 @@ pub(super) fn targets(sets: &[Set], keeps_leaving: bool) -> Vec<Value> {
                 if all.iter().any(|known| known["url"] == target["url"]) {
                     continue;
                 }
-                if level.len() > 1 {
+                if level.len() > 1 || set.request_headers.is_some() {
                     target["weight"] = json!(scaled(weight(set), highest));
                     target["group"] = json!(set.name);
                 }

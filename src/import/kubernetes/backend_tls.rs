@@ -4,6 +4,7 @@
 
 use super::api::object::{Key, Policy};
 use super::cluster::Cluster;
+use super::condition::Condition;
 use super::secrets;
 
 /// The name and the issuers that the certificates of a Service's pods must have.
@@ -24,15 +25,15 @@ impl<'a> BackendTls<'a> {
         if !names.is_empty() && !names.iter().any(|name| name.hostname == *hostname) {
             return Err(format!("the subjectAltNames of {source} must include its hostname"));
         }
-        let read = |key: Key| {
-            let (kind, _, name) = &key;
-            secrets::ca(cluster, &key).ok_or_else(|| {
-                format!("{source} needs ca.crt of the {kind} {name}, which was not found")
-            })
-        };
-        let authorities = ca_references(policy).map(read).collect::<Result<_, _>>()?;
+        let authorities = authorities(policy, cluster).map_err(|it| it.message)?;
         Ok(BackendTls { hostname, authorities })
     }
+}
+
+/// The CAs of a policy, or its condition `ResolvedRefs`.
+pub(super) fn authorities(policy: &Policy, cluster: &Cluster) -> Result<Vec<String>, Condition> {
+    let read = |key: Key| secrets::referenced_ca(cluster, &key, policy, "InvalidKind");
+    ca_references(policy).map(read).collect()
 }
 
 /// The objects that hold the CAs of a policy.

@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use tradewind_rules::schema::quantity::show_share;
 
 use super::api::object::{Object, ReferenceGrant, Route, Service};
 use super::api::references::ObjectReference;
-use super::api::route::RouteRule;
+use super::api::route::{BackendReference, RouteFilter};
 use super::api::service::{Port, ServicePort};
 use super::backend_tls::BackendTls;
 use super::cluster::{Cluster, GATEWAY_GROUP};
-use super::listeners::{Condition, Surroundings};
+use super::condition::Condition;
+use super::listeners::Surroundings;
+use super::route_filters;
 use super::route_rules::rule_names;
 use crate::draft::Draft;
 use crate::missing::Note;
@@ -29,6 +32,9 @@ pub(super) struct Backends {
     pub(super) granted: Vec<String>,
     /// The first reference that leads nowhere.
     pub(super) failure: Option<Condition>,
+    /// The weight of such references, if their share of the requests has to fail.
+    failing_weight: u64,
+    notes: Vec<Note>,
 }
 
 /// A port of a service.
@@ -50,19 +56,20 @@ impl<'a> Reference<'a> {
 }
 
 impl Backends {
-    /// Adds the `backendRefs` of a rule of a route.
-    pub(super) fn of_rule(
-        rule: &RouteRule,
+    /// The `backendRefs` of a rule of a route, or that of a mirror.
+    pub(super) fn of_references(
+        references: &[BackendReference],
         scheme: &str,
         route: &Route,
         surroundings: &Surroundings<'_>,
     ) -> Backends {
         let cluster = surroundings.cluster;
         let mut backends = Backends::default();
-        for reference in &rule.backend_refs {
+        for reference in references {
             let name = &reference.name;
             let kind = reference.kind.as_deref().unwrap_or("Service");
             let namespace = reference.namespace.as_deref().unwrap_or(route.namespace());
+            let (weight, known) = (reference.weight.unwrap_or(1), backends.sets.len());
             if kind != "Service" || !matches!(&*reference.group, "" | "core") {
                 backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
             } else if !may_use(route, namespace, name, cluster) {
@@ -72,12 +79,35 @@ impl Backends {
                 if namespace != route.namespace() {
                     backends.granted.push(grant(route, namespace, name));
                 }
-                let weight = reference.weight.unwrap_or(1);
                 let plain = Reference::new(namespace, name, &reference.port, scheme);
                 backends.add_with_policy(&Reference { weight, ..plain }, surroundings);
             }
+            if backends.sets.len() == known {
+                if surroundings.gateways.choices.has_gateway_services {
+                    backends.failing_weight += weight;
+                }
+            } else if references.len() > 1 {
+                backends.add_filters(&reference.filters);
+            }
         }
         backends
+    }
+
+    /// Gives the set that was added last the filters of its reference.
+    fn add_filters(&mut self, filters: &[RouteFilter]) {
+        let Some((set, earlier)) = self.sets.split_last_mut() else { return };
+        match route_filters::of_backend(filters) {
+            Ok(edits) => set.request_headers = edits,
+            Err(note) => self.notes.push(note),
+        }
+        let has_headers =
+            |other: &&Set| other.request_headers.is_some() || set.request_headers.is_some();
+        // A rule has each address only once.
+        if earlier.iter().filter(has_headers).any(|other| other.service == set.service) {
+            self.notes.push(route_filters::for_whole_rule());
+        } else if earlier.iter().filter(has_headers).any(|other| other.name == set.name) {
+            set.name = format!("{}-{}", set.name, earlier.len());
+        }
     }
 
     fn add_with_policy(&mut self, plain: &Reference<'_>, surroundings: &Surroundings<'_>) {
@@ -158,6 +188,7 @@ impl Backends {
             priority: 0,
             targets: ready.iter().map(url).collect(),
             leaving: terminating.difference(&ready).map(url).collect(),
+            request_headers: None,
         });
     }
 
@@ -175,8 +206,12 @@ impl Backends {
     /// Writes the targets into a rule, or the error that clients get without any.
     pub(super) fn write(self, draft: &mut Draft) {
         if let Some(failure) = &self.failure {
-            let instead = "correct that; until then the other Services of the rule get its share, \
-                           or clients a 500 if there is none";
+            let instead = if self.failing_weight > 0 {
+                "correct that; until then its share of the requests gets a 500"
+            } else {
+                "correct that; until then the other Services of the rule get its share, or clients \
+                 a 500 if there is none"
+            };
             draft.note(Note::fault(format!("backend: {}", failure.message), instead));
         }
         if !self.authorities.is_empty() {
@@ -185,7 +220,14 @@ impl Backends {
                 .set("targetTls", json!({ "ca": Vec::from_iter(self.authorities).join("\n") }));
         }
         let sets: Vec<Set> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
-        if sets.is_empty() {
+        self.notes.into_iter().for_each(|note| draft.note(note));
+        if self.failing_weight > 0 && !sets.is_empty() {
+            let total = self.failing_weight + sets.iter().map(|set| set.weight).sum::<u64>();
+            let percent = show_share(self.failing_weight as f64 / total as f64);
+            draft.filters.add("abort", json!({ "percent": percent }));
+        }
+        // A rule for connections cannot respond. Without endpoints, it closes them.
+        if sets.is_empty() && !draft.passes() {
             draft.set("respond", json!({ "status": 500 }));
         } else {
             draft.set_services(sets);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::api::gateway::FromNamespaces;
 use super::api::object::{
     AnyObject, EndpointSlice, Gateway, GatewayClass, Key, Kind, Page, Policy, Route,
 };
@@ -155,7 +156,7 @@ impl Cluster {
         self.of_kind(T::NAME).filter_map(AnyObject::typed)
     }
 
-    pub(super) fn in_namespace<T: Kind>(&self, namespace: &str) -> impl Iterator<Item = &T> {
+    pub fn in_namespace<T: Kind>(&self, namespace: &str) -> impl Iterator<Item = &T> {
         let objects = self.starting_at(T::NAME, namespace);
         objects.take_while(move |it| it.namespace() == namespace).map_while(AnyObject::typed)
     }
@@ -180,11 +181,7 @@ impl Cluster {
     }
 
     /// The EndpointSlices of a Service.
-    pub(super) fn slices(
-        &self,
-        namespace: &str,
-        name: &str,
-    ) -> impl Iterator<Item = &EndpointSlice> {
+    pub fn slices(&self, namespace: &str, name: &str) -> impl Iterator<Item = &EndpointSlice> {
         let keys = self.slices.get(&(namespace.to_owned(), name.to_owned()));
         keys.into_iter().flatten().filter_map(|key| self.objects.get(key)?.typed())
     }
@@ -210,7 +207,19 @@ impl Cluster {
     /// Whether an object may seem not to be served only because another one cannot be read.
     pub fn hides_entrances(&self) -> bool {
         let kinds = ["Ingress", "IngressClass", "Gateway", "GatewayClass", "ReferenceGrant"];
-        kinds.iter().any(|kind| self.unreadable.contains(kind))
+        kinds.iter().any(|kind| self.unreadable.contains(kind)) || self.hides_listener_sets()
+    }
+
+    /// Whether a Gateway may have ListenerSets that cannot be read, or whose namespace cannot.
+    pub fn hides_listener_sets(&self) -> bool {
+        let lacks = |kind| self.unreadable.contains(kind);
+        self.gateways().any(|it| match it.spec.allowed_listeners.namespaces.from {
+            None | Some(FromNamespaces::None) => false,
+            Some(FromNamespaces::Selector) if self.of_kind("ListenerSet").next().is_some() => {
+                lacks("ListenerSet") || lacks("Namespace")
+            }
+            Some(_) => lacks("ListenerSet"),
+        })
     }
 
     /// Whether a gateway belongs to this controller.

@@ -16,8 +16,8 @@ pub fn needed_contents(cluster: &Cluster, index: &Cluster, choices: &Choices) ->
     keys.extend(choices.nginx_config_map.clone().map(|it| ("ConfigMap".to_owned(), it.0, it.1)));
     let served = Served::of(cluster, choices);
     keys.extend(served.ingresses.into_iter().flat_map(secret_references));
-    for (gateway, listener) in served.listeners {
-        keys.extend(listener_settings::ca_references(gateway, listener));
+    for listener in served.listeners {
+        keys.extend(listener_settings::ca_references(listener.gateway, listener.spec));
     }
     keys.extend(
         cluster.of_kind("BackendTLSPolicy").filter_map(|it| it.typed()).flat_map(ca_references),

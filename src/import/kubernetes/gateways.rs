@@ -1,14 +1,15 @@
 //! Which Gateways this fleet serves.
 //!
 //! A second Gateway is often a private one. Invariant: of several Gateways, only those that the
-//! user has named are served.
+//! user has named are served at the ordinary ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::api::gateway::Listener;
-use super::api::object::{Gateway, Route};
+use super::api::object::{Gateway, ListenerSet, Route};
 use super::api::route::ParentReference;
 use super::cluster::{Cluster, GATEWAY_GROUP};
+use super::listener_sets::{Listeners, gateway_of};
 use super::route_rules::rule_names;
 use crate::choices::{Choices, Entrance, MissingChoice, NodePort};
 use crate::missing::Note;
@@ -27,6 +28,8 @@ pub(super) struct ParentGateway<'a> {
     pub(super) name: &'a str,
     /// Manifests often leave the Gateway out.
     pub(super) object: Option<&'a Gateway>,
+    /// Present if the entry names a ListenerSet of the Gateway.
+    pub(super) set: Option<&'a ListenerSet>,
 }
 
 impl Gateways {
@@ -44,9 +47,9 @@ impl Gateways {
         Gateways { names, choices: choices.clone() }
     }
 
-    /// The fewest Gateways that explain the published routes. Of a route's several Gateways, the
-    /// others may be private, so only the oldest is taken.
-    pub fn published(cluster: &Cluster) -> BTreeSet<String> {
+    /// These Gateways, and the fewest further ones that explain the published routes. Of a route's several
+    /// Gateways, the others may be private, so only the oldest is taken.
+    pub fn published(cluster: &Cluster, mut names: BTreeSet<String>) -> BTreeSet<String> {
         let mut parents_of_routes: Vec<Vec<&Gateway>> = Vec::new();
         for route in cluster.routes().filter(|route| cluster.published.has_any(&rule_names(route)))
         {
@@ -55,7 +58,6 @@ impl Gateways {
             parents_of_routes.push(parents.filter(|it| cluster.has_gateway(it)).collect());
         }
         parents_of_routes.sort_by_key(Vec::len);
-        let mut names = BTreeSet::new();
         for parents in parents_of_routes {
             if !parents.iter().any(|parent| names.contains(&parent.full_name())) {
                 let oldest = parents.iter().min_by_key(|it| &it.metadata.creation_timestamp);
@@ -136,11 +138,12 @@ impl Gateways {
 
     /// Reports the values of `--map-listener` that name no listener.
     pub(super) fn report_unknown_listeners(&self, cluster: &Cluster, all: &mut Translation) {
-        for (name, port) in self.choices.mapped_listeners.keys() {
+        let listeners = Listeners::of(cluster);
+        let mapped = self.choices.mapped_listeners.keys();
+        for (name, port) in mapped.filter(|(name, _)| !self.choices.own_addresses.contains(name)) {
+            let mut at_port = listeners.all().filter(|it| it.spec.has_port(&[*port]));
             let what = match cluster.gateways().find(|it| it.full_name() == *name) {
-                Some(gateway) if gateway.spec.listeners.iter().any(|it| it.has_port(&[*port])) => {
-                    continue;
-                }
+                Some(gateway) if at_port.any(|it| it.gateway.key == gateway.key) => continue,
                 Some(_) => "the Gateway has no listener at this port",
                 None => "there is no such Gateway",
             };
@@ -155,7 +158,7 @@ impl Gateways {
 }
 
 impl Choices {
-    /// Where `--map-listener` puts a listener, if it names it.
+    /// Where `--map-listener` or the Service of its Gateway puts a listener.
     pub fn mapping(&self, gateway: &Gateway, listener: &Listener) -> Option<&NodePort> {
         self.mapped_listeners.get(&(gateway.full_name(), u16::try_from(listener.port?).ok()?))
     }
@@ -163,6 +166,7 @@ impl Choices {
     /// The kinds of routes that a listener accepts; none if rules cannot serve it.
     pub fn route_kinds(&self, gateway: &Gateway, listener: &Listener) -> &'static [&'static str] {
         match self.mapping(gateway, listener) {
+            None if self.own_addresses.contains(&gateway.full_name()) => listener.route_kinds(),
             None if !listener.is_supported() => &[],
             Some(None) if listener.route_kinds() == ["TCPRoute"] => &[],
             _ => listener.route_kinds(),
@@ -179,15 +183,21 @@ impl<'a> ParentGateway<'a> {
     ) -> Option<ParentGateway<'a>> {
         let ParentReference { group, kind, namespace, name, .. } = reference;
         if group.as_ref().is_some_and(|it| it != GATEWAY_GROUP)
-            || kind.as_ref().is_some_and(|it| it != "Gateway")
+            || !matches!(kind.as_deref(), None | Some("Gateway" | "ListenerSet"))
         {
             return None;
         }
         let namespace = namespace.as_deref().unwrap_or(route.namespace());
+        if kind.as_deref() == Some("ListenerSet") {
+            let set = cluster.find(namespace, name);
+            let gateway = gateway_of(set?, cluster)?;
+            let (namespace, name) = (gateway.namespace(), gateway.name());
+            return Some(ParentGateway { namespace, name, object: Some(gateway), set });
+        }
         // A manifest without a namespace can be applied to any namespace.
         let object =
             cluster.find(namespace, name).or_else(|| cluster.unscoped("Gateway", name)?.typed());
-        Some(ParentGateway { namespace, name, object })
+        Some(ParentGateway { namespace, name, object, set: None })
     }
 
     pub(super) fn full_name(&self) -> String {

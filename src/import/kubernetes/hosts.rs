@@ -12,7 +12,11 @@ pub(super) struct ServedHost {
     pub(super) port: NodePort,
     /// None for all hosts.
     pub(super) host: Option<String>,
+    /// The patterns within `host` that belong to more specific listeners.
+    pub(super) excluded: BTreeSet<String>,
     pub(super) is_tls: bool,
+    /// Whether the CA for its clients is missing. That does not concern plain HTTP.
+    pub(super) lacks_ca: bool,
     pub(super) client_check: Option<ClientCheck>,
     /// What the listener requires and rules cannot express.
     pub(super) notes: Vec<Note>,
@@ -25,6 +29,8 @@ pub(super) struct HostGroup {
     pub(super) hosts: Vec<String>,
     /// None for both schemes.
     pub(super) scheme: Option<&'static str>,
+    /// The patterns that are left out over HTTP, and over HTTPS.
+    pub(super) excluded: [BTreeSet<String>; 2],
     /// What requests over HTTPS need.
     pub(super) client_checks: BTreeSet<ClientCheck>,
     pub(super) notes: BTreeSet<Note>,
@@ -50,7 +56,7 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
         by_host.entry(one.host.as_deref()).or_default().push(one);
     }
     let mut groups: Vec<HostGroup> = Vec::new();
-    for (host, listeners) in by_host {
+    for (host, listeners) in by_host.into_iter().flat_map(divide) {
         let scheme = if listeners.iter().all(|one| one.is_tls) {
             Some("https")
         } else if listeners.iter().all(|one| !one.is_tls) && tls_hosts.includes(host) {
@@ -62,8 +68,10 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
         let notes: BTreeSet<Note> =
             listeners.iter().flat_map(|one| one.notes.iter().cloned()).collect();
         let client_checks = listeners.iter().filter_map(|one| one.client_check.clone()).collect();
+        let excluded = excluded(&listeners, scheme, served, tls_hosts);
         let same = groups.iter_mut().find(|group| {
             group.scheme == scheme
+                && group.excluded == excluded
                 && group.notes == notes
                 && group.client_checks == client_checks
                 && !group.hosts.is_empty()
@@ -74,12 +82,59 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
             None => groups.push(HostGroup {
                 hosts: host.into_iter().collect(),
                 scheme,
+                excluded,
                 client_checks,
                 notes,
             }),
         }
     }
     groups
+}
+
+/// A host and the listeners that serve it.
+type AtListeners<'a> = (Option<&'a str>, Vec<&'a ServedHost>);
+
+/// Keeps plain HTTP apart from HTTPS that is closed for lack of a CA.
+fn divide((host, listeners): AtListeners<'_>) -> impl Iterator<Item = AtListeners<'_>> {
+    let lacks_ca = listeners.iter().any(|one| one.lacks_ca);
+    let (closed, others): (Vec<_>, _) = listeners.into_iter().partition(|it| lacks_ca && it.is_tls);
+    [others, closed].into_iter().filter(|part| !part.is_empty()).map(move |part| (host, part))
+}
+
+/// `HostGroup::excluded` for the listeners of one host. `served` has all hosts of the route.
+fn excluded(
+    listeners: &[&ServedHost],
+    scheme: Option<&str>,
+    served: &[&ServedHost],
+    tls_hosts: &TlsHosts,
+) -> [BTreeSet<String>; 2] {
+    // A pattern needs no exclusion if the route is attached to its listener, too.
+    let foreign = |mut hosts: BTreeSet<String>, is_tls: bool| {
+        for own in served.iter().filter(|it| it.is_tls == is_tls).flat_map(|it| &it.host) {
+            hosts.remove(own);
+        }
+        hosts
+    };
+    let [plain, tls] = [false, true].map(|is_tls| {
+        let all = listeners.iter().filter(|it| it.is_tls == is_tls).map(|it| it.excluded.clone());
+        Some(foreign(all.reduce(|common, more| &common & &more)?, is_tls))
+    });
+    let over_http = plain.or(tls.clone()).unwrap_or_default();
+    let over_https = tls.unwrap_or_else(|| {
+        let others = tls_hosts.0.iter().flatten().filter(|_| scheme.is_none());
+        &over_http | &foreign(narrower(listeners[0].host.as_deref(), others), true)
+    });
+    [over_http, over_https]
+}
+
+/// Those of the patterns that match a part of the hosts of a wildcard; `None` stands for all hosts.
+pub(super) fn narrower<'a>(
+    host: Option<&str>,
+    patterns: impl Iterator<Item = &'a String>,
+) -> BTreeSet<String> {
+    let host = host.unwrap_or("*");
+    let Some(suffix) = host.strip_prefix('*') else { return BTreeSet::new() };
+    patterns.filter(|it| !it.is_empty() && *it != host && it.ends_with(suffix)).cloned().collect()
 }
 
 /// The hosts that two patterns have in common.

@@ -5,7 +5,9 @@ use super::api::gateway::{FrontendValidation, GatewaySpec, Listener, TlsMode};
 use super::api::object::{Gateway, Key};
 use super::backends::is_granted;
 use super::cluster::Cluster;
+use super::condition::Condition;
 use super::gateways::ParentGateway;
+use super::hosts::ServedHost;
 use super::policies::{Policies, Target};
 use super::secrets;
 use crate::client_check::ClientCheck;
@@ -45,7 +47,7 @@ pub fn has_unknown_parameters(gateway: &Gateway) -> bool {
     parameters.is_some_and(|it| !DEPLOYMENT_PARAMETERS.iter().any(|kind| it.has_kind(kind)))
 }
 
-/// The notes about the policies of a Gateway, of its class and of its namespace.
+/// The notes about the policies of a Gateway, of its ListenerSet, its class and its namespace.
 pub(super) fn policy_notes(
     gateway: &ParentGateway<'_>,
     listener: Option<&str>,
@@ -55,35 +57,58 @@ pub(super) fn policy_notes(
     let target = Target { kind: "Gateway", namespace, name: gateway.name, section: listener };
     let mut notes = policies.notes(target);
     notes.extend(policies.notes(Target { kind: "Namespace", name: namespace, ..target }));
+    if let Some(set) = gateway.set {
+        let (namespace, name) = (set.namespace(), set.name());
+        notes.extend(policies.notes(Target { kind: "ListenerSet", namespace, name, ..target }));
+        notes.extend(set.spec.notes(&format!("{}, spec", set.source())));
+    }
     if let Some(name) = gateway.object.map(|one| &one.spec.gateway_class_name) {
         notes.extend(policies.notes(Target { kind: "GatewayClass", name, ..target }));
     }
     notes
 }
 
-/// What a listener requires of client certificates, or the note that closes its routes.
-pub(super) fn client_check(
+/// Adds what a listener requires of client certificates, or the note that closes its routes.
+pub(super) fn check_clients(
     gateway: &Gateway,
     listener: &Listener,
     cluster: &Cluster,
-) -> Result<Option<ClientCheck>, Note> {
-    let Some(validation) = validation(&gateway.spec, listener) else { return Ok(None) };
+    host: &mut ServedHost,
+) {
+    let Some(validation) = validation(&gateway.spec, listener) else { return };
     let location = format!("frontend validation of the Gateway {}", gateway.full_name());
     if let Some(mode) = validation.mode.as_ref().filter(|mode| *mode != "AllowValidOnly") {
-        return Err(Missing::ClientCertificate.note(&format!("{location}, mode {mode}")));
+        return host
+            .notes
+            .push(Missing::ClientCertificate.note(&format!("{location}, mode {mode}")));
     }
-    let read = |key: Key| {
-        let is_usable = is_granted(&key.0, &key.1, &key.2, gateway, cluster);
-        secrets::ca(cluster, &key).filter(|_| is_usable).unwrap_or_default()
-    };
-    let texts: Vec<String> = authorities(gateway, validation).map(read).collect();
-    ClientCheck::trusting(&texts).map(Some).ok_or_else(|| {
+    let texts = client_authorities(gateway, listener, cluster).unwrap_or_default();
+    host.client_check = ClientCheck::trusting(&texts);
+    if host.client_check.is_none() {
         let what = format!("{location}: ca.crt of one of its caCertificateRefs was not found");
-        Note::closing(
-            what,
-            "provide that object, with a ReferenceGrant if it is in another namespace",
-        )
-    })
+        let instead = "provide that object, with a ReferenceGrant if it is in another namespace";
+        host.notes.push(Note::closing(what, instead));
+        // If it may only be unreadable, the rule keeps its shape, so that `sync` can keep its former CA.
+        let kinds = ["ConfigMap", "Secret", "ReferenceGrant"];
+        host.lacks_ca = !kinds.iter().any(|kind| cluster.unreadable.contains(kind));
+    }
+}
+
+/// The CAs for the clients of a listener in PEM form, or its condition `ResolvedRefs`.
+pub fn client_authorities(
+    gateway: &Gateway,
+    listener: &Listener,
+    cluster: &Cluster,
+) -> Result<Vec<String>, Condition> {
+    let read = |key: Key| {
+        let (kind, namespace, name) = &key;
+        if !is_granted(kind, namespace, name, gateway, cluster) {
+            let message = format!("no ReferenceGrant allows the {kind} {namespace}/{name}");
+            return Err(Condition::fails("RefNotPermitted", message));
+        }
+        secrets::referenced_ca(cluster, &key, gateway, "InvalidCACertificateKind")
+    };
+    ca_references(gateway, listener).map(read).collect()
 }
 
 /// The objects that hold the CAs for the clients of a listener.

@@ -4,39 +4,22 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::api::gateway::{FromNamespaces, Listener};
-use super::api::object::{Gateway, Route};
+use super::api::gateway::Listener;
+use super::api::object::{Key, Object, Route};
 use super::api::route::ParentReference;
 use super::cluster::Cluster;
+use super::condition::Condition;
 use super::gateways::{Gateways, ParentGateway};
-use super::hosts::{ServedHost, intersection};
+use super::hosts::{ServedHost, intersection, narrower};
+use super::listener_sets::{GatewayListener, Listeners};
 use super::listener_settings;
 use super::policies::Policies;
 use super::route_rules::rule_names;
-use super::selectors::selects_namespace;
+use super::selectors::admits;
 use crate::choices::NodePort;
 use crate::missing::Note;
 
-const NO_LISTENER: &str = "no listener has this name or port, and is served for this kind of route";
 const UNMAPPED: &str = "its listener is served only if --map-listener gives it a named port";
-
-/// A condition of a status: whether it holds, with reason and message.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Condition {
-    pub holds: bool,
-    pub reason: &'static str,
-    pub message: String,
-}
-
-impl Condition {
-    pub fn holds(reason: &'static str) -> Condition {
-        Condition { holds: true, reason, message: String::new() }
-    }
-
-    pub fn fails(reason: &'static str, message: impl Into<String>) -> Condition {
-        Condition { holds: false, reason, message: message.into() }
-    }
-}
 
 /// A Gateway that a route refers to, and whether it accepts the route.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,8 +27,8 @@ pub struct Parent {
     pub reference: ParentReference,
     /// `NAMESPACE/NAME`.
     pub gateway: String,
-    /// The names of the listeners that the route is attached to.
-    pub listeners: Vec<String>,
+    /// The listeners that the route is attached to, by their Gateway or ListenerSet and their name.
+    pub listeners: Vec<(Key, String)>,
     /// Where these listeners are served.
     pub ports: BTreeSet<NodePort>,
     pub accepted: Condition,
@@ -55,6 +38,7 @@ pub struct Parent {
 pub(super) struct Surroundings<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) gateways: Gateways,
+    pub(super) listeners: Listeners<'a>,
     pub(super) policies: Policies<'a>,
 }
 
@@ -70,6 +54,16 @@ pub(super) struct Attachment {
     pub(super) notes: Vec<Note>,
     /// The ports of the listeners that serve it without `--map-listener`.
     ports: BTreeSet<u64>,
+    /// The hosts that it has lost at some listener, because they have a more specific one.
+    pub(super) isolated: BTreeSet<String>,
+}
+
+/// A route at one of the listeners that it refers to.
+struct AtListener<'a> {
+    route: &'a Route,
+    parent: &'a ParentGateway<'a>,
+    listener: GatewayListener<'a>,
+    surroundings: &'a Surroundings<'a>,
 }
 
 impl Attachment {
@@ -96,7 +90,18 @@ impl Attachment {
         if cluster.is_live() {
             attachment.note_excluded_port(&gateways.choices.listener_ports);
         }
+        attachment.note_isolated_hosts();
         attachment
+    }
+
+    fn note_isolated_hosts(&mut self) {
+        let is_lost = |host: &&String| self.hosts.iter().all(|it| it.host.as_ref() != Some(host));
+        self.notes.extend(self.isolated.iter().filter(is_lost).map(|host| {
+            Note::fault(
+                format!("hostname {host}: a more specific listener gets its requests"),
+                "attach the route to that listener, or remove the host",
+            )
+        }));
     }
 
     /// A published route stays so although the flag excludes its port, because the flag may only be
@@ -119,7 +124,7 @@ impl Attachment {
         route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
-        let Surroundings { cluster, gateways, policies } = surroundings;
+        let Surroundings { cluster, gateways, policies, .. } = surroundings;
         if !gateway.object.map_or(!cluster.is_live(), |object| cluster.has_gateway(object)) {
             return;
         }
@@ -139,8 +144,8 @@ impl Attachment {
             ports: BTreeSet::new(),
             accepted: Condition::holds("Accepted"),
         };
-        if gateway.object.is_some() {
-            self.add_listeners(gateway, &mut parent, route, surroundings);
+        if let Some(owner) = gateway.set.map(|it| &**it).or(gateway.object.map(|it| &**it)) {
+            self.add_listeners(gateway, owner, &mut parent, route, surroundings);
         } else if is_mapped {
             parent.accepted =
                 Condition::fails("NoMatchingParent", "its Gateway is not in the input");
@@ -161,79 +166,82 @@ impl Attachment {
     fn add_listeners(
         &mut self,
         gateway: &ParentGateway<'_>,
+        owner: &Object,
         parent: &mut Parent,
         route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
-        let Surroundings { cluster, gateways, policies } = surroundings;
-        let Some(object) = gateway.object else { return };
-        let mut refusal = Condition::fails("NoMatchingParent", NO_LISTENER);
-        for listener in
-            object.spec.listeners.iter().filter(|it| is_referenced(it, &parent.reference))
-        {
-            let kinds = gateways.choices.route_kinds(object, listener);
-            if !kinds.contains(&&*route.key.0) {
-                if listener.route_kinds().contains(&&*route.key.0) {
-                    refusal = Condition::fails("NoMatchingParent", UNMAPPED);
-                }
-                continue;
+        let mut referenced = surroundings.listeners.of_owner(owner).to_vec();
+        referenced.retain(|it| it.conflict.is_none() && is_referenced(it.spec, &parent.reference));
+        let mut refusal = if referenced.is_empty() {
+            Condition::fails("NoMatchingParent", "no accepted listener has this name or port")
+        } else {
+            Condition::fails("NotAllowedByListeners", "no such listener takes this kind of route")
+        };
+        referenced.retain(|it| it.spec.route_kinds().contains(&&*route.key.0));
+        for listener in referenced {
+            let name = listener.spec.name.clone().unwrap_or_default();
+            let at = AtListener { route, parent: gateway, listener, surroundings };
+            match self.add_listener(&at, &mut parent.ports) {
+                Ok(()) => parent.listeners.push((owner.key.clone(), name)),
+                Err(condition) => refusal = condition,
             }
-            let mapping = gateways.choices.mapping(object, listener);
-            if mapping.is_none() && !gateways.serves(&parent.gateway) && !gateways.needs_choice() {
-                let message =
-                    format!("its listener needs --gateway {} or --map-listener", parent.gateway);
-                refusal = Condition::fails("NoMatchingParent", message);
-                continue;
-            }
-            let port = mapping.cloned().flatten();
-            let mut notes = Vec::new();
-            let mut obstacle = port_obstacle(listener, object, surroundings);
-            match allows(listener, gateway.namespace, route, cluster) {
-                Some(true) => {}
-                Some(false) => {
-                    let message = "allowedRoutes leaves this route out";
-                    refusal = Condition::fails("NotAllowedByListeners", message);
-                    continue;
-                }
-                // A closed rule would let a namespace that is not selected block the hosts of
-                // others.
-                None if cluster.is_live() => obstacle = Some(unknown_labels(route, cluster)),
-                None => notes.push(unknown_labels(route, cluster)),
-            }
-            let mut hosts = common_hosts(route, listener.host().as_deref());
-            if hosts.is_empty() {
-                let message = "no host of the route is one of the listener's";
-                refusal = Condition::fails("NoMatchingListenerHostname", message);
-                continue;
-            }
-            if let Some(note) = obstacle {
-                let rules = rule_names(route);
-                hosts.retain(|host| {
-                    cluster.published.has_host(&rules, host.as_ref(), port.as_deref())
-                });
-                if hosts.is_empty() {
-                    let message = format!("{}; {}", note.what, note.instead);
-                    refusal = Condition::fails("NotAllowedByListeners", message);
-                    self.notes.push(note);
-                    continue;
-                }
-            }
-            let name = listener.name.as_deref();
-            notes.extend(listener_settings::notes(object, listener));
-            notes.extend(listener_settings::policy_notes(gateway, name, policies));
-            let check = listener_settings::client_check(object, listener, cluster);
-            let client_check = check.map_err(|note| notes.push(note)).ok().flatten();
-            let is_tls = listener.terminates_tls();
-            parent.ports.insert(port.clone());
-            self.serve(hosts, &ServedHost { port, host: None, is_tls, client_check, notes });
-            if mapping.is_none() {
-                self.ports.extend(listener.port);
-            }
-            parent.listeners.push(name.unwrap_or_default().to_owned());
         }
         if parent.listeners.is_empty() {
             parent.accepted = refusal;
         }
+    }
+
+    /// Serves the route at a listener, and adds the ports at which that happens.
+    fn add_listener(
+        &mut self,
+        at: &AtListener<'_>,
+        ports: &mut BTreeSet<NodePort>,
+    ) -> Result<(), Condition> {
+        let AtListener { route, listener, surroundings, .. } = *at;
+        let Surroundings { cluster, gateways, listeners, .. } = surroundings;
+        let port = at.port()?;
+        let mut settings = at.settings();
+        let mut obstacle = at.obstacle();
+        match at.allows_route() {
+            Some(true) => {}
+            Some(false) => {
+                let message = "allowedRoutes leaves this route out";
+                return Err(Condition::fails("NotAllowedByListeners", message));
+            }
+            // A closed rule would let a namespace that is not selected block the hosts of others.
+            None if cluster.is_live() => obstacle = Some(unknown_labels(route, cluster)),
+            None => settings.notes.push(unknown_labels(route, cluster)),
+        }
+        let mut hosts = common_hosts(route, listener.spec.host().as_deref());
+        if hosts.is_empty() {
+            let message = "no host of the route is one of the listener's";
+            return Err(Condition::fails("NoMatchingListenerHostname", message));
+        }
+        let is_taken = |host: &mut Option<String>| {
+            host.as_ref().is_some_and(|host| listeners.is_taken(host, listener))
+        };
+        self.isolated.extend(hosts.extract_if(.., is_taken).flatten());
+        if gateways.choices.still_shared.contains(&listener.gateway.full_name())
+            && listener.spec.is_supported()
+        {
+            self.hosts.extend(at.served(at.published(&hosts, &None), &settings));
+        }
+        let Some(port) = port else { return Ok(()) };
+        if let Some(note) = obstacle {
+            hosts = at.published(&hosts, &port);
+            if hosts.is_empty() {
+                let message = format!("{}; {}", note.what, note.instead);
+                self.notes.push(note);
+                return Err(Condition::fails("NotAllowedByListeners", message));
+            }
+        }
+        if gateways.choices.mapping(listener.gateway, listener.spec).is_none() {
+            self.ports.extend(listener.spec.port);
+        }
+        ports.insert(port.clone());
+        self.hosts.extend(at.served(hosts, &ServedHost { port, ..settings }));
+        Ok(())
     }
 
     /// Adds a parent in a manifest that is no Gateway.
@@ -256,21 +264,78 @@ impl Attachment {
     }
 }
 
-/// Why a listener takes no new routes: they would be served at the public ports of the nodes.
-fn port_obstacle(
-    listener: &Listener,
-    gateway: &Gateway,
-    surroundings: &Surroundings<'_>,
-) -> Option<Note> {
-    let Surroundings { cluster, gateways, .. } = surroundings;
-    (!gateways.serves_port(listener, gateway, cluster)).then(|| {
-        let what =
-            format!("this fleet does not serve the listener at port {}", json!(listener.port));
-        Note::new(
-            what,
-            "name each port whose routes are public with --listener-port, or use --map-listener",
-        )
-    })
+impl AtListener<'_> {
+    /// Where the nodes serve the listener; none while it waits for a port of its own.
+    fn port(&self) -> Result<Option<NodePort>, Condition> {
+        let GatewayListener { gateway, spec, .. } = self.listener;
+        let (gateways, name) = (&self.surroundings.gateways, gateway.full_name());
+        if gateways.choices.route_kinds(gateway, spec).is_empty() {
+            return Err(Condition::fails("NoMatchingParent", UNMAPPED));
+        }
+        match gateways.choices.mapping(gateway, spec) {
+            Some(port) => Ok(Some(port.clone())),
+            None if gateways.choices.own_addresses.contains(&name) => Ok(None),
+            None if gateways.serves(&name) || gateways.needs_choice() => Ok(Some(None)),
+            None => {
+                let message = format!("its listener needs --gateway {name} or --map-listener");
+                Err(Condition::fails("NoMatchingParent", message))
+            }
+        }
+    }
+
+    /// Why the listener takes no new routes: they would be served at an address that may be public.
+    fn obstacle(&self) -> Option<Note> {
+        let GatewayListener { gateway, spec, .. } = self.listener;
+        let Surroundings { cluster, gateways, .. } = self.surroundings;
+        if let Some((_, why)) = gateways.choices.missing_addresses.get(&gateway.full_name()) {
+            let what = format!("{} takes no new routes: {why}", gateway.source());
+            return Some(Note::new(what, "correct or remove its spec.addresses"));
+        }
+        (!gateways.serves_port(spec, gateway, cluster)).then(|| {
+            Note::new(
+                format!("this fleet does not serve the listener at port {}", json!(spec.port)),
+                "name each port whose routes are public with --listener-port, or use --map-listener",
+            )
+        })
+    }
+
+    /// None if the labels of the route's namespace would decide, and are not known.
+    fn allows_route(&self) -> Option<bool> {
+        let allowed = &self.listener.spec.allowed_routes;
+        if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(|it| it.kind == self.route.key.0)
+        {
+            return Some(false);
+        }
+        let own = self.parent.set.map_or(self.parent.namespace, |set| set.namespace());
+        admits(&allowed.namespaces, own, self.route.namespace(), self.surroundings.cluster)
+    }
+
+    /// How the listener serves any host, at the ordinary ports.
+    fn settings(&self) -> ServedHost {
+        let GatewayListener { gateway, spec, .. } = self.listener;
+        let Surroundings { cluster, policies, .. } = self.surroundings;
+        let mut notes = listener_settings::notes(gateway, spec);
+        notes.extend(listener_settings::policy_notes(self.parent, spec.name.as_deref(), policies));
+        let mut host = ServedHost { is_tls: spec.terminates_tls(), notes, ..ServedHost::default() };
+        listener_settings::check_clients(gateway, spec, cluster, &mut host);
+        host
+    }
+
+    /// Those of these hosts for which the route has a rule at a port.
+    fn published(&self, hosts: &[Option<String>], port: &NodePort) -> Vec<Option<String>> {
+        let (published, rules) = (&self.surroundings.cluster.published, rule_names(self.route));
+        let has =
+            |host: &&Option<String>| published.has_host(&rules, host.as_ref(), port.as_deref());
+        hosts.iter().filter(has).cloned().collect()
+    }
+
+    fn served(&self, hosts: Vec<Option<String>>, settings: &ServedHost) -> Vec<ServedHost> {
+        let served = |host: Option<String>| {
+            let beside = self.surroundings.listeners.hosts_beside(self.listener);
+            ServedHost { excluded: narrower(host.as_deref(), beside), host, ..settings.clone() }
+        };
+        hosts.into_iter().map(served).collect()
+    }
 }
 
 /// The `hostnames` of a route.
@@ -298,21 +363,6 @@ fn names_tls_listener(reference: &ParentReference) -> bool {
     let section = reference.section_name.as_deref().unwrap_or_default();
     reference.port == Some(443)
         || section.split('-').any(|word| matches!(word, "https" | "websecure"))
-}
-
-/// Whether a listener accepts routes of this namespace and kind. None if the labels of the
-/// namespace would decide, and are not known.
-fn allows(listener: &Listener, namespace: &str, route: &Route, cluster: &Cluster) -> Option<bool> {
-    let allowed = &listener.allowed_routes;
-    if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(|it| it.kind == route.key.0) {
-        return Some(false);
-    }
-    match (allowed.namespaces.from, &allowed.namespaces.selector) {
-        (Some(FromNamespaces::All), _) => Some(true),
-        (Some(FromNamespaces::Same) | None, _) => Some(namespace == route.namespace()),
-        (_, Some(selector)) => selects_namespace(selector, route.namespace(), cluster),
-        (_, None) => Some(false),
-    }
 }
 
 fn unknown_labels(route: &Route, cluster: &Cluster) -> Note {

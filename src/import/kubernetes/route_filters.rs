@@ -35,7 +35,8 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
                 }
             }
             "CORS" => cors(&filter.cors, draft),
-            "RequestMirror" => draft.note(Missing::Mirror.note("filter RequestMirror")),
+            // `route_mirrors` translates it.
+            "RequestMirror" => {}
             "ExternalAuth" => draft.note(Missing::LoginService.note("filter ExternalAuth")),
             _ => {
                 let what = format!(
@@ -47,6 +48,23 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
             }
         }
     }
+}
+
+/// The edits of request headers for one of several backends, or the note for any other filter.
+pub(super) fn of_backend(filters: &[RouteFilter]) -> Result<Option<Value>, Note> {
+    let mut own = Draft::default();
+    apply(filters, &mut own);
+    let edits: Option<Vec<Value>> =
+        own.filters.0.iter_mut().map(|filter| filter.remove("requestHeaders")).collect();
+    let edits = edits.filter(|_| filters.iter().all(|it| it.r#type == "RequestHeaderModifier"));
+    edits.map(|mut edits| edits.pop()).ok_or_else(for_whole_rule)
+}
+
+/// The note for filters of a backend that cannot be limited to its targets.
+pub(super) fn for_whole_rule() -> Note {
+    let what =
+        "backendRefs, filters: only request headers can differ between the Services of a rule";
+    Note::closing(what, "write a rule of its own for that service")
 }
 
 fn headers(key: &str, edits: &HeaderModifier, draft: &mut Draft) {
@@ -84,6 +102,9 @@ fn redirect(redirect: &Redirect, draft: &mut Draft) {
     settings.insert("port".to_owned(), json!(redirect.port));
     settings.insert("status".to_owned(), json!(redirect.status_code));
     settings.retain(|_, value| !value.is_null());
+    if redirect.hostname.is_some() && redirect.scheme.is_none() && redirect.port.is_none() {
+        settings.insert("keepPort".to_owned(), json!(true));
+    }
     // A status alone leads to the requested URL.
     draft.set("redirect", Value::Object(settings));
 }

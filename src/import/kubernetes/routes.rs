@@ -10,20 +10,23 @@ use super::api::object::{Key, Route};
 use super::api::route::{ParentReference, RouteRule};
 use super::backends::Backends;
 use super::cluster::Cluster;
+use super::condition::Condition;
 use super::gateways::Gateways;
 use super::hosts::{self, HostGroup, ServedHost, TlsHosts, intersection};
 use super::http_route::Match;
-use super::listeners::{Attachment, Condition, Parent, Surroundings, hostnames};
+use super::listener_sets::{GatewayListener, Listeners};
+use super::listeners::{Attachment, Parent, Surroundings, hostnames};
 use super::own_filters::OwnFilters;
 use super::policies::{Policies, Target};
 use super::precedence::{self, Candidate};
 use super::route_rules::{rule_name, rules};
-use super::{grpc_route, http_route, regions, route_filters};
+use super::{grpc_route, http_route, regions, route_filters, route_mirrors};
 use crate::choices::NodePort;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::order::Order;
 use crate::translation::Translation;
+use crate::{host_patterns, mirrors};
 
 /// What became of a route, for its status.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,7 +51,8 @@ struct Variant {
 /// Adds the rules of all routes.
 pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let gateways = Gateways::of(cluster, &all.choices);
-    let surroundings = Surroundings { cluster, gateways, policies: Policies::of(cluster) };
+    let (listeners, policies) = (Listeners::of(cluster), Policies::of(cluster));
+    let surroundings = Surroundings { cluster, gateways, listeners, policies };
     let attached: Vec<(&Route, Attachment)> =
         cluster.routes().map(|route| (route, Attachment::of(route, &surroundings))).collect();
     let tls_hosts = tls_hosts(&attached, &surroundings);
@@ -133,14 +137,14 @@ fn tls_hosts(
     attached: &[(&Route, Attachment)],
     surroundings: &Surroundings<'_>,
 ) -> BTreeMap<NodePort, TlsHosts> {
-    let Surroundings { cluster, gateways, .. } = surroundings;
+    let Surroundings { gateways, listeners, .. } = surroundings;
     let mut by_port: BTreeMap<NodePort, TlsHosts> = BTreeMap::new();
-    for gateway in cluster.gateways() {
-        let unmapped = gateways.serves(&gateway.full_name()).then_some(&None);
-        for listener in gateway.spec.listeners.iter().filter(|one| one.is_https()) {
-            if let Some(port) = gateways.choices.mapping(gateway, listener).or(unmapped) {
-                by_port.entry(port.clone()).or_default().0.insert(listener.host());
-            }
+    for GatewayListener { gateway, spec, .. } in listeners.all().filter(|it| it.spec.is_https()) {
+        let (name, mapping) = (gateway.full_name(), gateways.choices.mapping(gateway, spec));
+        let is_ordinary = mapping.is_none() && gateways.serves(&name)
+            || gateways.choices.still_shared.contains(&name);
+        for port in mapping.into_iter().chain(is_ordinary.then_some(&None)) {
+            by_port.entry(port.clone()).or_default().0.insert(spec.host());
         }
     }
     // These add the listeners of Gateways that are not in the input.
@@ -204,36 +208,52 @@ fn read_rule(
     }
     notes.into_iter().for_each(|note| draft.note(note));
     regions::read(route, &mut draft);
-    add_filters(rule, &mut draft);
+    route_filters::apply(&rule.filters, &mut draft);
+    if let [only] = &rule.backend_refs[..] {
+        route_filters::apply(&only.filters, &mut draft);
+    }
     OwnFilters::of(route).apply(&mut draft);
     if !draft.data.contains_key("redirect") {
         route_filters::policies(rule, &mut draft);
-        let scheme = match variant.carried {
-            Some(Carried::Tls) => "https",
-            Some(Carried::Tcp | Carried::TerminatedTls) => "tcp",
-            None if is_grpc => "h2c",
-            None => "http",
-        };
-        let backends = Backends::of_rule(rule, scheme, route, surroundings);
-        if let Some(failure) = &backends.failure {
-            state.references = failure.clone();
-        }
-        all.input.stored.granted.get_or_insert_default().extend(backends.granted.iter().cloned());
-        backends.write(&mut draft);
+        add_backends(rule, route, surroundings, &mut draft, state, all);
     }
     Candidate { draft, conditions, position }
 }
 
-fn add_filters(rule: &RouteRule, draft: &mut Draft) {
-    route_filters::apply(&rule.filters, draft);
-    match &rule.backend_refs[..] {
-        [one] => route_filters::apply(&one.filters, draft),
-        several if several.iter().any(|one| !one.filters.is_empty()) => {
-            let what = "backendRefs, filters: filters belong to a rule, not to one of its targets";
-            draft.note(Note::closing(what, "write a rule of its own for that service"));
+/// Adds the targets and the mirrors of a rule.
+fn add_backends(
+    rule: &RouteRule,
+    route: &Route,
+    surroundings: &Surroundings<'_>,
+    draft: &mut Draft,
+    state: &mut RouteState,
+    all: &mut Translation,
+) {
+    let scheme = match draft.carried {
+        Some(Carried::Tls) => "https",
+        Some(Carried::Tcp | Carried::TerminatedTls) => "tcp",
+        None if route.key.0 == "GRPCRoute" => "h2c",
+        None => "http",
+    };
+    let mut resolve = |references| {
+        let backends = Backends::of_references(references, scheme, route, surroundings);
+        if let Some(failure) = &backends.failure {
+            state.references = failure.clone();
         }
-        _ => {}
+        all.input.stored.granted.get_or_insert_default().extend(backends.granted.iter().cloned());
+        backends
+    };
+    for mirror in route_mirrors::of(rule, all.choices.ignores_mirrors, draft) {
+        let backends = resolve(std::slice::from_ref(&mirror.backend_ref));
+        if let Some(failure) = &backends.failure {
+            draft.note(mirrors::left_out(&failure.message));
+            continue;
+        }
+        let mut service = Draft::default();
+        backends.write(&mut service);
+        route_mirrors::add(mirror, service, draft);
     }
+    resolve(&rule.backend_refs).write(draft);
 }
 
 /// The notes about the policies of a rule, of its namespace and of its Services.
@@ -259,6 +279,7 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
     for group in groups {
         let mut draft = candidate.draft.clone();
         draft.hosts.clone_from(&group.hosts);
+        draft.exclusions = exclusions(group, &draft);
         group.notes.iter().for_each(|note| draft.note(note.clone()));
         group.client_checks.iter().for_each(|it| it.apply(&mut draft, group.scheme.is_none()));
         if let Some(scheme) = group.scheme {
@@ -275,6 +296,22 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
     copies
 }
 
+/// The conditions for the requests that other listeners get.
+fn exclusions(group: &HostGroup, draft: &Draft) -> Vec<Value> {
+    let [http, https] = &group.excluded;
+    // A redirect to HTTPS takes no request from an HTTPS listener.
+    let only_upgrades = |it: &Value| {
+        it["scheme"] == "https"
+            && ["host", "port", "path", "prefix"].iter().all(|key| it[key].is_null())
+    };
+    let is_upgrade = draft.data.get("redirect").is_some_and(only_upgrades);
+    if draft.passes() || is_upgrade && https.is_superset(http) {
+        return host_patterns::conditions(http, None);
+    }
+    let parts = [(http & https, None), (http - https, Some("http")), (https - http, Some("https"))];
+    parts.iter().flat_map(|(hosts, scheme)| host_patterns::conditions(hosts, *scheme)).collect()
+}
+
 /// Says why a route, or one of its hosts, gets no rule.
 fn report_unserved_hosts(
     route: &Route,
@@ -289,13 +326,13 @@ fn report_unserved_hosts(
         return;
     }
     if attachment.hosts.is_empty() {
-        for parent in &attachment.parents {
+        for parent in attachment.parents.iter().filter(|parent| !parent.accepted.holds) {
             let instead = "correct parentRefs or hostnames, or the listeners of the Gateway";
             all.note(&source, Note::new(&parent.accepted.message, instead));
         }
         return;
     }
-    for host in hostnames(route) {
+    for host in hostnames(route).into_iter().filter(|it| !attachment.isolated.contains(it)) {
         let mut served = attachment.hosts.iter().map(|one| one.host.as_deref());
         if !served.any(|served| served.is_none_or(|own| intersection(own, &host).is_some())) {
             let what = format!("hostname {host}: no listener of the Gateway serves it");

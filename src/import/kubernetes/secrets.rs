@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::api::object::{ConfigMap, Key, Object, Secret};
 use super::cluster::Cluster;
+use super::condition::Condition;
 
 /// The CAs in a ConfigMap or Secret, in PEM form.
 pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<String> {
@@ -21,6 +22,24 @@ pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<Str
         .get("ca.crt")?
         .as_str()
         .map(str::to_owned)
+}
+
+/// The CAs that an entry of an object's `caCertificateRefs` names, or its condition `ResolvedRefs`.
+/// `wrong_kind` is the reason for a kind that cannot hold any.
+pub(super) fn referenced_ca(
+    cluster: &Cluster,
+    key: &Key,
+    by: &Object,
+    wrong_kind: &'static str,
+) -> Result<String, Condition> {
+    let (kind, _, name) = key;
+    ca(cluster, key).filter(|text| text.contains("-----BEGIN CERTIFICATE-----")).ok_or_else(|| {
+        let may_hold_one = matches!(kind.as_str(), "ConfigMap" | "Secret");
+        Condition::fails(
+            if may_hold_one { "InvalidCACertificateRef" } else { wrong_kind },
+            format!("{} needs ca.crt of the {kind} {name}, which was not found", by.source()),
+        )
+    })
 }
 
 /// What to do about a Secret that the translation does not have.

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::api::checked::Checked;
+use super::api::gateway::{FromNamespaces, RouteNamespaces};
 use super::api::references::{Requirement, Selector};
 use super::cluster::Cluster;
 use crate::fields::text_of;
@@ -22,12 +23,24 @@ pub(super) fn selects(selector: &Checked<Selector>, labels: &Map<String, Value>)
     selector.flaws.is_empty().then_some(is_selected)
 }
 
-/// Whether a selector selects a namespace. None if that depends on labels that are not known.
-pub(super) fn selects_namespace(
-    selector: &Checked<Selector>,
-    name: &str,
+/// Whether an object in the namespace `own` admits objects of the `other` one; by default if they are the
+/// same. None if that depends on labels that are not known.
+pub(super) fn admits(
+    allowed: &RouteNamespaces,
+    own: &str,
+    other: &str,
     cluster: &Cluster,
 ) -> Option<bool> {
+    match (allowed.from, &allowed.selector) {
+        (Some(FromNamespaces::All), _) => Some(true),
+        (Some(FromNamespaces::Same) | None, _) => Some(own == other),
+        (Some(FromNamespaces::Selector), Some(it)) => selects_namespace(it, other, cluster),
+        _ => Some(false),
+    }
+}
+
+/// Whether a selector selects a namespace. None if that depends on labels that are not known.
+fn selects_namespace(selector: &Checked<Selector>, name: &str, cluster: &Cluster) -> Option<bool> {
     let namespace = cluster.unscoped("Namespace", name);
     let expression_keys = selector.match_expressions.iter().flat_map(|one| &one.key);
     let mut keys = selector.match_labels.keys().chain(expression_keys);

@@ -4,19 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use tradewind_model::ledger::certificate::covers;
+use tradewind_model::ledger::certificate::{LAST_DEFAULT_NAME, covers};
 
-use super::api::gateway::Listener;
 use super::api::ingress::IngressTls;
-use super::api::object::{Gateway, Ingress, Object};
+use super::api::object::{Gateway, Ingress, Key, Object};
 use super::api::references::ObjectReference;
 use super::backends::is_granted;
 use super::cluster::Cluster;
+use super::condition::Condition;
 use super::gateways::Gateways;
 use super::hosts::intersection;
 use super::ingress::classes::{Admission, Classes};
 use super::ingress::spec::entries;
-use super::listeners::Condition;
+use super::listener_sets::{GatewayListener, Listeners};
 use crate::choices::Choices;
 
 /// The namespace and name of a Secret.
@@ -28,12 +28,14 @@ pub struct Served<'a> {
     pub ingresses: Vec<&'a Ingress>,
     /// Those that are reached at the ordinary ports.
     pub gateways: Vec<&'a Gateway>,
-    /// Their listeners, and those at named ports.
-    pub(super) listeners: Vec<(&'a Gateway, &'a Listener)>,
+    /// The Gateways that have their own address, or ask for one.
+    pub with_other_address: BTreeSet<&'a Key>,
+    /// The listeners at the ordinary ports, and those at named ports.
+    pub(super) listeners: Vec<GatewayListener<'a>>,
 }
 
 /// An object's wish that a Secret is served for its hosts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TlsReference {
     pub secret: SecretName,
     /// The namespace of the object, which may differ from that of the Secret.
@@ -47,7 +49,7 @@ pub struct TlsReference {
     hosts: Hosts,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Hosts {
     OfIngress(BTreeSet<String>),
     /// A wildcard stands for any number of labels here. None is for all hosts.
@@ -60,18 +62,32 @@ impl<'a> Served<'a> {
         let mut ingresses: Vec<&Ingress> = cluster.all().collect();
         ingresses.retain(|ingress| matches!(classes.admit(*ingress), Admission::Served));
         let chosen = Gateways::of(cluster, choices);
-        let mut served = Served { cluster, ingresses, gateways: Vec::new(), listeners: Vec::new() };
-        for gateway in cluster.gateways() {
-            let is_chosen = chosen.serves(&gateway.full_name());
-            let mut listeners = Vec::from_iter(gateway.spec.listeners.iter().map(|it| &**it));
-            listeners.retain(|it| {
-                is_chosen && it.is_supported() || choices.mapping(gateway, it).is_some()
-            });
-            if listeners.iter().any(|it| choices.mapping(gateway, it).is_none_or(Option::is_none)) {
+        let has_other_address = |gateway: &&Gateway| {
+            let name = gateway.full_name();
+            choices.own_addresses.contains(&name) || choices.missing_addresses.contains_key(&name)
+        };
+        let with_other_address =
+            cluster.gateways().filter(has_other_address).map(|it| &it.key).collect();
+        let mut served = Served {
+            cluster,
+            ingresses,
+            with_other_address,
+            gateways: Vec::new(),
+            listeners: Vec::new(),
+        };
+        for listener @ GatewayListener { gateway, spec, .. } in Listeners::of(cluster).all() {
+            let (name, mapping) = (gateway.full_name(), choices.mapping(gateway, spec));
+            let is_ordinary =
+                mapping.map_or(chosen.serves(&name) && spec.is_supported(), Option::is_none);
+            if is_ordinary {
                 served.gateways.push(gateway);
             }
-            served.listeners.extend(listeners.into_iter().map(|listener| (gateway, listener)));
+            if is_ordinary || mapping.is_some() || choices.own_addresses.contains(&name) {
+                served.listeners.push(listener);
+            }
         }
+        served.gateways.sort_by_key(|gateway| &gateway.key);
+        served.gateways.dedup_by_key(|gateway| &gateway.key);
         served
     }
 
@@ -86,19 +102,9 @@ impl<'a> Served<'a> {
     /// All references to Secrets, those of the oldest objects first.
     pub fn tls_references(&self) -> Vec<TlsReference> {
         let mut references: Vec<(&Object, TlsReference)> = Vec::new();
-        for (gateway, listener) in &self.listeners {
-            let secrets = Served::secrets_of_listener(self.cluster, gateway, listener);
-            for secret in secrets.into_iter().flatten() {
-                let reference = TlsReference {
-                    secret,
-                    namespace: gateway.namespace().to_owned(),
-                    object: format!("Gateway {}", gateway.full_name()),
-                    ignored: Vec::new(),
-                    is_default: false,
-                    hosts: Hosts::OfListener(listener.host()),
-                };
-                references.push((gateway, reference));
-            }
+        for listener in &self.listeners {
+            let secrets = Served::secrets_of_listener(self.cluster, *listener);
+            references.extend(secrets.into_iter().flatten().map(|it| (listener.owner, it)));
         }
         for ingress in &self.ingresses {
             for entry in ingress.spec.tls.iter().filter(|it| !it.secret_name.is_empty()) {
@@ -112,24 +118,30 @@ impl<'a> Served<'a> {
     /// For each of a listener's `certificateRefs` its Secret, or why the listener cannot use it.
     pub fn secrets_of_listener(
         cluster: &Cluster,
-        gateway: &Object,
-        listener: &Listener,
-    ) -> Vec<Result<SecretName, Condition>> {
+        GatewayListener { owner, spec: listener, .. }: GatewayListener<'_>,
+    ) -> Vec<Result<TlsReference, Condition>> {
         if !listener.terminates_tls() {
             return Vec::new();
         }
         let resolve = |reference: &ObjectReference| {
-            let namespace = reference.namespace.as_deref().unwrap_or(gateway.namespace());
+            let namespace = reference.namespace.as_deref().unwrap_or(owner.namespace());
             let (kind, name) = (reference.kind.as_deref().unwrap_or("Secret"), reference.name());
             if kind != "Secret" || !reference.group.is_empty() {
                 let message = format!("{kind} {name} is not a Secret of the core group");
                 return Err(Condition::fails("InvalidCertificateRef", message));
             }
-            if !is_granted("Secret", namespace, name, gateway, cluster) {
+            if !is_granted("Secret", namespace, name, owner, cluster) {
                 let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
                 return Err(Condition::fails("RefNotPermitted", message));
             }
-            Ok((namespace.to_owned(), name.to_owned()))
+            Ok(TlsReference {
+                secret: (namespace.to_owned(), name.to_owned()),
+                namespace: owner.namespace().to_owned(),
+                object: owner.source(),
+                ignored: Vec::new(),
+                is_default: false,
+                hosts: Hosts::OfListener(listener.host()),
+            })
         };
         listener.tls.certificate_refs.iter().map(resolve).collect()
     }
@@ -153,6 +165,14 @@ impl TlsReference {
         match &self.hosts {
             Hosts::OfIngress(hosts) => hosts.iter().map(String::as_str).collect(),
             Hosts::OfListener(hostname) => hostname.as_deref().into_iter().collect(),
+        }
+    }
+
+    /// The names for which a certificate without DNS names is served.
+    pub fn names_without_proof(&self) -> Vec<String> {
+        match self.hosts {
+            Hosts::OfListener(None) => vec![LAST_DEFAULT_NAME.to_owned()],
+            _ => self.hosts().into_iter().map(str::to_owned).collect(),
         }
     }
 

@@ -2,23 +2,27 @@
 
 use super::api::gateway::FromNamespaces;
 use super::cluster::Cluster;
+use super::listener_sets::Listeners;
 use crate::translation::Translation;
 
 pub(super) const ALLOW: &str = "give the account the role in docs/guides/kubernetes.md#permissions";
 
 pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
-    let listeners = || cluster.gateways().flat_map(|gateway| &gateway.spec.listeners);
+    let listeners = Listeners::of(cluster);
+    all.input.hides_routes |= cluster.hides_listener_sets();
     for kind in &cluster.unreadable {
         let matters = match *kind {
             // An ingress class that needs one reports that itself.
             "ConfigMap" => cluster.of_kind("BackendTLSPolicy").next().is_some(),
             "Secret" | "Ingress" | "IngressClass" | "Gateway" | "GatewayClass" => true,
-            "Namespace" => listeners()
-                .any(|it| it.allowed_routes.namespaces.from == Some(FromNamespaces::Selector)),
-            "TLSRoute" | "TCPRoute" => cluster.gateways().any(|gateway| {
-                let mut listeners = gateway.spec.listeners.iter();
-                listeners.any(|it| all.choices.route_kinds(gateway, it).contains(kind))
-            }),
+            "ListenerSet" => cluster.hides_listener_sets(),
+            "Namespace" => {
+                let mut from = listeners.all().map(|it| it.spec.allowed_routes.namespaces.from);
+                from.any(|it| it == Some(FromNamespaces::Selector)) || cluster.hides_listener_sets()
+            }
+            "TLSRoute" | "TCPRoute" => listeners
+                .all()
+                .any(|it| all.choices.route_kinds(it.gateway, it.spec).contains(kind)),
             _ => cluster.gateways().next().is_some(),
         };
         if matters {

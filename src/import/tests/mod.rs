@@ -8,6 +8,7 @@ mod gateway;
 mod ingress;
 mod ingress_traefik;
 mod live;
+mod mirrors;
 mod order;
 mod ordinary_ingresses;
 mod passthrough;

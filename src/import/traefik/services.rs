@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::limits::MAX_PRIORITY;
+use tradewind_rules::schema::quantity::show_size;
 
 use super::configuration::{Configuration, FILE_PROVIDER, Part};
 use super::rules::Route;
 use super::settings::Settings;
 use super::{health_checks, middlewares};
-use crate::missing::{Missing, Note};
+use crate::mirrors;
+use crate::missing::Note;
 use crate::pools::segment;
 use crate::sticky::{Cookie, cookie_name};
 use crate::weights::Set;
@@ -97,11 +99,15 @@ fn collect(
         sticky(&mut balancer, &identity, route);
         let targets = servers(balancer, reference, part, configuration, route);
         let name = group(short_name);
-        sets.push(Set { name, service: identity, weight, priority, targets, leaving: Vec::new() });
+        sets.push(Set { name, service: identity, weight, priority, targets, ..Set::default() });
     } else if let Some((kind, mut settings)) =
         COMPOSITE_KINDS.into_iter().find_map(|kind| Some((kind, service.section(kind)?)))
     {
         sticky(&mut settings, &identity, route);
+        if kind == "mirroring" {
+            let own = Reference { provider: &part.provider, ..reference };
+            add_mirrors(&mut settings, own, configuration, route);
+        }
         let children = children(kind, settings, &format!("{location}, {kind}"), route);
         let first = sets.len();
         for (name, share) in &children {
@@ -123,6 +129,35 @@ fn collect(
         }
     }
     route.close_for_unknown(service, &location);
+}
+
+/// Adds the mirrors of a service.
+fn add_mirrors(
+    settings: &mut Settings,
+    own: Reference<'_>,
+    configuration: &Configuration,
+    route: &mut Route,
+) {
+    let size = settings.parsed::<i64>("maxBodySize").filter(|size| *size > 0);
+    let mut filter = match (settings.optional_flag("mirrorBody"), size) {
+        (Some(false), _) => json!({ "omitBody": true }),
+        (_, Some(size)) => json!({ "maxBody": show_size(size.unsigned_abs()) }),
+        (_, None) => json!({}),
+    };
+    for mut mirror in settings.list("mirrors").into_iter().map(Settings::of) {
+        // Without a percentage, Traefik copies nothing.
+        let Some(percent @ 1..) = mirror.number("percent") else { continue };
+        if own.depth > 0 {
+            let why = format!("service {} is a part of another service", own.name);
+            return route.draft.note(mirrors::left_out(&why));
+        }
+        let (mut copy, mut sets) = (Route::default(), Vec::new());
+        let name = &mirror.text("name").unwrap_or_default();
+        collect(Reference { name, depth: 1, ..own }, configuration, &mut copy, &mut sets);
+        copy.draft.set_services(sets);
+        filter["percent"] = json!(format!("{}%", percent.min(100)));
+        route.draft.mirrors.push((filter.clone(), copy.draft));
+    }
 }
 
 /// What identifies a service on every machine. Each provider has names of its own.
@@ -148,11 +183,7 @@ fn children(
             }
             route.note_untranslated(&mut settings, &["errors"], location);
         }
-        "mirroring" => {
-            children.push((settings.text("service").unwrap_or_default(), 1));
-            route.draft.note(Missing::Mirror.note(location));
-            settings.ignore(&["mirrors", "mirrorBody", "maxBodySize"]);
-        }
+        "mirroring" => children.push((settings.text("service").unwrap_or_default(), 1)),
         _ => {
             for mut child in settings.list("services").into_iter().map(Settings::of) {
                 let name = child.text("name").unwrap_or_default();

@@ -87,6 +87,15 @@ impl Api {
         self.json(Method::PATCH, path, Some(change)).await
     }
 
+    /// Creates an object, or replaces the fields that this function has written before (server-side apply).
+    pub(super) async fn apply(&self, path: &str, object: &Value) -> Result<(), Refused> {
+        self.patch(&format!("{path}{APPLY}"), object).await.map(drop)
+    }
+
+    pub(super) async fn delete(&self, path: &str) -> Result<Value, Refused> {
+        self.json(Method::DELETE, path, None).await
+    }
+
     /// Creates an object.
     pub(super) async fn post(&self, path: &str, object: &Value) -> Result<Value, Refused> {
         self.json(Method::POST, path, Some(object)).await
@@ -154,7 +163,9 @@ impl Api {
         } else {
             "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
         };
-        let content_type = if method == Method::PATCH {
+        let content_type = if path.ends_with(APPLY) {
+            "application/apply-patch+yaml"
+        } else if method == Method::PATCH {
             "application/merge-patch+json"
         } else {
             "application/json"
@@ -274,6 +285,9 @@ impl Lines {
 
 /// The largest document: a list of all objects of a kind.
 const MAX_DOCUMENT_BYTES: usize = 256 << 20;
+
+/// The query of a server-side apply.
+const APPLY: &str = "?fieldManager=tradewind&force=true";
 /// The largest error that is read.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 

@@ -15,15 +15,17 @@ use tradewind_import::translation::{Import, Imported, port_of};
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Party;
 use tradewind_model::protocol::sync_source::{MARKER, SourceKind, SyncFailure};
-use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::extensions::{REQUESTED_PORT, RuleExtensions};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::pool::POOLS_FORMAT;
 use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Action, Alternative, FilterSettings, Rule};
+use tradewind_rules::filters::kinds::abort::Abort;
 use tradewind_rules::filters::kinds::access_log::AccessLog;
 use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
-use tradewind_rules::filters::{CertificateAuth, ForwardAuth, kinds};
+use tradewind_rules::filters::kinds::group_headers::GroupHeaders;
+use tradewind_rules::filters::{CertificateAuth, ForwardAuth, Mirror, kinds};
 use tradewind_rules::wire::document::ParsedRule;
 
 use super::fallbacks::{Refusal, closed, edited};
@@ -48,6 +50,9 @@ const CHECK_OPTIONS: u32 = CLIENT_HEADERS;
 const AUTH_FIELDS: u32 = 16;
 /// Named ports came with this filter.
 const PORTS: u32 = kinds::tcp::KIND.format;
+
+/// `abort`, `groupHeaders` and `redirect.keepPort` came with this filter.
+const MIRROR: u32 = kinds::mirror::KIND.format;
 
 /// What is known about the releases in the fleet.
 #[derive(Default)]
@@ -151,6 +156,9 @@ impl Releases {
         if self.lacks(PASSTHROUGH) && Passthrough::of(rule).is_some() {
             return Some("it needs passthrough");
         }
+        if self.lacks(MIRROR) && has_filter::<GroupHeaders>(rule) {
+            return Some("it needs groupHeaders");
+        }
         let is_unknown = self.lacks(PEERS) && checks_peers(rule);
         is_unknown.then_some("it needs clientCertificate or peerAddress")
     }
@@ -165,11 +173,13 @@ impl Releases {
         let rule = everywhere.as_ref().unwrap_or(rule);
         let lacks_headers = self.lacks(CLIENT_HEADERS);
         let lacks_tls = self.lacks(TARGET_TLS) && TargetTrust::of(&rule.rule).is_some();
-        let lacks_log = self.lacks(ACCESS_LOG) && has_filter::<AccessLog>(one);
+        let lacks_log = self.lacks(ACCESS_LOG) && has_filter::<AccessLog>(&one.rule.rule);
         let in_older_form = |filter: Value| {
             if lacks_headers && filter.get("clientHeaders").is_some() {
                 header_filters(source)
-            } else if lacks_log && filter.get("accessLog").is_some() {
+            } else if lacks_log && filter.get("accessLog").is_some()
+                || self.lacks(MIRROR) && filter.get("mirror").or(filter.get("abort")).is_some()
+            {
                 Vec::new()
             } else {
                 Vec::from_iter((!lacks_tls || filter.get("targetTls").is_none()).then_some(filter))
@@ -180,11 +190,14 @@ impl Releases {
             closed(&rule.id, wider.as_ref().map_or(&rule.data, |it| &it.data))
         } else if needed_formats(one).any(|format| self.lacks(format)) {
             let edit = |data: &mut Value| {
-                if let Some(filters) = data["filters"].as_array_mut() {
+                if let Some(filters) = data.get_mut("filters").and_then(Value::as_array_mut) {
                     *filters = filters.drain(..).flat_map(in_older_form).collect();
                     if self.lacks(AUTH_FIELDS) {
                         filters.iter_mut().for_each(|filter| replace_auth_fields(filter, one));
                     }
+                }
+                if let Some(redirect) = data.get_mut("redirect").filter(|_| self.lacks(MIRROR)) {
+                    take(redirect, "keepPort");
                 }
                 // Without its options, a check could fail at healthy targets.
                 if self.lacks(CHECK_OPTIONS) && has_check_options(&rule.rule) {
@@ -221,13 +234,16 @@ fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
     let needs = [
         (POOLS_FORMAT, one.substitute.is_some()),
         (TARGET_TLS, TargetTrust::of(rule).is_some()),
-        (CLIENT_HEADERS, rule.uses_groups_of_when() || has_filter::<ClientHeaders>(one)),
+        (CLIENT_HEADERS, rule.uses_groups_of_when() || has_filter::<ClientHeaders>(rule)),
         (PEERS, checks_peers(rule)),
         (PASSTHROUGH, Passthrough::of(rule).is_some()),
-        (ACCESS_LOG, has_filter::<AccessLog>(one)),
+        (ACCESS_LOG, has_filter::<AccessLog>(rule)),
         (CHECK_OPTIONS, has_check_options(rule)),
         (AUTH_FIELDS, has_auth_fields(rule)),
         (PORTS, needs_ports(one)),
+        (MIRROR, has_filter::<Mirror>(rule) || has_filter::<Abort>(rule)),
+        (MIRROR, has_filter::<GroupHeaders>(rule)),
+        (MIRROR, matches!(&rule.action, Action::Redirect(it) if it.port == Some(REQUESTED_PORT))),
     ];
     needs.into_iter().filter_map(|(format, is_needed)| is_needed.then_some(format))
 }
@@ -298,8 +314,8 @@ fn match_all_peers(data: &mut Value) {
     }
 }
 
-fn has_filter<T: FilterSettings>(one: &Imported) -> bool {
-    one.rule.rule.filters.iter().any(|it| it.parts().0.settings::<T>().is_some())
+fn has_filter<T: FilterSettings>(rule: &Rule) -> bool {
+    rule.filters.iter().any(|it| it.parts().0.settings::<T>().is_some())
 }
 
 /// What earlier releases of `sync` wrote in place of `clientHeaders`.
@@ -482,6 +498,34 @@ http:
             assert!(StoredRules.outline(&data).unwrap().format < 10, "{}", one.source);
             let is_served = rule_data_to_json(&data).unwrap().get("targets").is_some();
             assert_eq!(is_served, one.source.contains("plain"), "{}", one.source);
+        }
+    }
+
+    #[test]
+    fn earlier_releases_get_a_route_without_its_mirror_but_not_without_its_headers() {
+        let text = "
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: { name: web }
+spec:
+  rules:
+    - matches: [{ path: { value: /a } }]
+      filters: [{ type: RequestMirror, requestMirror: { backendRef: { name: copy, port: 80 } } }]
+      backendRefs: [{ name: web, port: 80 }]
+    - matches: [{ path: { value: /b } }]
+      filters: [{ type: RequestRedirect, requestRedirect: { hostname: b.example } }]
+    - backendRefs:
+        - { name: web, port: 80 }
+        - { name: new, port: 80, filters: [{ type: RequestHeaderModifier, requestHeaderModifier: { remove: [a] } }] }
+";
+        for (id, field, is_closed) in [
+            ("web.01", "mirror", false),
+            ("web.02", "keepPort", false),
+            ("web.03", "groupHeaders", true),
+        ] {
+            let [current, older] = forms(text, id, &[MIRROR]).map(|data| data.to_string());
+            assert!(current.contains(field) && !older.contains(field), "{current} {older}");
+            assert_eq!(older.contains("deny"), is_closed, "{older}");
         }
     }
 }

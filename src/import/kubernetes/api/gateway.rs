@@ -1,4 +1,6 @@
-//! Gateways, their classes, and ReferenceGrants.
+//! Gateways, their classes, ListenerSets, and ReferenceGrants.
+
+use std::collections::BTreeMap;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -9,6 +11,12 @@ use super::references::{ObjectReference, Selector};
 lenient! {
     pub struct GatewayClassSpec {
         pub controller_name: String,
+    }
+
+    pub struct RequestedAddress {
+        pub r#type: Option<String>,
+        /// Empty for any address of the type.
+        pub value: String,
     }
 
     pub struct GrantSpec {
@@ -25,15 +33,24 @@ strict! {
         pub tls: GatewayTls,
         #[serde(rename = "backendTLS")]
         pub backend_tls: Option<IgnoredAny>,
-        pub addresses: IgnoredAny,
-        pub allowed_listeners: IgnoredAny,
+        pub addresses: Checked<Vec<RequestedAddress>>,
+        pub allowed_listeners: Checked<AllowedListeners>,
         pub default_scope: IgnoredAny,
+    }
+
+    pub struct AllowedListeners {
+        pub namespaces: RouteNamespaces,
+    }
+
+    pub struct ListenerSetSpec {
+        pub parent_ref: ObjectReference,
+        pub listeners: Vec<Checked<Listener>>,
     }
 
     pub struct Infrastructure {
         pub parameters_ref: Option<ObjectReference>,
-        pub labels: IgnoredAny,
-        pub annotations: IgnoredAny,
+        pub labels: Checked<BTreeMap<String, String>>,
+        pub annotations: Checked<BTreeMap<String, String>>,
     }
 
     pub struct GatewayTls {
@@ -114,6 +131,7 @@ pub enum FromNamespaces {
     All,
     Same,
     Selector,
+    None,
 }
 
 impl Listener {
@@ -123,7 +141,7 @@ impl Listener {
     }
 
     /// The kinds of routes for its protocol.
-    pub(crate) fn route_kinds(&self) -> &'static [&'static str] {
+    pub fn route_kinds(&self) -> &'static [&'static str] {
         match self.protocol.as_deref() {
             None | Some("HTTP" | "HTTPS") => &["HTTPRoute", "GRPCRoute"],
             Some("TLS") => &["TLSRoute"],
@@ -141,7 +159,12 @@ impl Listener {
         }
     }
 
-    pub(crate) fn terminates_tls(&self) -> bool {
+    /// What its clients speak first. Listeners can share a port only if that is the same.
+    pub(crate) fn outer_protocol(&self) -> &str {
+        if self.is_https() { "TLS" } else { self.protocol.as_deref().unwrap_or("HTTP") }
+    }
+
+    pub fn terminates_tls(&self) -> bool {
         self.is_https()
             || self.protocol.as_deref() == Some("TLS")
                 && self.tls.mode != Some(TlsMode::Passthrough)

@@ -78,6 +78,7 @@ kinds! {
     Ingress: ingress::IngressSpec,
     IngressClass: ingress::IngressClassSpec,
     IngressRoute: traefik::IngressRouteSpec,
+    ListenerSet: gateway::ListenerSetSpec,
     Middleware: traefik::MiddlewareSpec,
     ReferenceGrant: gateway::GrantSpec,
     Secret: SecretData,
@@ -125,6 +126,7 @@ lenient! {
         pub annotations: Checked<Map<String, Value>>,
         /// In UTC, so that the texts sort in the order of time.
         pub creation_timestamp: Option<String>,
+        pub deletion_timestamp: Option<String>,
         pub uid: Option<String>,
         pub resource_version: Option<String>,
         pub generation: Option<u64>,
@@ -220,11 +222,11 @@ impl Object {
         !self.metadata.namespace.is_empty()
     }
 
-    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+    pub fn label(&self, key: &str) -> Option<&str> {
         self.metadata.labels.get(key)?.as_str()
     }
 
-    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+    pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.get(key)?.as_str()
     }
 

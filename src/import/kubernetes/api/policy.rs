@@ -7,9 +7,10 @@ use super::references::{ObjectReference, Selector};
 use crate::fields::text_of;
 
 /// The kinds of targets through which a policy can affect a route.
-const TARGET_KINDS: [&str; 8] = [
+const TARGET_KINDS: [&str; 9] = [
     "GatewayClass",
     "Gateway",
+    "ListenerSet",
     "HTTPRoute",
     "GRPCRoute",
     "TLSRoute",

@@ -98,9 +98,20 @@ strict! {
         pub request_redirect: Redirect,
         pub url_rewrite: Rewrite,
         pub cors: Cors,
-        pub request_mirror: IgnoredAny,
+        pub request_mirror: Checked<RequestMirror>,
         pub external_auth: IgnoredAny,
         pub extension_ref: IgnoredAny,
+    }
+
+    pub struct RequestMirror {
+        pub backend_ref: BackendReference,
+        pub percent: Option<u32>,
+        pub fraction: Option<Fraction>,
+    }
+
+    pub struct Fraction {
+        pub numerator: u32,
+        pub denominator: Option<u32>,
     }
 
     pub struct HeaderModifier {

@@ -11,6 +11,10 @@ lenient! {
         pub listeners: Vec<ListenerStatus>,
         pub addresses: Vec<StatusAddress>,
         pub parents: Vec<ParentStatus>,
+        pub ancestors: Vec<AncestorStatus>,
+        pub attached_listener_sets: usize,
+        /// Its form differs between versions of the API.
+        pub supported_features: Value,
         pub load_balancer: LoadBalancer,
     }
 
@@ -39,6 +43,13 @@ lenient! {
         pub parent_ref: Value,
         pub controller_name: String,
         #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub conditions: Vec<StatusCondition>,
+    }
+
+    #[derive(Serialize)]
+    pub struct AncestorStatus {
+        pub ancestor_ref: Value,
+        pub controller_name: String,
         pub conditions: Vec<StatusCondition>,
     }
 

@@ -4,7 +4,9 @@ use super::canary::Canary;
 use super::config_map::Global;
 use super::external_auth::ExternalAuth;
 use super::settings::{Settings, is_off};
-use super::{access, backend_protocol, client_certificates, proxying, redirects, untranslated};
+use super::{
+    access, backend_protocol, client_certificates, mirror, proxying, redirects, untranslated,
+};
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::fields::boolean;
@@ -88,6 +90,7 @@ impl Annotations {
         proxying::limits_and_timeouts(&mut settings, &mut template);
         proxying::balance(&mut settings, &mut template);
         proxying::headers(&mut settings, &mut template);
+        mirror::read(&mut settings, &mut template);
         redirects::fixed(&mut settings, &mut template);
         let names_protocol = settings.values.contains_key("backend-protocol");
         let scheme = backend_protocol::scheme(&mut settings, &mut template);

@@ -14,6 +14,7 @@ mod config_map;
 mod config_map_search;
 mod default_headers;
 mod external_auth;
+mod mirror;
 mod proxying;
 mod redirects;
 mod untranslated;

@@ -6,12 +6,11 @@ use crate::left_out;
 use crate::missing::{Missing, Note};
 
 /// Annotations that need a feature that rules lack.
-const MISSING: [(&str, Missing); 9] = [
+const MISSING: [(&str, Missing); 8] = [
     ("limit-connections", Missing::ClientShare),
     ("global-rate-limit", Missing::ClientShare),
     ("custom-http-errors", Missing::ErrorService),
     ("default-backend", Missing::ErrorService),
-    ("mirror-target", Missing::Mirror),
     ("stream-snippet", Missing::Tcp),
     ("enable-modsecurity", Missing::Plugin),
     ("modsecurity-snippet", Missing::Plugin),

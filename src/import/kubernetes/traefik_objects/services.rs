@@ -70,8 +70,16 @@ impl Services<'_> {
         }
         if let Some(mirroring) = &spec.mirroring {
             let main = self.add(&format!("{name}.main"), mirroring);
-            let mirrors = self.add_weighted(name, &mirroring.mirrors);
+            let mut mirrors = self.add_weighted(name, &mirroring.mirrors);
+            for (index, mirror) in mirroring.mirrors.iter().enumerate() {
+                mirrors[index]["percent"] = mirror.rest.get("percent").cloned().unwrap_or(json!(0));
+            }
             service["mirroring"] = json!({ "service": main, "mirrors": mirrors });
+            for key in ["mirrorBody", "maxBodySize"] {
+                if let Some(value) = mirroring.rest.get(key) {
+                    service["mirroring"][key] = value.clone();
+                }
+            }
         }
         if let Some(failover) = &spec.failover {
             service["failover"] = json!(failover.rest);

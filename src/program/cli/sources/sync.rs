@@ -79,7 +79,7 @@ pub(crate) enum SyncCommand {
         #[command(flatten)]
         entrances: KubernetesEntrances,
         #[command(flatten)]
-        ingress: IngressArguments,
+        ingress: Box<IngressArguments>,
         #[command(flatten)]
         what: SyncArguments,
     },
@@ -97,6 +97,9 @@ pub(crate) struct SyncArguments {
     /// Take over a prefix from a daemon or cluster that no longer exists
     #[arg(long)]
     take_over: bool,
+    /// Translate mirrors, so that a second backend gets copies of requests, including writes
+    #[arg(long, env = "TRADEWIND_MIRRORS")]
+    mirrors: bool,
     /// `check` reports this process once it has been silent or failing for so long; `off` sends no
     /// heartbeats
     #[arg(
@@ -134,8 +137,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 docker.addressing.network.clone_from(network);
                 docker.addressing.published_at.clone_from(published_at);
                 docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
-                docker.choices = entrances.choices()?;
-                docker.choices.placement = what.pools.placement();
+                docker.choices = what.added_to(entrances.choices()?);
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
             }
@@ -148,10 +150,11 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 what,
             } => {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
-                kubernetes.choices = entrances.added_to(Choices::default())?;
+                kubernetes.choices = what.added_to(entrances.added_to(Choices::default())?);
                 kubernetes.duties = ingress.duties();
                 kubernetes.allows_external_names = ingress.external_names;
-                kubernetes.choices.placement = what.pools.placement();
+                kubernetes.choices.has_gateway_services =
+                    kubernetes.duties.gateway_services.is_some();
                 let (mut prefix, _) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
                 if let Some(predecessors) = after_pods {
@@ -169,6 +172,10 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
 }
 
 impl SyncArguments {
+    fn added_to(&self, choices: Choices) -> Choices {
+        Choices { placement: self.pools.placement(), ignores_mirrors: !self.mirrors, ..choices }
+    }
+
     async fn prefix(&self, source: Source) -> Result<(Prefix, String), Failure> {
         let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
         let source = source.with_timeout(self.heartbeat_timeout);

@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::entrances::object_name;
+use crate::sync::kubernetes::gateway_services::{GatewayServices, PortRange, Template};
 use crate::sync::kubernetes::{Address, Duties, Publish};
 
 #[derive(Debug, Args)]
@@ -26,6 +27,23 @@ pub(crate) struct IngressArguments {
         value_parser = address
     )]
     publish_address: Vec<Address>,
+    /// Give each Gateway that --gateway and --map-listener do not name a Service of its own, made from
+    /// this template
+    #[arg(
+        long,
+        env = "TRADEWIND_GATEWAY_SERVICES",
+        value_name = "JSON",
+        requires = "gateway_ports"
+    )]
+    gateway_services: Option<Template>,
+    /// The range of the nodes' named ports that these Services lead to
+    #[arg(
+        long,
+        env = "TRADEWIND_GATEWAY_PORTS",
+        value_name = "NAME:COUNT",
+        requires = "gateway_services"
+    )]
+    gateway_ports: Option<PortRange>,
     /// Read the Secrets that served objects name: certificates, which all nodes of the fleet then
     /// serve, password hashes and CAs
     #[arg(long, env = "TRADEWIND_SECRETS")]
@@ -42,7 +60,9 @@ impl IngressArguments {
     pub(super) fn duties(&self) -> Duties {
         let addresses = &self.publish_address;
         let listed = (!addresses.is_empty()).then(|| Publish::Addresses(addresses.clone()));
+        let services = self.gateway_services.clone().zip(self.gateway_ports.clone());
         Duties {
+            gateway_services: services.map(|(template, ports)| GatewayServices { template, ports }),
             publish: self.publish_service.clone().or(listed),
             serves_secrets: self.secrets,
             default_certificate: self.default_certificate.clone(),

@@ -54,7 +54,10 @@ impl<'a> ClosedRules<'a> {
         let mut has_working_rule = false;
         for (index, source) in route.sources.iter().enumerate() {
             for key in parent.ports.iter().map(|port| (source.clone(), port.clone())) {
-                if let Some(Note { what, instead, .. }) = self.displaced.get(&key) {
+                // The Gateway API accepts a TCPRoute whose listener an older one has.
+                if let Some(Note { what, instead, .. }) = self.displaced.get(&key)
+                    && route.route.0 != "TCPRoute"
+                {
                     reasons.push(format!("Rule {}: {what} ({instead})", index + 1));
                     continue;
                 }

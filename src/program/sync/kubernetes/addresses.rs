@@ -11,7 +11,7 @@ use tradewind_import::kubernetes::api::object::{Key, Object, Service};
 use tradewind_import::kubernetes::api::status::StatusAddress;
 use tradewind_import::kubernetes::{Cluster, Served};
 
-use super::status::Patch;
+use super::patch::Patch;
 
 /// The name under which the API server records the fields that these patches write.
 const FIELD_MANAGER: &str = "tradewind-addresses";
@@ -35,15 +35,15 @@ pub(crate) enum Address {
 impl Publish {
     /// The addresses in a fixed order; none if the Service does not exist.
     pub(super) fn addresses(&self, cluster: &Cluster) -> Option<Vec<Address>> {
-        let all: BTreeSet<Address> = match self {
-            Publish::Addresses(addresses) => addresses.iter().cloned().collect(),
-            Publish::Service { namespace, name } => of_service(cluster.find(namespace, name)?)
-                .into_iter()
-                .filter_map(Address::parse)
-                .collect(),
-        };
-        Some(all.into_iter().take(MAX_ADDRESSES).collect())
+        match self {
+            Publish::Addresses(addresses) => Some(in_order(addresses.iter().cloned())),
+            Publish::Service { namespace, name } => cluster.find(namespace, name).map(of_service),
+        }
     }
+}
+
+fn in_order(addresses: impl Iterator<Item = Address>) -> Vec<Address> {
+    BTreeSet::from_iter(addresses).into_iter().take(MAX_ADDRESSES).collect()
 }
 
 impl Address {
@@ -81,6 +81,7 @@ pub(super) fn patches(
     closed: &BTreeSet<&str>,
     addresses: &[Address],
 ) -> Vec<Patch> {
+    let served_elsewhere = &served.with_other_address;
     let gateways = served.gateways.iter().map(|it| &it.key);
     let served: BTreeSet<&Key> =
         served.ingresses.iter().map(|it| &it.key).chain(gateways).collect();
@@ -91,12 +92,14 @@ pub(super) fn patches(
         let is_ingress = object.key.0 == "Ingress";
         let status = &object.status;
         let held = if is_ingress { &status.load_balancer.ingress } else { &status.addresses };
-        let is_same =
-            held.iter().map(|it| Address::parse(it.text())).eq(addresses.iter().cloned().map(Some));
+        let is_same = are_same(held, addresses);
         let ours = if is_ingress { &for_ingresses } else { &for_gateways };
         let is_served = served.contains(&object.key);
         let is_held_back = closed.contains(object.source().as_str()) && !is_written_by_sync(object);
-        if is_held_back || !is_served && cluster.hides_entrances() {
+        if is_held_back
+            || served_elsewhere.contains(&object.key)
+            || !is_served && cluster.hides_entrances()
+        {
             continue;
         }
         let new = if is_served && !ours.is_empty() {
@@ -107,14 +110,27 @@ pub(super) fn patches(
             (is_stale && is_written_by_sync(object)).then_some(Value::Null)
         };
         patches.extend(new.map(|new| match is_ingress {
-            true => Patch::of(object, json!({ "loadBalancer": { "ingress": new } })),
-            false => Patch::of(object, json!({ "addresses": new })),
+            true => patch(object, json!({ "loadBalancer": { "ingress": new } })),
+            false => patch(object, json!({ "addresses": new })),
         }));
     }
-    for patch in &mut patches {
-        patch.path = format!("{}?fieldManager={FIELD_MANAGER}", patch.path);
-    }
     patches
+}
+
+/// The patch that gives a Gateway its own addresses, unless it has them.
+pub(super) fn own_patch(gateway: &Object, addresses: &[Address]) -> Option<Patch> {
+    let ours: Value = addresses.iter().map(Address::for_gateway).collect();
+    (!are_same(&gateway.status.addresses, addresses))
+        .then(|| patch(gateway, json!({ "addresses": ours })))
+}
+
+fn are_same(held: &[StatusAddress], addresses: &[Address]) -> bool {
+    held.iter().map(|it| Address::parse(it.text())).eq(addresses.iter().cloned().map(Some))
+}
+
+fn patch(object: &Object, status: Value) -> Patch {
+    let patch = Patch::of(object, status);
+    Patch { path: format!("{}?fieldManager={FIELD_MANAGER}", patch.path), ..patch }
 }
 
 fn is_written_by_sync(object: &Object) -> bool {
@@ -124,7 +140,7 @@ fn is_written_by_sync(object: &Object) -> bool {
 }
 
 /// The addresses of a Service for clients. A cluster IP is used only if there will be no other address.
-fn of_service(service: &Service) -> Vec<&str> {
+pub(super) fn of_service(service: &Service) -> Vec<Address> {
     let spec = &service.spec;
     let balancers = service.status.load_balancer.ingress.iter().map(StatusAddress::text);
     let mut all: Vec<&str> =
@@ -134,5 +150,5 @@ fn of_service(service: &Service) -> Vec<&str> {
     } else if all.is_empty() && spec.r#type != "LoadBalancer" {
         all.extend(spec.cluster_ips.iter().map(String::as_str).filter(|ip| *ip != "None"));
     }
-    all
+    in_order(all.into_iter().filter_map(Address::parse))
 }

@@ -19,6 +19,13 @@ use crate::console::client::UploadRow;
 /// The Secrets that cannot be used, each with a message.
 pub(super) type SecretFaults = BTreeMap<SecretName, String>;
 
+/// The references whose certificates were uploaded, unless their Secret has a fault.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct CheckedSecrets {
+    pub(super) references: BTreeSet<TlsReference>,
+    pub(super) faults: SecretFaults,
+}
+
 /// The certificate of a Secret, or why it has none.
 pub(super) type Content = Result<CertificatePair, String>;
 
@@ -75,6 +82,11 @@ pub(super) fn plan<'a>(
     for reference in references {
         let secret = &reference.secret;
         let names = match usable(secrets.get(secret), now) {
+            // Nodes prefer every other certificate, so it takes no name from another namespace.
+            Ok(pair) if pair.names.is_empty() => {
+                wanted.entry(secret).or_default().extend(reference.names_without_proof());
+                continue;
+            }
             Ok(pair) => reference.names(&pair.names),
             Err(why) => {
                 plan.add_fault(secret, why);
@@ -158,6 +170,12 @@ fn unserved_hosts(
     served: &BTreeMap<String, &str>,
 ) -> Vec<String> {
     let TlsReference { secret: (namespace, name), object, ignored, .. } = reference;
+    if pair.names.is_empty() {
+        return vec![format!(
+            "the certificate of the Secret {namespace}/{name} has no DNS name, so browsers refuse \
+             it; issue it with a subjectAltName"
+        )];
+    }
     let is_covered = |host: &&str| {
         let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         served.contains_key(*host)

@@ -1,17 +1,23 @@
-//! What an ingress controller does besides routing: it publishes addresses and serves TLS Secrets.
+//! What an ingress controller does besides routing: it publishes addresses, keeps the Services of Gateways,
+//! and serves TLS Secrets.
 //!
-//! Each duty has a task of its own, so that it never delays rules. Invariant: neither acts before the
+//! Each duty has a task of its own, so that it never delays rules. Invariant: none acts before the
 //! rules were written, which shows that the prefix belongs to this cluster.
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tradewind_import::kubernetes::{Cluster, SecretName, Served, TlsReference};
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::{Cluster, Condition, SecretName, Served, TlsReference};
 use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Publish};
-use super::certificates::SecretFaults;
+use super::certificates::CheckedSecrets;
+use super::gateway_addresses::{self, NOT_ASSIGNED};
+use super::gateway_services::plan::Plan;
+use super::gateway_services::{GatewayServices, writer};
+use super::outcome::Outcome;
+use super::patch::Patch;
 use super::secrets::{References, SecretSync};
-use super::status::{Outcome, Patch};
 use super::status_writer::StatusWriter;
 use super::warnings::closed_objects;
 use super::watch::Change;
@@ -23,6 +29,7 @@ use crate::sync::prefix::{Prefix, SharedPrefix};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Duties {
     pub(crate) publish: Option<Publish>,
+    pub(crate) gateway_services: Option<GatewayServices>,
     pub(crate) serves_secrets: bool,
     pub(crate) default_certificate: Option<SecretName>,
 }
@@ -33,7 +40,9 @@ pub(super) struct RunningDuties {
     patches: watch::Sender<Vec<Patch>>,
     /// None until the objects are known.
     references: watch::Sender<Option<References>>,
-    faults: watch::Receiver<SecretFaults>,
+    checked: watch::Receiver<CheckedSecrets>,
+    plans: watch::Sender<Plan>,
+    failures: watch::Receiver<writer::Failures>,
     /// Why there is no address, as it was last logged.
     logged: String,
 }
@@ -55,34 +64,62 @@ impl Duties {
     ) -> RunningDuties {
         let (patches, newest_patches) = watch::channel(Vec::new());
         let (references, newest_references) = watch::channel(None);
-        let (newest_faults, faults) = watch::channel(SecretFaults::new());
-        if self.publish.is_some() {
+        let (newest_checked, checked) = watch::channel(CheckedSecrets::default());
+        let (plans, newest_plans) = watch::channel(Plan::default());
+        let (newest_failures, failures) = watch::channel(writer::Failures::new());
+        if self.gateway_services.is_some() {
+            tasks.spawn(writer::run(api.clone(), newest_plans, newest_failures, changes.clone()));
+        }
+        if self.publish.is_some() || self.gateway_services.is_some() {
             let writer = StatusWriter::new(api.clone()).reporting_to(prefix.health.clone());
             tasks.spawn(writer.run(newest_patches));
         }
         if self.serves_secrets {
             let secrets = SecretSync::new(api.clone(), prefix.clone(), now);
-            tasks.spawn(secrets.run(newest_references, newest_faults, changes.clone()));
+            tasks.spawn(secrets.run(newest_references, newest_checked, changes.clone()));
         }
-        RunningDuties { duties: self.clone(), patches, references, faults, logged: String::new() }
+        RunningDuties {
+            duties: self.clone(),
+            patches,
+            references,
+            checked,
+            plans,
+            failures,
+            logged: String::new(),
+        }
     }
 }
 
 impl RunningDuties {
-    /// Passes the present objects to the tasks, and records the unusable Secrets in the outcome.
-    pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut Outcome) {
-        if self.duties.publish.is_none() && !self.duties.serves_secrets {
+    /// Adds the address of each Gateway to the choices.
+    pub(super) fn choose_addresses(&self, cluster: &Cluster, choices: &mut Choices) {
+        let Duties { publish, gateway_services, .. } = &self.duties;
+        let shared = publish.as_ref().and_then(|it| it.addresses(cluster)).unwrap_or_default();
+        gateway_addresses::choose(choices, cluster, gateway_services.as_ref(), &shared);
+    }
+
+    /// The certificates that have been uploaded so far; none without `--secrets`.
+    pub(super) fn checked_secrets(&self) -> Option<CheckedSecrets> {
+        self.duties.serves_secrets.then(|| self.checked.borrow().clone())
+    }
+
+    /// Passes the present objects to the tasks, and records in the outcome what they lack.
+    pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut Outcome, now: WallTime) {
+        if let Duties { publish: None, gateway_services: None, serves_secrets: false, .. } =
+            self.duties
+        {
             return;
         }
         let served = Served::of(cluster, &outcome.gateways.choices);
-        self.publish(cluster, &served, outcome);
+        let mut patches = self.keep_services(cluster, outcome, now);
+        patches.extend(self.publish(cluster, &served, outcome));
+        self.patches.send_replace(patches);
         if !self.duties.serves_secrets {
             return;
         }
         let mut all = served.tls_references();
         all.extend(self.duties.default_certificate.clone().map(TlsReference::of_default));
         outcome.tls_references.clone_from(&all);
-        outcome.secret_faults = Some(self.faults.borrow().clone());
         let wants_placeholder =
             outcome.import.input.has_nginx_class && self.duties.default_certificate.is_none();
         let references =
@@ -92,8 +129,36 @@ impl RunningDuties {
         }
     }
 
-    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, outcome: &Outcome) {
-        let Some(publish) = &self.duties.publish else { return };
+    /// Starts the changes of the Gateways' Services, and returns the patches for the addresses that work.
+    fn keep_services(&self, cluster: &Cluster, outcome: &mut Outcome, now: WallTime) -> Vec<Patch> {
+        let Some(services) = &self.duties.gateway_services else { return Vec::new() };
+        let plan = services.plan(cluster, &outcome.gateways.choices, now);
+        outcome.unreachable.clone_from(&plan.obstacles);
+        for (name, why) in self.failures.borrow().iter().filter(|it| plan.writes.contains_key(it.0))
+        {
+            let message = format!("its Service cannot be written: {why}");
+            outcome.unreachable.insert(name.clone(), Condition::fails(NOT_ASSIGNED, message));
+        }
+        if *self.plans.borrow() != plan {
+            self.plans.send_replace(plan);
+        }
+        let mut patches = Vec::new();
+        for gateway in cluster.gateways() {
+            if !outcome.gateways.choices.own_addresses.contains(&gateway.full_name()) {
+                continue;
+            }
+            let service = services.service_of(gateway, cluster);
+            match gateway_addresses::working(gateway, service, cluster, outcome) {
+                Ok(own) => patches.extend(addresses::own_patch(gateway, &own)),
+                Err(condition) => drop(outcome.unreachable.insert(gateway.full_name(), condition)),
+            }
+        }
+        patches
+    }
+
+    /// The patches for the objects at the shared address.
+    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, outcome: &Outcome) -> Vec<Patch> {
+        let Some(publish) = &self.duties.publish else { return Vec::new() };
         let found = publish.addresses(cluster);
         let why = match &found {
             None => "there is no such Service, so the statuses stay as they are",
@@ -107,8 +172,6 @@ impl RunningDuties {
             }
         }
         let closed = closed_objects(outcome);
-        let patches =
-            found.map(|addresses| addresses::patches(cluster, served, &closed, &addresses));
-        self.patches.send_replace(patches.unwrap_or_default());
+        found.map(|it| addresses::patches(cluster, served, &closed, &it)).unwrap_or_default()
     }
 }

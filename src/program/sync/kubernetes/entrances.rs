@@ -10,7 +10,7 @@ use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::{Gateway, IngressClass};
 use tradewind_import::kubernetes::{Cluster, Gateways, Served, is_named};
 
-use super::gateway_status::{has_private_mark, was_not_chosen};
+use super::gateway_choice::{has_private_mark, was_not_chosen};
 
 /// The entrances that this process serves.
 pub(super) struct Entrances {
@@ -43,7 +43,9 @@ impl Entrances {
     pub(super) fn update(&mut self, cluster: &Cluster) -> Choices {
         self.update_mixed_gateways(cluster);
         let Entrances { flags, gateways, classes, mixed_gateways } = self;
-        let marked = cluster.all::<Gateway>().filter(|gateway| was_not_chosen(gateway));
+        // With Services for Gateways, only a flag puts one at the shared address.
+        let marked =
+            cluster.all::<Gateway>().filter(|it| flags.has_gateway_services || was_not_chosen(it));
         let marked = marked.map(|it| it.full_name()).collect();
         let ours =
             cluster.all::<IngressClass>().filter(|it| it.spec.controller == cluster.controller);
@@ -53,7 +55,7 @@ impl Entrances {
                 &Gateways::of(cluster, flags).names,
                 &marked,
                 &flags.gateways,
-                || Gateways::published(cluster),
+                || Gateways::published(cluster, BTreeSet::new()),
             ),
             ingress_classes: classes.update(
                 &class_names.collect(),
@@ -69,9 +71,8 @@ impl Entrances {
 
     /// Whether no entrance of a kind is served, although a replica may have chosen one.
     pub(super) fn is_undecided(&self) -> bool {
-        [&self.gateways, &self.classes]
-            .iter()
-            .any(|it| it.served.is_empty() && !it.left_out.is_empty())
+        let is_open = |it: &Selection| it.served.is_empty() && !it.left_out.is_empty();
+        is_open(&self.classes) || is_open(&self.gateways) && !self.flags.has_gateway_services
     }
 
     fn update_mixed_gateways(&mut self, cluster: &Cluster) {

@@ -25,8 +25,16 @@ const REPEAT_INTERVAL_MS: u64 = 50 * 60_000;
 pub(super) type Events = BTreeMap<(String, String), Value>;
 
 pub(super) fn events(cluster: &Cluster, warnings: &Warnings, now: WallTime) -> Events {
-    let kinds =
-        ["Ingress", "Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "ConfigMap"];
+    let kinds = [
+        "Ingress",
+        "Gateway",
+        "ListenerSet",
+        "HTTPRoute",
+        "GRPCRoute",
+        "TLSRoute",
+        "TCPRoute",
+        "ConfigMap",
+    ];
     let objects = kinds.iter().flat_map(|kind| cluster.of_kind(kind));
     let objects: BTreeMap<String, &Object> = objects.map(|it| (it.source(), &**it)).collect();
     let mut events = Events::new();

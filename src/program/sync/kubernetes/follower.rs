@@ -15,8 +15,10 @@ use super::duties::RunningDuties;
 use super::entrances::Entrances;
 use super::events::{self, Events};
 use super::objects::Objects;
-use super::resources::{RESOURCES, SECRETS, TCP_ROUTES};
-use super::status::{Outcome, Patch, patches};
+use super::outcome::Outcome;
+use super::patch::Patch;
+use super::resources::{LISTENER_SETS, RESOURCES, SECRETS, TCP_ROUTES};
+use super::status::patches;
 use super::status_writer::StatusWriter;
 use super::warnings::Warnings;
 use super::watch::{Change, watch};
@@ -36,6 +38,8 @@ struct Follower {
     reliance: Reliance,
     duties: RunningDuties,
     statuses: Sender<Vec<Patch>>,
+    /// They have a writer of their own, whose pauses after a refusal delay no other status.
+    optional_statuses: Sender<Vec<Patch>>,
     events: Sender<Events>,
     /// Since when nodes are awaited.
     pending: Option<WallTime>,
@@ -48,6 +52,8 @@ struct Follower {
 struct Reliance {
     lacks_nginx_config_map: bool,
     mixed_gateways: BTreeSet<String>,
+    still_shared: BTreeSet<String>,
+    missing_addresses: BTreeSet<String>,
 }
 
 impl Kubernetes {
@@ -93,7 +99,11 @@ impl Kubernetes {
     ) -> Follower {
         let mut watched = RESOURCES.to_vec();
         watched.extend(self.duties.serves_secrets.then_some(SECRETS));
-        watched.extend((!self.choices.mapped_listeners.is_empty()).then_some(TCP_ROUTES));
+        let has_services = self.choices.has_gateway_services;
+        watched.extend(
+            (has_services || !self.choices.mapped_listeners.is_empty()).then_some(TCP_ROUTES),
+        );
+        watched.extend(has_services.then_some(LISTENER_SETS));
         for resource in &watched {
             tasks.spawn(watch(
                 self.api.clone(),
@@ -102,8 +112,11 @@ impl Kubernetes {
                 prefix.shared().health.clone(),
             ));
         }
-        let (statuses, newest_patches) = channel(Vec::new());
-        tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
+        let [statuses, optional_statuses] = std::array::from_fn(|_| {
+            let (patches, newest_patches) = channel(Vec::new());
+            tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
+            patches
+        });
         let (events, newest_events) = channel(Events::new());
         tasks.spawn(events::create(self.api.clone(), newest_events));
         let mut cluster = Cluster::for_controller(Some(self.controller.clone()));
@@ -116,6 +129,7 @@ impl Kubernetes {
             reliance: Reliance::default(),
             duties: self.duties.start(&self.api, prefix.shared(), changes, now, tasks),
             statuses,
+            optional_statuses,
             events,
             pending: None,
             now,
@@ -134,7 +148,8 @@ impl Follower {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
             self.knows_published = true;
         }
-        let choices = self.entrances.update(&self.objects.cluster);
+        let mut choices = self.entrances.update(&self.objects.cluster);
+        self.duties.choose_addresses(&self.objects.cluster, &mut choices);
         let unread = self.objects.fetch(&self.api, &choices).await;
         match &unread {
             None => health.works(Activity::Fetching),
@@ -150,6 +165,8 @@ impl Follower {
         let reliance = Reliance {
             lacks_nginx_config_map: outcome.import.input.lacks_nginx_config_map,
             mixed_gateways: choices.mixed_gateways,
+            still_shared: choices.still_shared,
+            missing_addresses: choices.missing_addresses.into_keys().collect(),
         };
         if reliance != self.reliance {
             self.reliance = reliance;
@@ -157,9 +174,11 @@ impl Follower {
             return Ok(Duration::ZERO);
         }
         health.rely_on(outcome.import.input.balancer);
+        // First, so that nodes which have the rules in force have these certificates, too.
+        outcome.secrets = self.duties.checked_secrets();
         let is_in_force = write_rules(prefix, outcome).await?;
-        self.duties.update(cluster, outcome);
         let now = (self.now)();
+        self.duties.update(cluster, outcome, now);
         let warnings = Warnings::of(cluster, outcome);
         health.warn(Activity::Updating, warnings.for_check());
         health.works(Activity::Updating);
@@ -167,7 +186,10 @@ impl Follower {
         self.pending = if is_in_force { None } else { self.pending.or(Some(now)) };
         // Nodes usually have the rules in a moment, and no status reports so short a delay.
         if self.pending.is_none_or(|since| now.0.saturating_sub(since.0) > PENDING_MS) {
-            self.statuses.send_replace(patches(cluster, outcome, is_in_force, &time(now.0)));
+            let all = patches(cluster, outcome, is_in_force, &time(now.0));
+            let (optional, others) = all.into_iter().partition(Patch::is_optional);
+            self.optional_statuses.send_replace(optional);
+            self.statuses.send_replace(others);
         }
         Ok(match unread {
             _ if !is_in_force => POLL_INTERVAL,

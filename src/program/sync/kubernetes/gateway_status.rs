@@ -1,40 +1,23 @@
-//! The conditions of Gateways and of their listeners.
+//! The statuses of Gateways and ListenerSets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::json;
-use tradewind_import::kubernetes::api::gateway::{Listener, RouteKind};
-use tradewind_import::kubernetes::api::object::Gateway;
-use tradewind_import::kubernetes::api::status::{ListenerStatus, StatusCondition};
-use tradewind_import::kubernetes::{
-    Cluster, Condition, GATEWAY_GROUP, Gateways, RouteState, Served, has_unknown_parameters,
+use tradewind_import::kubernetes::api::object::{Gateway, Key, ListenerSet};
+use tradewind_import::kubernetes::{Cluster, Condition, GatewayListener, Listeners, gateway_of};
+
+use super::gateway_choice::{
+    SHARED_ADDRESS, is_left_out, is_unclaimed, not_chosen, refusal, shared_address,
 };
-use tradewind_import::translation::{Imported, SourceAtPort};
+use super::listener_status::{Context, PENDING, programmed};
+use super::outcome::Outcome;
+use super::patch::{Patch, conditions_patch};
 
-use super::certificates::SecretFaults;
-use super::status::{Outcome, Patch, conditions_patch, merged};
-use crate::sync::fallbacks::Refusal;
-
-const NOT_CHOSEN_REASON: &str = "NotChosen";
-/// The cause and the next step for a Gateway that no fleet serves.
-pub(super) const NOT_CHOSEN: (&str, &str) = (
-    "the Gateway is not served, because it may be private",
-    "name each Gateway that the fleet serves with --gateway (sync.gateways in the chart)",
-);
-
-/// The condition of a listener at another port than 80 and 443 whose Gateway has, or has had, one
-/// of those ports. It is how later processes know of a listener that has been removed.
-const MAY_BE_PRIVATE: &str = "tradewind.dev/MayBePrivate";
-
-/// The number of routes for each Gateway and name of a listener.
-type AttachedRoutes<'a> = BTreeMap<(&'a str, &'a str), usize>;
-
-struct Context<'a> {
-    cluster: &'a Cluster,
-    outcome: &'a Outcome,
-    attached: AttachedRoutes<'a>,
+struct Statuses<'a> {
+    context: Context<'a>,
+    listeners: Listeners<'a>,
     is_in_force: bool,
-    now: &'a str,
+    patches: &'a mut Vec<Patch>,
 }
 
 pub(super) fn add_patches(
@@ -44,214 +27,109 @@ pub(super) fn add_patches(
     now: &str,
     patches: &mut Vec<Patch>,
 ) {
-    let Outcome { gateways, routes, .. } = outcome;
-    let context = Context { cluster, outcome, attached: attached_routes(routes), is_in_force, now };
+    let mut sets: BTreeMap<&Key, Vec<&ListenerSet>> = BTreeMap::new();
+    for set in cluster.all::<ListenerSet>() {
+        if let Some(gateway) = gateway_of(set, cluster) {
+            sets.entry(&gateway.key).or_default().push(set);
+        }
+    }
+    let (context, listeners) = (Context::new(cluster, outcome, now), Listeners::of(cluster));
+    let mut statuses = Statuses { context, listeners, is_in_force, patches };
     for gateway in cluster.gateways() {
-        let name = gateway.full_name();
-        if !is_left_out(&name, gateways) {
-            patches.extend(context.gateway_patch(gateway));
-        } else if is_unclaimed(gateway, gateways) {
+        if !is_left_out(&gateway.full_name(), &outcome.gateways) {
+            statuses.add_gateway(gateway, &sets.remove(&gateway.key).unwrap_or_default());
+        } else if is_unclaimed(gateway, &outcome.gateways) {
             let conditions = [("Accepted", not_chosen()), ("Programmed", not_chosen())];
-            patches.extend(conditions_patch(gateway, &conditions, now));
+            statuses.patches.extend(conditions_patch(gateway, &conditions, now));
         }
     }
 }
 
-pub(super) fn not_chosen() -> Condition {
-    Condition::fails(NOT_CHOSEN_REASON, format!("{}; {}", NOT_CHOSEN.0, NOT_CHOSEN.1))
-}
-
-/// Whether a `sync` has marked a Gateway as not chosen.
-pub(super) fn was_not_chosen(gateway: &Gateway) -> bool {
-    let of_listeners = gateway.status.listeners.iter().flat_map(|it| &it.conditions);
-    gateway.status.conditions.iter().chain(of_listeners).any(|one| one.reason == NOT_CHOSEN_REASON)
-}
-
-/// Whether a `sync` has marked a listener of a Gateway as possibly private.
-pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
-    gateway
-        .status
-        .listeners
-        .iter()
-        .flat_map(|it| &it.conditions)
-        .any(|it| it.r#type == MAY_BE_PRIVATE)
-}
-
-/// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
-/// status of its listeners.
-pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
-    is_left_out(&gateway.full_name(), gateways) && gateway.status.listeners.is_empty()
-}
-
-/// A Gateway without a supported listener needs no choice, and neither do mapped listeners.
-fn is_left_out(name: &str, gateways: &Gateways) -> bool {
-    gateways.names.contains(name) && !gateways.serves(name) && !gateways.choices.maps_gateway(name)
-}
-
-impl Context<'_> {
-    fn gateway_patch(&self, gateway: &Gateway) -> Option<Patch> {
-        let listeners = &gateway.spec.listeners;
-        let refused = listeners.iter().filter(|it| !self.acceptance(gateway, it).holds).count();
-        let accepted = if has_unknown_parameters(gateway) {
-            Condition::fails("InvalidParameters", "the kind of parametersRef is not supported")
-        } else if refused > 0 {
-            let message = "see the conditions of the listeners".to_owned();
-            Condition { holds: refused < listeners.len(), reason: "ListenersNotValid", message }
-        } else {
-            Condition::holds("Accepted")
+impl Statuses<'_> {
+    fn add_gateway(&mut self, gateway: &Gateway, sets: &[&ListenerSet]) {
+        let choices = &self.context.outcome.gateways.choices;
+        let refusal = refusal(gateway, choices);
+        let reached = refusal.clone().unwrap_or_else(|| self.reachability(&gateway.full_name()));
+        let attached = sets.iter().filter(|set| self.add_set(set, &reached)).count();
+        let (context, own) = (&self.context, self.listeners.of_owner(gateway));
+        let accepted =
+            refusal.unwrap_or_else(|| acceptance(own, |it| context.acceptance(it).holds));
+        let programmed = match (accepted.holds, reached.holds) {
+            (false, _) => programmed(&[&accepted]),
+            (true, false) => reached.clone(),
+            (true, true) => self.pending_secret(own).unwrap_or(reached.clone()),
         };
-        let conditions = [
-            ("Accepted", accepted.clone()),
-            ("Programmed", self.programmed(gateway, &[&accepted])),
+        let ours = [
+            ("Accepted", Some(accepted)),
+            ("Programmed", Some(programmed)),
+            (SHARED_ADDRESS, shared_address(&gateway.full_name(), choices)),
         ];
-        let listeners = listeners.iter().map(|it| self.listener_status(gateway, it, &accepted));
-        let (listeners, held) = (Vec::from_iter(listeners), &gateway.status);
-        let conditions = merged(gateway, &held.conditions, &conditions, self.now);
-        (conditions != held.conditions || listeners != held.listeners).then(|| {
-            Patch::of(gateway, json!({ "conditions": conditions, "listeners": listeners }))
-        })
+        let held = &gateway.status;
+        let conditions = context.conditions(gateway, &held.conditions, &ours);
+        let listeners = Vec::from_iter(own.iter().map(|it| context.status(*it, &reached)));
+        let mut status = json!({ "conditions": conditions, "listeners": listeners });
+        let has_other_sets = attached != held.attached_listener_sets;
+        if has_other_sets || choices.has_gateway_services {
+            status["attachedListenerSets"] = json!(attached);
+        }
+        if has_other_sets || conditions != held.conditions || listeners != held.listeners {
+            self.patches.push(Patch::of(gateway, status));
+        }
     }
 
-    fn listener_status(
-        &self,
-        gateway: &Gateway,
-        listener: &Listener,
-        of_gateway: &Condition,
-    ) -> ListenerStatus {
-        let accepted = self.acceptance(gateway, listener);
-        let faults = self.outcome.secret_faults.as_ref();
-        let secrets =
-            faults.and_then(|faults| unresolved_secret(self.cluster, gateway, listener, faults));
-        let secrets = secrets.unwrap_or_else(|| Condition::holds("ResolvedRefs"));
-        let programmed = self.programmed(gateway, &[of_gateway, &accepted, &secrets]);
-        let choices = &self.outcome.gateways.choices;
-        let kinds = supported_kinds(listener, choices.route_kinds(gateway, listener));
-        let resolved = if kinds.len() < listener.allowed_routes.kinds.len() {
-            Condition::fails(
-                "InvalidRouteKinds",
-                "the listener does not support one of these kinds",
-            )
+    /// Returns whether the ListenerSet is accepted. `reached` is the reachability of its Gateway.
+    fn add_set(&mut self, set: &ListenerSet, reached: &Condition) -> bool {
+        let (context, own) = (&self.context, self.listeners.of_owner(set));
+        let is_valid = |one: GatewayListener<'_>| {
+            let references = context.references(one);
+            context.acceptance(one).holds && (references.holds || references.reason == PENDING)
+        };
+        let accepted = match own {
+            [] => Condition::fails("NotAllowed", "allowedListeners of the Gateway leaves it out"),
+            _ => acceptance(own, is_valid),
+        };
+        let is_accepted = accepted.holds;
+        let programmed = if is_accepted {
+            self.pending_secret(own).unwrap_or_else(|| programmed(&[reached]))
         } else {
-            secrets
+            accepted.clone()
         };
-        let name = listener.name.clone().unwrap_or_default();
-        let held = gateway.status.listeners.iter().find(|held| held.name == name);
-        let mut conditions =
-            vec![("Accepted", accepted), ("ResolvedRefs", resolved), ("Programmed", programmed)];
-        let is_mixed = choices.mixed_gateways.contains(&gateway.full_name());
-        let may_be_private = is_mixed && listener.is_supported() && !listener.has_default_port();
-        if may_be_private {
-            let message =
-                "this port takes new routes only if --listener-port or --map-listener names it"
-                    .to_owned();
-            let mark = Condition { holds: true, reason: "BesideDefaultPort", message };
-            conditions.push((MAY_BE_PRIVATE, mark));
+        let ours = [("Accepted", Some(accepted)), ("Programmed", Some(programmed))];
+        let conditions = context.conditions(set, &set.status.conditions, &ours);
+        let listeners = Vec::from_iter(own.iter().map(|it| context.status(*it, reached)));
+        if conditions != set.status.conditions || listeners != set.status.listeners {
+            let status = json!({ "conditions": conditions, "listeners": listeners });
+            self.patches.push(Patch::of(set, status));
         }
-        let held = held.map_or(&[][..], |it| &it.conditions);
-        let mut conditions = merged(gateway, held, &conditions, self.now);
-        conditions.retain(|one| may_be_private || one.r#type != MAY_BE_PRIVATE);
-        let attached_routes = self.routes(gateway, listener);
-        ListenerStatus { name, supported_kinds: kinds, attached_routes, conditions }
+        is_accepted
     }
 
-    fn acceptance(&self, gateway: &Gateway, listener: &Listener) -> Condition {
-        let gateways = &self.outcome.gateways;
-        if gateways.choices.route_kinds(gateway, listener).is_empty() {
-            return Condition::fails(
-                "UnsupportedProtocol",
-                "rules are for HTTP, HTTPS and TLS passthrough; TCP and TLS in the mode Terminate \
-                 need a named port in --map-listener of sync",
-            );
-        }
-        let mapping = gateways.choices.mapping(gateway, listener);
-        if mapping.is_none() && !gateways.serves(&gateway.full_name()) {
-            return not_chosen();
-        }
-        if let Some(why) = mapping.and_then(|port| self.port_refusal(port.as_ref()?)) {
-            return Condition::fails("PortUnavailable", why);
-        }
-        if !gateways.serves_port(listener, gateway, self.cluster)
-            && self.routes(gateway, listener) == 0
-        {
-            return Condition::fails(
-                "PortUnavailable",
-                "this port is not a --listener-port of sync, or needs --map-listener",
-            );
-        }
-        Condition::holds("Accepted")
-    }
-
-    /// Why no rule of a named port could be written, if that is so.
-    fn port_refusal(&self, port: &String) -> Option<String> {
-        let Outcome { import, refused, .. } = self.outcome;
-        let is_here = |(_, own): &SourceAtPort| own.as_ref() == Some(port);
-        let (_, first) = refused.iter().find(|(key, _)| is_here(key))?;
-        let mut sources = import.rules.iter().map(Imported::source_at_port).filter(is_here);
-        let is_unused = sources.all(|key| refused.get(&key).is_some_and(Refusal::is_left_out));
-        is_unused.then(|| format!("each rule for the port {port} was refused: {first}"))
-    }
-
-    fn programmed(&self, gateway: &Gateway, required: &[&Condition]) -> Condition {
-        // A replica that sees the nodes a moment later must not take the condition back.
-        let is_current =
-            |it: &StatusCondition| it.observed_generation == gateway.metadata.generation;
-        let was_programmed =
-            gateway.status.conditions.iter().any(|it| it.is_true("Programmed") && is_current(it));
-        match required.iter().find(|condition| !condition.holds) {
-            Some(unmet) => Condition::fails("Invalid", &unmet.message),
-            None if self.is_in_force || was_programmed => Condition::holds("Programmed"),
-            None => Condition::fails("Pending", "not all connected nodes have the rules in force"),
+    /// Whether clients find the rules of a Gateway at its address, as a condition `Programmed`.
+    fn reachability(&self, name: &str) -> Condition {
+        let outcome = self.context.outcome;
+        if let Some(condition) = outcome.address_problem(name) {
+            condition
+        } else if self.is_in_force {
+            Condition::holds("Programmed")
+        } else {
+            Condition::fails(PENDING, "not all connected nodes have the rules in force")
         }
     }
 
-    fn routes(&self, gateway: &Gateway, listener: &Listener) -> usize {
-        let name = listener.name.as_deref().unwrap_or_default();
-        self.attached.get(&(gateway.full_name().as_str(), name)).copied().unwrap_or_default()
+    fn pending_secret(&self, listeners: &[GatewayListener<'_>]) -> Option<Condition> {
+        listeners.iter().map(|it| self.context.references(*it)).find(|it| it.reason == PENDING)
     }
 }
 
-fn supported_kinds(listener: &Listener, kinds: &[&str]) -> Vec<RouteKind> {
-    let wanted = &listener.allowed_routes.kinds;
-    let is_wanted = |kind: &&str| {
-        let names_it = |it: &RouteKind| {
-            it.kind == *kind && it.group.as_ref().is_none_or(|it| it == GATEWAY_GROUP)
-        };
-        wanted.is_empty() || wanted.iter().any(names_it)
-    };
-    kinds
-        .iter()
-        .copied()
-        .filter(is_wanted)
-        .map(|kind| RouteKind { group: Some(GATEWAY_GROUP.to_owned()), kind: kind.to_owned() })
-        .collect()
-}
-
-/// Why a listener cannot use one of its certificates.
-fn unresolved_secret(
-    cluster: &Cluster,
-    gateway: &Gateway,
-    listener: &Listener,
-    faults: &SecretFaults,
-) -> Option<Condition> {
-    let mut secrets = Served::secrets_of_listener(cluster, gateway, listener).into_iter();
-    secrets.find_map(|secret| match secret {
-        Err(condition) => Some(condition),
-        Ok(secret) => {
-            let message = faults.get(&secret)?.clone();
-            Some(Condition::fails("InvalidCertificateRef", message))
-        }
-    })
-}
-
-fn attached_routes(routes: &[RouteState]) -> AttachedRoutes<'_> {
-    let mut counts = AttachedRoutes::new();
-    for route in routes {
-        let listeners = route.parents.iter().flat_map(|parent| {
-            parent.listeners.iter().map(|listener| (parent.gateway.as_str(), listener.as_str()))
-        });
-        for listener in listeners.collect::<BTreeSet<_>>() {
-            *counts.entry(listener).or_default() += 1;
-        }
+/// The condition `Accepted` of an object with these listeners.
+fn acceptance(
+    all: &[GatewayListener<'_>],
+    is_valid: impl Fn(GatewayListener<'_>) -> bool,
+) -> Condition {
+    let valid = all.iter().filter(|one| is_valid(**one)).count();
+    if valid == all.len() {
+        return Condition::holds("Accepted");
     }
-    counts
+    let message = "see the conditions of the listeners".to_owned();
+    Condition { holds: valid > 0, reason: "ListenersNotValid", message }
 }

@@ -10,11 +10,19 @@ mod contents;
 mod duties;
 mod entrances;
 mod events;
+mod features;
 mod follower;
+mod gateway_addresses;
+mod gateway_choice;
+pub(crate) mod gateway_services;
 mod gateway_status;
 mod kubeconfig;
+mod listener_status;
 mod objects;
+mod outcome;
+mod patch;
 mod placeholder;
+mod policy_status;
 mod resources;
 mod secrets;
 mod status;
@@ -95,3 +103,7 @@ mod hsts_tests;
 #[cfg(test)]
 #[path = "../tests/stored_input.rs"]
 mod stored_input_tests;
+
+#[cfg(test)]
+#[path = "../tests/gateways/mod.rs"]
+mod gateway_tests;

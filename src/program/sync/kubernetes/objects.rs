@@ -8,8 +8,8 @@ use tradewind_import::kubernetes::api::object::Key;
 use tradewind_import::kubernetes::{Cluster, Published, is_of_controller, needed_contents};
 
 use super::contents::Contents;
+use super::outcome::Outcome;
 use super::resources::{Resource, is_fetched};
-use super::status::Outcome;
 use super::translator::Translator;
 use super::watch::Change;
 use crate::sync::api::{Api, Refused};

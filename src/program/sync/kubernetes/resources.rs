@@ -7,7 +7,7 @@ const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 const GATEWAY: &str = "/apis/gateway.networking.k8s.io/v1";
 const ENVOY: &str = "/apis/gateway.envoyproxy.io/v1alpha1";
 
-/// Everything that rules are made from, apart from TCPRoutes and Secrets.
+/// Everything that rules are made from, apart from TCPRoutes, ListenerSets and Secrets.
 pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("Service", &[CORE], Need::Always),
     Resource::new("EndpointSlice", &["/apis/discovery.k8s.io/v1"], Need::Always),
@@ -44,12 +44,16 @@ pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
 ];
 
-/// They are read only with `--map-listener`, so no other role needs them.
+/// They are read only with `--map-listener` or `--gateway-services`, so no other role needs them.
 pub(super) const TCP_ROUTES: Resource = Resource::new(
     "TCPRoute",
     &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha2"],
     Need::IfInstalled,
 );
+
+/// They are read only with `--gateway-services`.
+pub(super) const LISTENER_SETS: Resource =
+    Resource::new("ListenerSet", &[GATEWAY], Need::IfInstalled);
 
 /// Without them, pod addresses are still updated, but certificates are not renewed.
 pub(super) const SECRETS: Resource = Resource::new("Secret", &[CORE], Need::IfAllowed);
@@ -94,7 +98,7 @@ pub(super) fn plural(kind: &str) -> String {
 pub(super) fn version_path(kind: &str) -> &'static str {
     RESOURCES
         .iter()
-        .chain([&TCP_ROUTES])
+        .chain([&TCP_ROUTES, &LISTENER_SETS])
         .find(|one| one.kind == kind)
         .map_or(CORE, |one| one.versions[0])
 }

@@ -13,7 +13,7 @@ use tradewind_import::kubernetes::api::object::Secret;
 use tradewind_import::kubernetes::{SecretName, TlsReference};
 use tradewind_model::moment::WallTime;
 
-use super::certificates::{Content, SecretFaults, content, plan, source};
+use super::certificates::{CheckedSecrets, Content, content, plan, source};
 use super::contents::Contents;
 use super::resources::SECRETS;
 use super::watch::Change;
@@ -29,6 +29,9 @@ const CHANGES: usize = 256;
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// How soon a failure is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Nodes with a lower rule format would select a certificate without DNS names, and then answer 421.
+const NAMELESS_FORMAT: u32 = 18;
 
 /// The Secrets that the served objects name.
 #[derive(Clone, PartialEq)]
@@ -49,7 +52,7 @@ pub(super) struct SecretSync {
     is_listed: bool,
     /// The Secrets that objects name, as far as they exist.
     contents: BTreeMap<SecretName, Content>,
-    faults: SecretFaults,
+    checked: CheckedSecrets,
     /// The warnings of the last comparison: each is logged once.
     logged: BTreeSet<String>,
 }
@@ -63,17 +66,17 @@ impl SecretSync {
             fetched: Contents::default(),
             is_listed: false,
             contents: BTreeMap::default(),
-            faults: SecretFaults::default(),
+            checked: CheckedSecrets::default(),
             logged: BTreeSet::default(),
         }
     }
 
-    /// Follows the `references` until their sender is dropped. A change of the `faults` is also
+    /// Follows the `references` until their sender is dropped. A change of what is `checked` is also
     /// signalled to `wake`.
     pub(super) async fn run(
         mut self,
         mut references: watch::Receiver<Option<References>>,
-        faults: watch::Sender<SecretFaults>,
+        checked: watch::Sender<CheckedSecrets>,
         wake: mpsc::Sender<Change>,
     ) {
         let (sender, mut changes) = mpsc::channel(CHANGES);
@@ -103,10 +106,10 @@ impl SecretSync {
                 pause = RETRY_INTERVAL;
             }
             next_comparison = Instant::now() + pause;
-            if *faults.borrow() != self.faults {
-                faults.send_replace(self.faults.clone());
+            if *checked.borrow() != self.checked {
+                checked.send_replace(self.checked.clone());
                 // A full channel wakes its receiver anyway.
-                let _ = wake.try_send(Change::SecretsChecked);
+                let _ = wake.try_send(Change::DutyDone);
             }
         }
     }
@@ -132,7 +135,7 @@ impl SecretSync {
             Some(failure) => self.prefix.health.fails(Activity::Uploading, failure),
         }
         warnings.extend(failure.as_ref().map(Failure::summary));
-        warnings.extend(self.faults.values().cloned());
+        warnings.extend(self.checked.faults.values().cloned());
         for warning in warnings.difference(&self.logged) {
             tracing::warn!("{warning}");
         }
@@ -186,6 +189,10 @@ impl SecretSync {
         let mut result = Ok(());
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
+            if pair.names.is_empty() && client.writable_format().await? < Some(NAMELESS_FORMAT) {
+                plan.add_fault(secret, "it has no DNS name, which nodes of earlier releases need");
+                continue;
+            }
             let source = source(prefix, secret, &references.all);
             match client.put_certificate(&pair.chain, &pair.key, &names, &source).await {
                 Ok(changed) if changed.is_empty() => {}
@@ -218,7 +225,8 @@ impl SecretSync {
             result = result.and(removed);
         }
         warnings.extend(plan.warnings);
-        self.faults = plan.faults;
+        let references = references.all.iter().cloned().collect();
+        self.checked = CheckedSecrets { references, faults: plan.faults };
         result
     }
 }

@@ -4,55 +4,18 @@
 //! Invariant: a patch changes only entries of this controller, and only in the version of the
 //! object that it was computed from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tradewind_import::kubernetes::api::object::{GatewayClass, Object};
 use tradewind_import::kubernetes::api::status::{ParentStatus, StatusCondition};
-use tradewind_import::kubernetes::{
-    Cluster, Condition, Gateways, Parent, RouteState, TlsReference,
-};
-use tradewind_import::translation::{Import, SourceAtPort};
+use tradewind_import::kubernetes::{Cluster, Condition, Parent, RouteState};
 
 use super::acceptance::{Acceptance, ClosedRules};
-use super::certificates::SecretFaults;
-use super::gateway_status::{self, not_chosen};
-use super::resources::status_path;
-use crate::sync::fallbacks::Refusal;
-
-/// A change of a status.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Patch {
-    pub(super) path: String,
-    /// Distinguishes the object from an earlier one with the same name.
-    pub(super) uid: String,
-    /// The `resourceVersion` that it was computed from.
-    pub(super) version: Option<String>,
-    pub(super) status: Value,
-}
-
-impl Patch {
-    pub(super) fn of(object: &Object, status: Value) -> Patch {
-        Patch {
-            path: status_path(object),
-            uid: object.metadata.uid.clone().unwrap_or_default(),
-            version: object.metadata.resource_version.clone(),
-            status,
-        }
-    }
-}
-
-/// What became of the objects of a cluster.
-pub(super) struct Outcome {
-    pub(super) gateways: Gateways,
-    pub(super) routes: Vec<RouteState>,
-    pub(super) import: Import,
-    pub(super) tls_references: Vec<TlsReference>,
-    /// The Secrets that cannot be used; none without `--secrets`.
-    pub(super) secret_faults: Option<SecretFaults>,
-    /// The sources whose rules were refused.
-    pub(super) refused: BTreeMap<SourceAtPort, Refusal>,
-}
+use super::gateway_choice::not_chosen;
+use super::outcome::Outcome;
+use super::patch::{Patch, conditions_patch, merged};
+use super::{features, gateway_status, policy_status};
 
 /// The patches after which every status is right.
 pub(super) fn patches(
@@ -69,8 +32,10 @@ pub(super) fn patches(
     let controller = cluster.controller.as_deref().unwrap_or_default();
     for class in cluster.all::<GatewayClass>().filter(|it| it.spec.controller_name == controller) {
         patches.extend(conditions_patch(class, &[("Accepted", Condition::holds("Accepted"))], now));
+        patches.extend(features::patch(class, cluster, outcome));
     }
     gateway_status::add_patches(cluster, outcome, is_in_force, now, &mut patches);
+    patches.extend(policy_status::patches(cluster, outcome, now));
     let closed = ClosedRules::of(&outcome.import, &outcome.refused);
     for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
@@ -81,17 +46,6 @@ pub(super) fn patches(
         }
     }
     patches
-}
-
-/// The patch that gives an object these conditions, unless it has them.
-pub(super) fn conditions_patch(
-    object: &Object,
-    ours: &[(&str, Condition)],
-    now: &str,
-) -> Option<Patch> {
-    let conditions = merged(object, &object.status.conditions, ours, now);
-    (conditions != object.status.conditions)
-        .then(|| Patch::of(object, json!({ "conditions": conditions })))
 }
 
 /// The new `status.parents`. Entries keep their places, or two controllers would reorder them
@@ -161,33 +115,5 @@ fn route_conditions(
     }
     let mut conditions = vec![("Accepted", accepted), ("ResolvedRefs", state.references.clone())];
     conditions.extend(partial);
-    conditions
-}
-
-/// The conditions of a status, with ours in place of those of the same type. The controllers of
-/// policies add conditions of other types. A condition keeps its time while its state is the same.
-pub(super) fn merged(
-    object: &Object,
-    held: &[StatusCondition],
-    ours: &[(&str, Condition)],
-    now: &str,
-) -> Vec<StatusCondition> {
-    let mut conditions = held.to_vec();
-    for (kind, state) in ours {
-        let status = if state.holds { "True" } else { "False" };
-        let same = held.iter().find(|known| known.r#type == *kind && known.status == status);
-        let condition = StatusCondition {
-            r#type: (*kind).to_owned(),
-            status: status.to_owned(),
-            reason: state.reason.to_owned(),
-            message: state.message.clone(),
-            observed_generation: object.metadata.generation,
-            last_transition_time: same.map_or(now, |it| &it.last_transition_time).to_owned(),
-        };
-        match conditions.iter_mut().find(|known| known.r#type == *kind) {
-            Some(known) => *known = condition,
-            None => conditions.push(condition),
-        }
-    }
     conditions
 }

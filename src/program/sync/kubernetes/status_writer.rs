@@ -1,6 +1,6 @@
 //! Sends patches of statuses in a task of its own, so that they never delay rules.
 //!
-//! Invariant: a status that another process keeps undoing is written only twice in
+//! Invariant: a status that another process keeps undoing is written only `MAX_REPEATS` times in
 //! `REPEAT_INTERVAL`.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::access;
 use super::backoff::Backoff;
-use super::status::Patch;
+use super::patch::Patch;
 use crate::sync::api::{Api, Refused};
 use crate::sync::health::{Activity, Health};
 
@@ -105,6 +105,9 @@ impl StatusWriter {
             Ok(_) => {}
             // The object was changed or deleted meanwhile. Its watch event leads to a new patch.
             Err(Refused { status: Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND), .. }) => {
+                if count == 1 {
+                    self.recent.remove(&key);
+                }
                 return Ok(());
             }
             Err(refused) => return Err(refused),
@@ -130,6 +133,7 @@ fn without_times(status: &Value) -> Value {
     }
 }
 
-/// How often the same status is written to an object within `REPEAT_INTERVAL`.
-const MAX_REPEATS: u32 = 2;
+/// How often the same status is written to an object within `REPEAT_INTERVAL`. A replica also
+/// repeats itself when another one has written the changes in between.
+const MAX_REPEATS: u32 = 4;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);

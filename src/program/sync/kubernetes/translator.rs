@@ -10,7 +10,7 @@ use tradewind_import::kubernetes::api::object::Key;
 use tradewind_import::kubernetes::{Cluster, Gateways, refresh_pools, translate};
 use tradewind_import::translation::Translation;
 
-use super::status::Outcome;
+use super::outcome::Outcome;
 use super::watch::Change;
 
 #[derive(Default)]
@@ -41,6 +41,7 @@ impl Translator {
                     && cluster.of_kind(kind).next().is_none()
                     && !cluster.unreadable.contains(kind) => {}
             Change::Forbidden(kind) if cluster.unreadable.contains(kind) => {}
+            Change::DutyDone => {}
             _ => self.latest = None,
         }
     }
@@ -71,7 +72,8 @@ pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcom
         routes,
         import: all.finish(ids),
         tls_references: Vec::new(),
-        secret_faults: None,
+        secrets: None,
+        unreachable: BTreeMap::new(),
         refused: BTreeMap::new(),
     }
 }

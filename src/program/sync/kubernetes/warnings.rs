@@ -6,8 +6,9 @@ use tradewind_import::kubernetes::Cluster;
 use tradewind_import::missing::Note;
 use tradewind_model::protocol::sync_source::SyncFailure;
 
-use super::gateway_status::{NOT_CHOSEN, is_unclaimed};
-use super::status::Outcome;
+use super::gateway_choice::{NOT_CHOSEN, is_left_out, is_unclaimed, refusal};
+use super::listener_status::PENDING;
+use super::outcome::Outcome;
 
 /// A warning of `check` names this many of the objects that have the same problem.
 const MAX_NAMED: usize = 3;
@@ -34,13 +35,23 @@ impl Warnings {
         }
         for reference in &outcome.tls_references {
             if let Some(fault) =
-                outcome.secret_faults.as_ref().and_then(|it| it.get(&reference.secret))
+                outcome.secrets.as_ref().and_then(|it| it.faults.get(&reference.secret))
             {
                 warnings.add(&reference.object, Note::fault(fault, "create or correct the Secret"));
             }
         }
         for gateway in cluster.gateways().filter(|it| is_unclaimed(it, &outcome.gateways)) {
             warnings.add(&gateway.source(), Note::fault(NOT_CHOSEN.0, NOT_CHOSEN.1));
+        }
+        for gateway in
+            cluster.gateways().filter(|it| !is_left_out(&it.full_name(), &outcome.gateways))
+        {
+            let problem = outcome.address_problem(&gateway.full_name());
+            if let Some(problem) = problem.filter(|it| it.reason != PENDING) {
+                let cause = refusal(gateway, &outcome.gateways.choices).unwrap_or(problem).message;
+                let next = "see docs/guides/gateway-api.md#addresses";
+                warnings.add(&gateway.source(), Note::fault(cause, next));
+            }
         }
         warnings
     }

@@ -28,8 +28,8 @@ pub(super) enum Change {
     Forbidden(&'static str),
     Put(AnyObject),
     Removed(Key),
-    /// No object has changed, but a status may have to: a Secret has become usable or unusable.
-    SecretsChecked,
+    /// No object has changed, but a status may have to: a Secret was checked, or a Service was refused.
+    DutyDone,
 }
 
 /// A line of a watch.
@@ -80,7 +80,7 @@ impl Change {
             Change::Forbidden(kind) => drop(cluster.unreadable.insert(kind)),
             Change::Put(object) => cluster.put(object),
             Change::Removed(key) => cluster.remove(&key),
-            Change::SecretsChecked => {}
+            Change::DutyDone => {}
         }
     }
 }

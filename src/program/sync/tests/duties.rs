@@ -286,3 +286,12 @@ fn a_broken_ingress_has_a_warning_and_an_event_and_a_closed_one_gets_no_address(
         assert_eq!(patches.len(), addresses, "{reason:?}");
     }
 }
+
+#[test]
+fn a_certificate_without_names_is_served_for_its_hosts_and_takes_none_from_others() {
+    let secrets = Secrets::from([secret("old", &[]), secret("shop", &["a.example"])]);
+    let mut cluster = cluster();
+    put(&mut cluster, "Ingress", "old/web", ingress("1", &["a.example"], &[]));
+    put(&mut cluster, "Ingress", "shop/web", ingress("2", &["a.example"], &[]));
+    assert_eq!(synced(&cluster, &secrets, &mut Vec::new()), ["+a.example old", "+a.example shop"]);
+}

@@ -20,8 +20,9 @@ use tradewind_import::kubernetes::api::object::AnyObject;
 use tradewind_platform::http_client::dialer::Dialer;
 
 use super::follower::{MAX_BATCH_DELAY, next_batch};
+use super::patch::Patch;
 use super::resources::{RESOURCES, SECRETS, plural};
-use super::status::{Patch, patches};
+use super::status::patches;
 use super::translator::outcome;
 use super::watch::{Change, watch};
 use crate::sync::api::{Api, Token};
@@ -292,8 +293,8 @@ fn statuses_say_what_became_of_gateways_and_routes_and_are_written_once() {
     }
     let first = patches_of(&cluster, false, "2026-01-01T00:00:00Z");
     let status = |patches: &[Patch], end: &str| {
-        let patch = patches.iter().find(|patch| patch.path.ends_with(end));
-        patch.unwrap_or_else(|| panic!("{end}: {patches:?}")).status.clone()
+        let own = patches.iter().filter(|patch| patch.path.ends_with(end));
+        Value::from_iter(own.flat_map(|patch| patch.status.as_object().cloned().unwrap()))
     };
     let gateway = status(&first, "/namespaces/shop/gateways/edge/status");
     assert_eq!(state(&gateway, "Accepted"), "True Accepted");

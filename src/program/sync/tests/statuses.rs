@@ -7,7 +7,8 @@ use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::AnyObject;
 
 use super::entrances::Entrances;
-use super::status::{Patch, patches};
+use super::patch::Patch;
+use super::status::patches;
 use super::status_writer::StatusWriter;
 use super::tests::{serve, state};
 use super::translator::outcome;
@@ -362,7 +363,7 @@ fn a_refused_port_shows_only_at_its_own_listener_and_parent() {
 }
 
 #[test]
-fn a_mapped_tcp_listener_accepts_one_route_and_opens_no_other_listener() {
+fn a_mapped_tcp_listener_serves_one_route_and_opens_no_other_listener() {
     let mut cluster = cluster();
     let listeners =
         json!([{ "name": "ssh", "port": 22, "protocol": "TCP" }, { "name": "http", "port": 80 }]);
@@ -379,12 +380,13 @@ fn a_mapped_tcp_listener_accepts_one_route_and_opens_no_other_listener() {
         ("/internal/", "/listeners/0", "True Accepted"),
         ("/internal/", "/listeners/1", "False NotChosen"),
         ("/tcproutes/a/", "/parents/0", "True Accepted"),
-        ("/tcproutes/b/", "/parents/0", "False UnsupportedValue"),
+        ("/tcproutes/b/", "/parents/0", "True Accepted"),
         ("/httproutes/c/", "/parents/0", "False NoMatchingParent"),
     ] {
         let status = &all.iter().find(|it| it.path.contains(path)).unwrap().status;
         assert_eq!(state(status.pointer(pointer).unwrap(), "Accepted"), expected, "{status}");
     }
+    assert!(rules(&cluster, &choices).contains("takes the whole port"));
     cluster.unreadable.insert("TCPRoute");
     assert!(rules(&cluster, &choices).contains("TCPRoute objects: the account may not list"));
     assert!(!outcome(&cluster, &mapping("internal", 80), "").import.input.is_incomplete);
@@ -414,10 +416,14 @@ fn terminating_endpoints_are_used_only_if_no_other_is_ready() {
 async fn a_status_that_is_undone_again_and_again_is_not_written_forever() {
     let mut answers = vec![(StatusCode::OK, "{}".to_owned()); 8];
     answers[0].0 = StatusCode::CONFLICT;
+    answers[5].0 = StatusCode::CONFLICT;
     let (api, script) = serve(answers).await;
     let mut writer = StatusWriter::new(api);
-    let steps = [(1, "a", 1), (2, "a", 2), (2, "a", 2), (3, "a", 3), (4, "a", 3), (5, "b", 4)];
-    for (version, content, requests) in steps {
+    let undone =
+        [(1, "a", 1), (2, "a", 2), (2, "a", 2), (3, "a", 3), (4, "a", 4), (5, "a", 5), (6, "a", 5)];
+    // Another replica is the first to write "b", which undoes nothing.
+    let changed = [(7, "b", 6), (8, "a", 7), (9, "b", 8)];
+    for (version, content, requests) in undone.into_iter().chain(changed) {
         let status = json!({ "message": content, "lastTransitionTime": version });
         let held = Some(version.to_string());
         writer

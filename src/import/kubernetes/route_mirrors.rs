@@ -1,0 +1,36 @@
+//! The filter RequestMirror.
+
+use serde_json::json;
+use tradewind_rules::schema::quantity::show_share;
+
+use super::api::route::{RequestMirror, RouteRule};
+use crate::draft::Draft;
+use crate::mirrors;
+
+/// The mirrors that are translated for a rule. The others get a note.
+pub(super) fn of<'a>(
+    rule: &'a RouteRule,
+    is_ignored: bool,
+    draft: &mut Draft,
+) -> Vec<&'a RequestMirror> {
+    let of_backend = if let [only] = &rule.backend_refs[..] { &only.filters[..] } else { &[] };
+    let mut found = Vec::new();
+    for filter in rule.filters.iter().chain(of_backend).filter(|it| it.r#type == "RequestMirror") {
+        match filter.request_mirror.notes("requestMirror").first() {
+            _ if is_ignored => draft.note(mirrors::ignored()),
+            Some(flaw) => draft.note(mirrors::left_out(&flaw.what)),
+            None => found.push(&*filter.request_mirror),
+        }
+    }
+    found
+}
+
+/// Adds a mirror whose targets are those of `service`.
+pub(super) fn add(mirror: &RequestMirror, service: Draft, draft: &mut Draft) {
+    let (part, whole) = match &mirror.fraction {
+        Some(fraction) => (fraction.numerator, fraction.denominator.unwrap_or(100).max(1)),
+        None => (mirror.percent.unwrap_or(100), 100),
+    };
+    let percent = show_share(f64::from(part) / f64::from(whole));
+    draft.mirrors.push((json!({ "percent": percent }), service));
+}

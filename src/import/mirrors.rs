@@ -1,0 +1,77 @@
+//! Rules for the services that get copies of requests, because the filter `mirror` names a rule.
+//!
+//! Invariant: such a rule refuses every client, and a mirror that cannot be translated never closes its route.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::draft::Draft;
+use super::missing::Note;
+
+/// Replaces the mirrors of drafts by filters, and returns the rules that these name.
+pub(super) fn extract_rules(
+    drafts: &mut [Draft],
+    is_ignored: bool,
+    mut new_id: impl FnMut(&str) -> String,
+) -> Vec<(String, Draft)> {
+    let mut rules: BTreeMap<String, (String, Draft)> = BTreeMap::new();
+    for draft in drafts.iter_mut().filter(|it| it.has_targets() && !it.passes()) {
+        for (mut settings, mut service) in std::mem::take(&mut draft.mirrors) {
+            if is_ignored {
+                draft.note(ignored());
+                continue;
+            }
+            if let Some(why) = flaw(&service) {
+                draft.note(left_out(&why));
+                continue;
+            }
+            // The copies have the data of clients, so they keep to the regions of the route.
+            service.regions = draft.regions;
+            let (id, _) = rules.entry(name(&service)).or_insert_with_key(|name| {
+                let id = new_id(name);
+                // The token of every `sync` allows this host.
+                service.hosts = vec![format!("{}.mirror.owner.invalid", digest(&id))];
+                service.source = format!("mirror of {}", draft.source);
+                service.filters.close();
+                (id, service)
+            });
+            settings["rule"] = json!(id);
+            draft.filters.push("mirror", settings);
+        }
+    }
+    rules.into_values().collect()
+}
+
+/// The note for a mirror that `sync` was not asked to translate.
+pub(super) fn ignored() -> Note {
+    Note::new("requests are not mirrored", "run sync with --mirrors (sync.mirrors in the chart)")
+}
+
+pub(super) fn left_out(why: &str) -> Note {
+    let instead = "correct that, or write the filter by hand: docs/reference/filters.md#mirror";
+    Note::fault(format!("a mirror is left out: {why}"), instead)
+}
+
+fn flaw(service: &Draft) -> Option<String> {
+    if let Some(note) = service.notes.iter().find(|note| note.closes) {
+        return Some(note.what.clone());
+    }
+    if !service.has_targets() {
+        return Some("it has no servers".to_owned());
+    }
+    service.check("mirror").err()?.list().first().map(ToString::to_string)
+}
+
+/// The same for equal mirrors, whatever endpoints they have at present.
+fn name(service: &Draft) -> String {
+    let shares: Vec<_> = service.sets.iter().map(|set| (&set.service, set.weight)).collect();
+    let settings = json!([shares, service.filters.0, service.regions as u8]);
+    let first = service.sets.first().map_or("", |set| &set.name);
+    format!("mirror-{first}-{}", digest(&settings.to_string()))
+}
+
+/// Long enough that nobody can choose another mirror with the same one.
+pub(super) fn digest(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..20].to_owned()
+}

@@ -1,0 +1,81 @@
+//! Whether this fleet takes a Gateway, and the conditions by which later processes know of that choice.
+
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::api::object::Gateway;
+use tradewind_import::kubernetes::{Condition, Gateways, has_unknown_parameters};
+
+const NOT_CHOSEN_REASON: &str = "NotChosen";
+/// The cause and the next step for a Gateway that no fleet serves.
+pub(super) const NOT_CHOSEN: (&str, &str) = (
+    "the Gateway is not served, because it may be private",
+    "name each Gateway that the fleet serves with --gateway (sync.gateways in the chart)",
+);
+
+/// The condition of a listener at another port than 80 and 443 whose Gateway has, or has had, one
+/// of those ports. It is how later processes know of a listener that has been removed.
+pub(super) const MAY_BE_PRIVATE: &str = "tradewind.dev/MayBePrivate";
+
+/// The condition of a Gateway with its own address that says whether its routes are at the shared one, too.
+pub(super) const SHARED_ADDRESS: &str = "tradewind.dev/SharedAddress";
+/// With the value `false`, this annotation of a Gateway withdraws them there.
+pub(super) const SHARED_ADDRESS_ANNOTATION: &str = "tradewind.dev/shared-address";
+
+pub(super) const UNSUPPORTED_ADDRESS: &str = "UnsupportedAddress";
+
+pub(super) fn not_chosen() -> Condition {
+    Condition::fails(NOT_CHOSEN_REASON, format!("{}; {}", NOT_CHOSEN.0, NOT_CHOSEN.1))
+}
+
+/// Whether a `sync` has marked a Gateway as not chosen.
+pub(super) fn was_not_chosen(gateway: &Gateway) -> bool {
+    let of_listeners = gateway.status.listeners.iter().flat_map(|it| &it.conditions);
+    gateway.status.conditions.iter().chain(of_listeners).any(|one| one.reason == NOT_CHOSEN_REASON)
+}
+
+/// Whether a `sync` has marked a listener of a Gateway as possibly private.
+pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
+    gateway
+        .status
+        .listeners
+        .iter()
+        .flat_map(|it| &it.conditions)
+        .any(|it| it.r#type == MAY_BE_PRIVATE)
+}
+
+/// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
+/// status of its listeners.
+pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
+    is_left_out(&gateway.full_name(), gateways) && gateway.status.listeners.is_empty()
+}
+
+/// A Gateway without a supported listener needs no choice, and neither do mapped listeners.
+pub(super) fn is_left_out(name: &str, gateways: &Gateways) -> bool {
+    gateways.names.contains(name) && !gateways.serves(name) && !gateways.choices.maps_gateway(name)
+}
+
+/// The condition `SHARED_ADDRESS`, if a Gateway has it. With the reason `NotChosen`, not even an earlier
+/// release publishes the Gateway at the shared address by itself.
+pub(super) fn shared_address(name: &str, choices: &Choices) -> Option<Condition> {
+    if choices.still_shared.contains(name) {
+        let message = format!(
+            "the routes that were published at the shared address stay there, until the Gateway \
+             has the annotation {SHARED_ADDRESS_ANNOTATION}: \"false\""
+        );
+        return Some(Condition { holds: true, reason: "StillPublished", message });
+    }
+    let message = "its routes are served only at its own address";
+    choices.own_addresses.contains(name).then(|| Condition::fails(NOT_CHOSEN_REASON, message))
+}
+
+/// The condition `Accepted` of a Gateway whose own settings cannot be followed.
+pub(super) fn refusal(gateway: &Gateway, choices: &Choices) -> Option<Condition> {
+    let name = gateway.full_name();
+    // Parameters for another proxy may say that its load balancer is a private one.
+    let has_parameters = gateway.spec.infrastructure.parameters_ref.is_some();
+    if has_unknown_parameters(gateway) || has_parameters && choices.own_addresses.contains(&name) {
+        let message = "the kind of parametersRef is not supported";
+        return Some(Condition::fails("InvalidParameters", message));
+    }
+    let (reason, message) = choices.missing_addresses.get(&name)?;
+    (*reason == UNSUPPORTED_ADDRESS).then(|| Condition::fails(reason, message))
+}

@@ -1,0 +1,80 @@
+//! Reads from the Services which port of the nodes each port of a Gateway has.
+
+use std::collections::BTreeMap;
+
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::{Gateway, Service};
+use tradewind_import::kubernetes::api::service::Port;
+
+use super::settings::GatewayServices;
+
+/// The labels of a Service with the name of its owner, and with the uid of its Gateway.
+pub(super) const OWNER_LABEL: &str = "tradewind.dev/gateway-of";
+pub(super) const UID_LABEL: &str = "tradewind.dev/gateway-uid";
+/// With an index, the name of a `containerPort`. A pod that does not have the port yet is then no endpoint.
+pub(super) const CONTAINER_PORT: &str = "gateway-";
+
+/// The uid of a Gateway, and one of its ports.
+pub(super) type Holder = (String, u16);
+
+impl GatewayServices {
+    /// The Services that `sync` has made, each with the uid of its Gateway.
+    pub(super) fn existing<'a>(&self, cluster: &'a Cluster) -> Vec<(&'a str, &'a Service)> {
+        let all = cluster.in_namespace::<Service>(&self.template.namespace);
+        let own = all.filter(|it| it.label(OWNER_LABEL) == Some(&self.template.owner));
+        let mut found = Vec::from_iter(own.filter_map(|it| Some((it.label(UID_LABEL)?, it))));
+        found.sort_by_key(|(_, service)| &service.metadata.creation_timestamp);
+        found
+    }
+
+    /// The ports that these lead to, by their indexes. If two have the same one, the older keeps it.
+    pub(super) fn holders(&self, cluster: &Cluster) -> BTreeMap<usize, Holder> {
+        let mut holders = BTreeMap::new();
+        for (uid, service) in self.existing(cluster) {
+            for (number, index) in ports(service).filter(|(_, index)| *index < self.ports.count) {
+                holders.entry(index).or_insert((uid.to_owned(), number));
+            }
+        }
+        holders
+    }
+
+    /// Maps the listeners of the Gateways with their own addresses to these ports.
+    pub(crate) fn map_listeners(&self, cluster: &Cluster, choices: &mut Choices) {
+        let mut names = BTreeMap::from_iter(cluster.gateways().map(|it| (uid(it), it.full_name())));
+        names.retain(|_, name| choices.own_addresses.contains(name));
+        for (index, (uid, number)) in self.holders(cluster) {
+            if let Some(name) = names.get(uid.as_str()) {
+                let port = Some(self.ports.name(index));
+                choices.mapped_listeners.insert((name.clone(), number), port);
+            }
+        }
+    }
+
+    /// A Gateway that is created again gets another Service, because it may be private this time.
+    pub(super) fn service_name(&self, gateway: &Gateway) -> String {
+        let start: String = gateway.name().replace('.', "-").chars().take(40).collect();
+        let hash = blake3::hash(format!("{} {}", self.template.owner, uid(gateway)).as_bytes());
+        format!("gateway-{start}-{}", &hash.to_hex()[..10])
+    }
+
+    pub(crate) fn service_of<'a>(
+        &self,
+        gateway: &Gateway,
+        cluster: &'a Cluster,
+    ) -> Option<&'a Service> {
+        cluster.find(&self.template.namespace, &self.service_name(gateway))
+    }
+}
+
+pub(super) fn uid(gateway: &Gateway) -> &str {
+    gateway.metadata.uid.as_deref().unwrap_or_default()
+}
+
+/// The ports of a Service, each with the index of the port that it leads to.
+pub(super) fn ports(service: &Service) -> impl Iterator<Item = (u16, usize)> {
+    service.spec.ports.iter().filter_map(|port| {
+        let Port::Name(target) = &port.target_port else { return None };
+        Some((port.port?.try_into().ok()?, target.strip_prefix(CONTAINER_PORT)?.parse().ok()?))
+    })
+}

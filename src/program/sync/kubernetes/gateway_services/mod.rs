@@ -1,0 +1,12 @@
+//! A Service for each Gateway, which leads to spare ports of the nodes.
+//!
+//! The Services are in the namespace of the nodes and select their pods. So they work while `sync` is down,
+//! and the owner of a Gateway cannot point its Service to the port of another.
+
+mod assignment;
+mod leases;
+pub(super) mod plan;
+mod settings;
+pub(super) mod writer;
+
+pub(crate) use self::settings::{GatewayServices, PortRange, Template};

@@ -1,0 +1,70 @@
+//! The values of `--gateway-services` and `--gateway-ports`.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use tradewind_model::rule::ports::{PORTS_PER_NODE, is_port_name};
+
+#[derive(Clone, Debug)]
+pub(crate) struct GatewayServices {
+    pub(crate) template: Template,
+    pub(crate) ports: PortRange,
+}
+
+/// What all Services have in common.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Template {
+    /// The namespace and the name of the nodes' Service, which owns them.
+    pub(super) namespace: String,
+    pub(super) owner: String,
+    #[serde(default)]
+    pub(super) annotations: BTreeMap<String, String>,
+    pub(super) spec: Map<String, Value>,
+}
+
+/// A range of named ports.
+#[derive(Clone, Debug)]
+pub(crate) struct PortRange {
+    name: String,
+    pub(super) count: usize,
+}
+
+impl PortRange {
+    /// The name by which rules mean one of them.
+    pub(super) fn name(&self, index: usize) -> String {
+        format!("{}-{index}", self.name)
+    }
+}
+
+impl FromStr for PortRange {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<PortRange, String> {
+        let range = text.split_once(':').and_then(|(name, count)| {
+            let count = count.parse().ok().filter(|it| (1..=PORTS_PER_NODE).contains(it))?;
+            Some(PortRange { name: name.to_owned(), count })
+        });
+        range.filter(|it| is_port_name(&it.name(it.count - 1))).ok_or_else(|| {
+            format!(
+                "write the name of a range in the nodes' --port, and its size of up to \
+                 {PORTS_PER_NODE}, such as fra-gateway:128"
+            )
+        })
+    }
+}
+
+impl FromStr for Template {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Template, String> {
+        let help = "see docs/guides/gateway-api.md#without-the-chart";
+        let read: Template = serde_json::from_str(text).map_err(|why| format!("{why}; {help}"))?;
+        if !read.spec.contains_key("selector") {
+            return Err(format!("spec needs the selector for the pods of the nodes; {help}"));
+        }
+        Ok(read)
+    }
+}

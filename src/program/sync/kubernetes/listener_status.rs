@@ -1,0 +1,204 @@
+//! The status of a listener, in a Gateway or in a ListenerSet.
+//!
+//! Invariant: with `--secrets`, no listener becomes `Programmed` before nodes have its certificates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_import::kubernetes::api::gateway::{Listener, RouteKind};
+use tradewind_import::kubernetes::api::object::{Key, Object};
+use tradewind_import::kubernetes::api::status::{ListenerStatus, StatusCondition};
+use tradewind_import::kubernetes::{
+    Cluster, Condition, GATEWAY_GROUP, GatewayListener, Served, client_authorities,
+};
+
+use super::gateway_choice::{MAY_BE_PRIVATE, not_chosen};
+use super::outcome::Outcome;
+use super::patch::merged;
+
+/// The reason of a condition that will be decided in a moment.
+pub(super) const PENDING: &str = "Pending";
+const CONFLICTED: &str = "Conflicted";
+
+/// What the statuses of all listeners are made from.
+pub(super) struct Context<'a> {
+    cluster: &'a Cluster,
+    pub(super) outcome: &'a Outcome,
+    /// The number of routes for each owner and name of a listener.
+    attached: BTreeMap<&'a (Key, String), usize>,
+    pub(super) now: &'a str,
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn new(cluster: &'a Cluster, outcome: &'a Outcome, now: &'a str) -> Context<'a> {
+        let mut attached = BTreeMap::new();
+        for route in &outcome.routes {
+            for listener in BTreeSet::from_iter(route.parents.iter().flat_map(|it| &it.listeners)) {
+                *attached.entry(listener).or_default() += 1;
+            }
+        }
+        Context { cluster, outcome, attached, now }
+    }
+
+    /// `of_gateway` says whether clients reach the Gateway.
+    pub(super) fn status(
+        &self,
+        one: GatewayListener<'_>,
+        of_gateway: &Condition,
+    ) -> ListenerStatus {
+        let GatewayListener { gateway, owner, spec, conflict } = one;
+        let choices = &self.outcome.gateways.choices;
+        let name = spec.name.clone().unwrap_or_default();
+        let held = owner.status.listeners.iter().find(|held| held.name == name);
+        let held = held.map_or(&[][..], |it| &it.conditions);
+        let accepted = self.acceptance(one);
+        let mut resolved = self.references(one);
+        let mut programmed = match conflict {
+            Some(_) => accepted.clone(),
+            None => programmed(&[&accepted, &resolved, of_gateway]),
+        };
+        let is_own = choices.own_addresses.contains(&gateway.full_name());
+        if programmed.holds && is_own && choices.mapping(gateway, spec).is_none() {
+            programmed = Condition::fails(PENDING, "the Service does not have this port yet");
+        }
+        let kinds = supported_kinds(spec, choices.route_kinds(gateway, spec));
+        if kinds.len() < spec.allowed_routes.kinds.len() {
+            let message = "the listener does not support one of these kinds";
+            resolved = Condition::fails("InvalidRouteKinds", message);
+        }
+        let conflicted = conflict.map(|_| Condition { holds: true, ..accepted.clone() });
+        let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
+        let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
+            let message =
+                "this port takes new routes only if --listener-port or --map-listener names it";
+            Condition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
+        });
+        let ours = [
+            ("Accepted", Some(accepted)),
+            ("ResolvedRefs", Some(resolved)),
+            ("Programmed", Some(programmed)),
+            (CONFLICTED, conflicted),
+            (MAY_BE_PRIVATE, mark),
+        ];
+        let conditions = self.conditions(owner, held, &ours);
+        ListenerStatus {
+            name,
+            supported_kinds: kinds,
+            attached_routes: self.routes(one),
+            conditions,
+        }
+    }
+
+    /// The held conditions with ours; none removes one. A replica that has just started, or sees the nodes a
+    /// moment later, must not take a condition back, so a pending one does not replace one that holds.
+    pub(super) fn conditions(
+        &self,
+        object: &Object,
+        held: &[StatusCondition],
+        ours: &[(&str, Option<Condition>)],
+    ) -> Vec<StatusCondition> {
+        let mut conditions = held.to_vec();
+        for (kind, condition) in ours {
+            let still_holds = |it: &StatusCondition| {
+                it.is_true(kind) && it.observed_generation == object.metadata.generation
+            };
+            match condition {
+                None => conditions.retain(|one| one.r#type != *kind),
+                Some(new) if new.reason == PENDING && held.iter().any(still_holds) => {}
+                Some(new) => {
+                    conditions = merged(object, &conditions, &[(kind, new.clone())], self.now)
+                }
+            }
+        }
+        conditions
+    }
+
+    pub(super) fn acceptance(&self, one: GatewayListener<'_>) -> Condition {
+        let GatewayListener { gateway, spec, conflict, .. } = one;
+        let gateways = &self.outcome.gateways;
+        if let Some(reason) = conflict {
+            let message = "the Gateway or an older ListenerSet has this port with another protocol, \
+                           or with the same hostname";
+            return Condition::fails(reason, message);
+        }
+        if gateways.choices.route_kinds(gateway, spec).is_empty() {
+            return Condition::fails(
+                if spec.terminates_tls() { "UnsupportedValue" } else { "UnsupportedProtocol" },
+                "rules are for HTTP, HTTPS and TLS passthrough; TCP and TLS in the mode Terminate \
+                 need --gateway-services, or a named port in --map-listener of sync",
+            );
+        }
+        if let Some(refusal) = self.port_refusal(one) {
+            return refusal;
+        }
+        match client_authorities(gateway, spec, self.cluster) {
+            Ok(_) => Condition::holds("Accepted"),
+            Err(unresolved) => Condition { reason: "NoValidCACertificate", ..unresolved },
+        }
+    }
+
+    fn port_refusal(&self, one: GatewayListener<'_>) -> Option<Condition> {
+        let GatewayListener { gateway, spec, .. } = one;
+        let (gateways, name) = (&self.outcome.gateways, gateway.full_name());
+        let why = match gateways.choices.mapping(gateway, spec) {
+            Some(port) => self.outcome.port_refusal(port.as_ref()?)?,
+            None if gateways.choices.own_addresses.contains(&name) => return None,
+            None if !gateways.serves(&name) => return Some(not_chosen()),
+            None if gateways.serves_port(spec, gateway, self.cluster) || self.routes(one) > 0 => {
+                return None;
+            }
+            None => {
+                "this port is not a --listener-port of sync, or needs --map-listener".to_owned()
+            }
+        };
+        Some(Condition::fails("PortUnavailable", why))
+    }
+
+    /// Whether the CAs for its clients and its own certificates can be used.
+    pub(super) fn references(&self, one: GatewayListener<'_>) -> Condition {
+        let of_secrets = || {
+            let checked = self.outcome.secrets.as_ref().filter(|_| self.acceptance(one).holds)?;
+            Served::secrets_of_listener(self.cluster, one).into_iter().find_map(|it| match it {
+                Err(condition) => Some(condition),
+                Ok(reference) if !checked.references.contains(&reference) => {
+                    Some(Condition::fails(PENDING, "its Secret has not been read yet"))
+                }
+                Ok(reference) => {
+                    let message = checked.faults.get(&reference.secret)?;
+                    Some(Condition::fails("InvalidCertificateRef", message))
+                }
+            })
+        };
+        let unresolved = client_authorities(one.gateway, one.spec, self.cluster).err();
+        unresolved.or_else(of_secrets).unwrap_or(Condition::holds("ResolvedRefs"))
+    }
+
+    fn routes(&self, one: GatewayListener<'_>) -> usize {
+        let key = (one.owner.key.clone(), one.spec.name.clone().unwrap_or_default());
+        self.attached.get(&key).copied().unwrap_or_default()
+    }
+}
+
+/// The condition `Programmed` of something that needs all of these.
+pub(super) fn programmed(required: &[&Condition]) -> Condition {
+    match required.iter().filter(|it| !it.holds).min_by_key(|it| it.reason == PENDING) {
+        None => Condition::holds("Programmed"),
+        Some(unmet) if unmet.reason == PENDING => Condition::clone(unmet),
+        Some(unmet) => Condition::fails("Invalid", &unmet.message),
+    }
+}
+
+fn supported_kinds(listener: &Listener, kinds: &[&str]) -> Vec<RouteKind> {
+    let wanted = &listener.allowed_routes.kinds;
+    let is_wanted = |kind: &&str| {
+        let names_it = |it: &RouteKind| {
+            it.kind == *kind && it.group.as_ref().is_none_or(|it| it == GATEWAY_GROUP)
+        };
+        wanted.is_empty() || wanted.iter().any(names_it)
+    };
+    kinds
+        .iter()
+        .copied()
+        .filter(is_wanted)
+        .map(|kind| RouteKind { group: Some(GATEWAY_GROUP.to_owned()), kind: kind.to_owned() })
+        .collect()
+}

@@ -1,0 +1,41 @@
+//! What became of the objects of a cluster, from which their statuses and warnings are made.
+
+use std::collections::BTreeMap;
+
+use tradewind_import::kubernetes::{Condition, Gateways, RouteState, TlsReference};
+use tradewind_import::translation::{Import, Imported, SourceAtPort};
+
+use super::certificates::CheckedSecrets;
+use crate::sync::fallbacks::Refusal;
+
+pub(super) struct Outcome {
+    pub(super) gateways: Gateways,
+    pub(super) routes: Vec<RouteState>,
+    pub(super) import: Import,
+    pub(super) tls_references: Vec<TlsReference>,
+    /// None without `--secrets`.
+    pub(super) secrets: Option<CheckedSecrets>,
+    /// The sources whose rules were refused.
+    pub(super) refused: BTreeMap<SourceAtPort, Refusal>,
+    /// The Gateways whose own address does not work yet, with their condition `Programmed`.
+    pub(super) unreachable: BTreeMap<String, Condition>,
+}
+
+impl Outcome {
+    /// The condition `Programmed` of a Gateway that lacks an address, or whose address does not work.
+    pub(super) fn address_problem(&self, gateway: &str) -> Option<Condition> {
+        let missing = self.gateways.choices.missing_addresses.get(gateway);
+        let missing = missing.map(|(reason, message)| Condition::fails(reason, message));
+        self.unreachable.get(gateway).cloned().or(missing)
+    }
+
+    /// Why no rule of a named port could be written, if that is so.
+    pub(super) fn port_refusal(&self, port: &String) -> Option<String> {
+        let Outcome { import, refused, .. } = self;
+        let is_here = |(_, own): &SourceAtPort| own.as_ref() == Some(port);
+        let (_, first) = refused.iter().find(|(key, _)| is_here(key))?;
+        let mut sources = import.rules.iter().map(Imported::source_at_port).filter(is_here);
+        let is_unused = sources.all(|key| refused.get(&key).is_some_and(Refusal::is_left_out));
+        is_unused.then(|| format!("each rule for the port {port} was refused: {first}"))
+    }
+}

@@ -1,0 +1,161 @@
+//! Each Gateway at its own address, and the way there from the shared one.
+
+use std::collections::BTreeMap;
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::json;
+use tradewind_test_support::seeds;
+
+use super::world::{SHARED, World, listener};
+
+const MINUTE: u64 = 60_000;
+
+/// Adds a Gateway with a route of the same name.
+fn add(world: &mut World, name: &str) {
+    world.gateway(name, &[listener("http", 80, "")]);
+    world.route(name, json!({ "name": name }), &["a.example"]);
+}
+
+#[test]
+fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
+    const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+    for seed in seeds(8, 200) {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut world = World::new().with_ports(3);
+        let mut last_use = BTreeMap::new();
+        for _ in 0..30 {
+            let name = NAMES[rng.random_range(0..NAMES.len())];
+            let service = world.service(name).map(|it| it["metadata"]["name"].clone());
+            match (rng.random_range(0..5), service) {
+                (0, _) => world.delete("Gateway", name),
+                (1, Some(service)) => world.delete("Service", service.as_str().unwrap()),
+                (2, _) => world.now.0 += 3 * MINUTE,
+                _ => add(&mut world, name),
+            }
+            world.sync();
+            for name in NAMES {
+                let (url, port) = (format!("http://a.example/{name}"), world.port(name, 80));
+                let exists = world.cluster.get("Gateway", "default", name).is_some();
+                assert_eq!(
+                    port.is_some(),
+                    exists && !world.waiting.contains(&format!("default/{name}"))
+                );
+                for at in NAMES.into_iter().chain([SHARED]) {
+                    assert_eq!(world.serves(at, &url), at == name && port.is_some(), "seed {seed}");
+                }
+                if let Some((user, at)) =
+                    port.and_then(|it| last_use.insert(it, (name, world.now.0)))
+                {
+                    assert!(user == name || at + 5 * MINUTE <= world.now.0, "seed {seed}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_gateway_waits_for_a_port_until_a_freed_one_has_rested() {
+    let mut world = World::new().with_ports(1);
+    ["old", "new"].iter().for_each(|name| add(&mut world, name));
+    world.sync();
+    // The Services still say who has a port if the leases are lost.
+    world.delete("Service", "nodes");
+    world.put("Service", "nodes", json!({}));
+    world.sync();
+    world.delete("Gateway", "old");
+    world.sync();
+    assert_eq!(world.waiting, ["default/new"]);
+    world.now.0 += 5 * MINUTE;
+    world.sync();
+    assert!(world.serves("new", "http://a.example/new"));
+}
+
+#[test]
+fn a_service_outlives_a_missing_class_and_a_missing_permission() {
+    let mut world = World::new().with_ports(2);
+    add(&mut world, "web");
+    world.sync();
+    let before = world.service("web").cloned();
+    world.delete("GatewayClass", "edge");
+    world.sync();
+    world.delete("Gateway", "web");
+    world.cluster.unreadable.insert("Gateway");
+    world.sync();
+    assert!(before.is_some() && world.service("web") == before.as_ref());
+    world.cluster.unreadable.clear();
+    world.sync();
+    assert_eq!(world.service("web"), None);
+}
+
+#[test]
+fn published_routes_stay_at_the_shared_address_until_their_gateway_leaves_it() {
+    let mut world = World::new();
+    add(&mut world, "web");
+    world.sync();
+    world = world.with_ports(4);
+    add(&mut world, "private");
+    world.route("later", json!({ "name": "web" }), &[]);
+    let served = |world: &mut World, at| {
+        world.sync();
+        ["web", "later", "private"].map(|it| world.serves(at, &format!("http://a.example/{it}")))
+    };
+    assert_eq!(served(&mut world, SHARED), [true, false, false]);
+    assert_eq!(served(&mut world, "web"), [true, true, false]);
+    let annotations = json!({ "tradewind.dev/shared-address": "false" });
+    world.edit("Gateway", "web", |it| it["metadata"]["annotations"] = annotations);
+    assert_eq!(served(&mut world, SHARED), [false; 3]);
+
+    world.flags.gateways = vec!["web".to_owned()];
+    assert_eq!(served(&mut world, SHARED), [true, true, false]);
+    assert_eq!(world.service("web"), None);
+
+    world.delete("Gateway", "web");
+    world.flags.gateways.clear();
+    assert_eq!(
+        served(&mut world.without_services(), SHARED),
+        [false; 3],
+        "a sole one stays private"
+    );
+}
+
+#[test]
+fn a_gateway_takes_no_new_route_while_it_lacks_the_address_that_it_asks_for() {
+    let mut world = World::new();
+    add(&mut world, "web");
+    world.sync();
+    world.route("later", json!({ "name": "web" }), &[]);
+    for (address, programmed) in
+        [("10.0.0.5", "False AddressNotUsable"), (SHARED, "True Programmed")]
+    {
+        world.edit("Gateway", "web", |it| it["spec"]["addresses"] = json!([{ "value": address }]));
+        world.sync();
+        assert_eq!(world.condition("Gateway", "web", "/Programmed"), programmed);
+        assert!(world.serves(SHARED, "http://a.example/web"));
+        assert_eq!(world.serves(SHARED, "http://a.example/later"), address == SHARED);
+    }
+}
+
+#[test]
+fn the_service_asks_for_the_address_and_has_the_infrastructure_of_its_gateway() {
+    let mut world = World::new().with_ports(1);
+    add(&mut world, "web");
+    world.edit("Gateway", "web", |it| {
+        it["spec"]["addresses"] = json!([{ "value": "10.0.0.5" }]);
+        let labels = json!({ "team": "a", "tradewind.dev/gateway-uid": "another" });
+        it["spec"]["infrastructure"] = json!({ "labels": labels, "annotations": { "lan": "yes" } });
+    });
+    world.sync();
+    let service = world.service("web").unwrap().clone();
+    assert_eq!(service["spec"]["loadBalancerIP"], "10.0.0.5");
+    assert_eq!(service["metadata"]["labels"]["team"], "a");
+    assert_eq!(service["metadata"]["annotations"]["lan"], "yes");
+    for (given, is_served) in [("203.0.113.8", false), ("10.0.0.5", true)] {
+        let status = json!({ "loadBalancer": { "ingress": [{ "ip": given }] } });
+        world.edit("Service", service["metadata"]["name"].as_str().unwrap(), |it| {
+            it["status"] = status
+        });
+        world.sync();
+        assert_eq!(world.serves("web", "http://a.example/web"), is_served);
+    }
+}

@@ -1,0 +1,115 @@
+//! The backends of routes: mirrors, their own headers, invalid ones, and their policies.
+
+use serde_json::{Value, json};
+
+use super::world::{SHARED, World, listener};
+
+/// Adds the route `app` with these fields in its rule, and returns its filters.
+fn filters(world: &mut World, key: &str, value: Value) -> Value {
+    world.flags.gateways = vec!["web".to_owned()];
+    world.gateway("web", &[listener("http", 80, "")]);
+    world.route("app", json!({ "name": "web" }), &[]);
+    world.put("Service", "next", json!({ "ports": [{ "port": 80 }] }));
+    world.edit("HTTPRoute", "app", |it| it["spec"]["rules"][0][key] = value);
+    world.sync();
+    world.rule(SHARED, "http://a.example/app").unwrap()["filters"].clone()
+}
+
+#[test]
+fn a_mirror_is_translated_only_on_request_and_never_closes_its_route() {
+    for (name, is_ignored, percent, resolved) in [
+        ("next", false, json!("33.33%"), "True ResolvedRefs"),
+        ("next", true, Value::Null, "True ResolvedRefs"),
+        ("missing", false, Value::Null, "False BackendNotFound"),
+    ] {
+        let mut world = World::new();
+        world.flags.ignores_mirrors = is_ignored;
+        let fraction = json!({ "numerator": 1, "denominator": 3 });
+        let mirror = json!({ "backendRef": { "name": name, "port": 80 }, "fraction": fraction });
+        let written = json!([{ "type": "RequestMirror", "requestMirror": mirror }]);
+        assert_eq!(filters(&mut world, "filters", written)[0]["mirror"]["percent"], percent);
+        assert!(world.serves(SHARED, "http://a.example/app"));
+        assert_eq!(world.condition("HTTPRoute", "app", "/parents/0/ResolvedRefs"), resolved);
+    }
+}
+
+#[test]
+fn the_share_of_an_invalid_backend_fails_only_with_gateway_services() {
+    let backends =
+        json!([{ "name": "app", "port": 80, "weight": 3 }, { "name": "missing", "port": 80 }]);
+    assert_eq!(filters(&mut World::new(), "backendRefs", backends.clone()), Value::Null);
+    let strict = filters(&mut World::new().with_ports(1), "backendRefs", backends);
+    assert_eq!(strict, json!([{ "abort": { "percent": "25%" } }]));
+}
+
+#[test]
+fn a_backend_gets_its_own_request_headers_and_any_other_filter_closes_the_rule() {
+    let edits = json!({ "remove": ["x-a"] });
+    let own = json!({ "type": "RequestHeaderModifier", "requestHeaderModifier": edits });
+    let other = json!({ "type": "ResponseHeaderModifier", "responseHeaderModifier": edits });
+    for (name, filter, is_served) in
+        [("next", &own, true), ("next", &other, false), ("app", &own, false)]
+    {
+        let mut world = World::new();
+        let second = json!({ "name": name, "port": 80, "filters": [filter] });
+        let made =
+            filters(&mut world, "backendRefs", json!([{ "name": "app", "port": 80 }, second]));
+        assert_eq!(world.serves(SHARED, "http://a.example/app"), is_served);
+        let expected =
+            json!([{ "groupHeaders": { "pool": "k/default/next/80", "remove": ["x-a"] } }]);
+        assert_eq!(made == expected, is_served, "{made}");
+    }
+}
+
+#[test]
+fn a_tls_route_without_its_service_still_takes_whole_connections() {
+    let mut world = World::new();
+    let tls =
+        json!({ "name": "tls", "port": 443, "protocol": "TLS", "tls": { "mode": "Passthrough" } });
+    world.gateway("web", &[tls]);
+    let rules = json!([{ "backendRefs": [{ "name": "missing", "port": 443 }] }]);
+    let spec =
+        json!({ "parentRefs": [{ "name": "web" }], "hostnames": ["db.example"], "rules": rules });
+    world.put("TLSRoute", "db", spec);
+    world.route("app", json!({ "name": "web" }), &[]);
+    world.sync();
+    assert_eq!(
+        world.rule(SHARED, "https://db.example/").unwrap()["filters"],
+        json!([{ "passthrough": {} }])
+    );
+    assert_eq!(
+        world.condition("HTTPRoute", "app", "/parents/0/Accepted"),
+        "False NotAllowedByListeners"
+    );
+}
+
+#[test]
+fn a_backend_tls_policy_has_an_entry_for_each_gateway_that_uses_it() {
+    let mut world = World::new();
+    let missing = json!([{ "kind": "ConfigMap", "name": "missing" }]);
+    let policies = [
+        ("older", "app", json!([]), "True Accepted"),
+        ("newer", "app", json!([]), "False Conflicted"),
+        ("wrong", "next", missing, "False NoValidCACertificate"),
+    ];
+    for (name, service, authorities, _) in &policies {
+        let validation = json!({ "hostname": "a.internal", "caCertificateRefs": authorities });
+        let targets = json!([{ "kind": "Service", "name": service }]);
+        world.put(
+            "BackendTLSPolicy",
+            name,
+            json!({ "targetRefs": targets, "validation": validation }),
+        );
+    }
+    filters(
+        &mut world,
+        "backendRefs",
+        json!([{ "name": "app", "port": 80 }, { "name": "next", "port": 80 }]),
+    );
+    for (name, .., expected) in policies {
+        assert_eq!(world.condition("BackendTLSPolicy", name, "/ancestors/0/Accepted"), expected);
+    }
+    world.delete("HTTPRoute", "app");
+    world.sync();
+    assert_eq!(world.status("BackendTLSPolicy", "older")["ancestors"], json!([]));
+}

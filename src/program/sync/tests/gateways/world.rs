@@ -1,0 +1,218 @@
+//! A cluster in memory, to which the plans and patches of `sync` are applied until nothing changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::{AnyObject, Key};
+use tradewind_model::moment::WallTime;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::{Route, Table};
+use tradewind_rules::wire::document::rule_data_to_json;
+
+use crate::sync::inherited::published;
+use crate::sync::kubernetes::certificates::CheckedSecrets;
+use crate::sync::kubernetes::entrances::Entrances;
+use crate::sync::kubernetes::gateway_services::GatewayServices;
+use crate::sync::kubernetes::resources::object_path;
+use crate::sync::kubernetes::tests::state;
+use crate::sync::kubernetes::{Address, gateway_addresses, status, translator};
+
+pub(super) const SHARED: &str = "203.0.113.7";
+
+pub(super) struct World {
+    pub(super) cluster: Cluster,
+    pub(super) flags: Choices,
+    pub(super) secrets: Option<CheckedSecrets>,
+    pub(super) now: WallTime,
+    /// The Gateways that lack a port.
+    pub(super) waiting: Vec<String>,
+    services: Option<GatewayServices>,
+    documents: BTreeMap<Key, Value>,
+    created: usize,
+    table: Table<Value>,
+}
+
+pub(super) fn listener(name: &str, port: u16, host: &str) -> Value {
+    let protocol = if port == 443 { "HTTPS" } else { "HTTP" };
+    json!({ "name": name, "port": port, "protocol": protocol, "hostname": host })
+}
+
+impl World {
+    pub(super) fn new() -> World {
+        let mut world = World {
+            cluster: Cluster::for_controller(Some("ours".to_owned())),
+            flags: Choices::default(),
+            secrets: None,
+            now: WallTime(1),
+            waiting: Vec::new(),
+            services: None,
+            documents: BTreeMap::new(),
+            created: 0,
+            table: Table::new(7),
+        };
+        world.flags.placement.pools = Some("k".to_owned());
+        world.put("GatewayClass", "edge", json!({ "controllerName": "ours" }));
+        world.put("Service", "nodes", json!({}));
+        world
+    }
+
+    pub(super) fn with_ports(mut self, count: usize) -> World {
+        let spec = json!({ "type": "LoadBalancer", "selector": { "app": "nodes" } });
+        let template = json!({ "namespace": "default", "owner": "nodes", "spec": spec });
+        let (template, ports) = (template.to_string().parse(), format!("spare:{count}").parse());
+        self.services =
+            Some(GatewayServices { template: template.unwrap(), ports: ports.unwrap() });
+        self.flags.has_gateway_services = true;
+        self
+    }
+
+    pub(super) fn without_services(self) -> World {
+        World {
+            services: None,
+            flags: Choices { has_gateway_services: false, ..self.flags },
+            ..self
+        }
+    }
+
+    /// Changes an object in the namespace `default`, which is created if it does not exist.
+    pub(super) fn edit(&mut self, kind: &str, name: &str, edit: impl FnOnce(&mut Value)) {
+        self.created += 1;
+        let number = format!("{:06}", self.created);
+        let metadata = json!({ "name": name, "namespace": "default", "uid": number, "creationTimestamp": number });
+        let document =
+            self.documents.entry(key(kind, name)).or_insert(json!({ "metadata": metadata }));
+        edit(document);
+        self.cluster.put(AnyObject::of_kind(kind, document.clone()).unwrap());
+    }
+
+    pub(super) fn put(&mut self, kind: &str, name: &str, spec: Value) {
+        self.edit(kind, name, |it| it["spec"] = spec);
+    }
+
+    pub(super) fn delete(&mut self, kind: &str, name: &str) {
+        self.documents.remove(&key(kind, name));
+        self.cluster.remove(&key(kind, name));
+    }
+
+    pub(super) fn gateway(&mut self, name: &str, listeners: &[Value]) {
+        self.put("Gateway", name, json!({ "gatewayClassName": "edge", "listeners": listeners }));
+    }
+
+    /// Adds a route for the path `/NAME`, and its Service of the same name.
+    pub(super) fn route(&mut self, name: &str, parent: Value, hosts: &[&str]) {
+        self.put("Service", name, json!({ "ports": [{ "port": 80 }] }));
+        let matches = json!([{ "path": { "value": format!("/{name}") } }]);
+        let rules = json!([{ "matches": matches, "backendRefs": [{ "name": name, "port": 80 }] }]);
+        self.put(
+            "HTTPRoute",
+            name,
+            json!({ "parentRefs": [parent], "hostnames": hosts, "rules": rules }),
+        );
+    }
+
+    /// Runs `sync` until it changes nothing. Each round is that of a new process.
+    pub(super) fn sync(&mut self) {
+        for _ in 0..5 {
+            let before = self.documents.clone();
+            let mut choices = Entrances::new(self.flags.clone()).update(&self.cluster);
+            let shared = [Address::parse(SHARED).unwrap()];
+            gateway_addresses::choose(&mut choices, &self.cluster, self.services.as_ref(), &shared);
+            self.write_rules_and_statuses(&choices);
+            self.write_services(&choices);
+            if self.documents == before {
+                return;
+            }
+        }
+        panic!("sync does not come to rest");
+    }
+
+    fn write_rules_and_statuses(&mut self, choices: &Choices) {
+        let mut outcome = translator::outcome(&self.cluster, choices, "");
+        outcome.secrets.clone_from(&self.secrets);
+        for patch in status::patches(&self.cluster, &outcome, true, "2026-01-01T00:00:00Z") {
+            self.patch(patch.path.trim_end_matches("/status"), &json!({ "status": patch.status }));
+        }
+        let mut rules = BTreeMap::new();
+        self.table = Table::new(7);
+        for one in outcome.import.rules {
+            let data = rule_data_to_json(&one.rule.data).unwrap();
+            rules.insert(one.rule.id.to_string(), data.clone());
+            let route = Route::compile(one.rule.id, Arc::new(one.rule.rule), self.now, |_| data);
+            self.table.insert(Arc::new(route.unwrap()));
+        }
+        self.cluster.published = published("", rules);
+    }
+
+    fn write_services(&mut self, choices: &Choices) {
+        let Some(services) = &self.services else { return };
+        let plan = services.plan(&self.cluster, choices, self.now);
+        self.waiting = plan.obstacles.into_keys().collect();
+        plan.leases.iter().for_each(|(path, patch)| self.patch(path, patch));
+        for (_, service) in plan.writes.values() {
+            self.edit("Service", service["metadata"]["name"].as_str().unwrap(), |it| {
+                merge(it, service)
+            });
+        }
+        plan.removals
+            .iter()
+            .for_each(|it| self.delete("Service", it.path.rsplit('/').next().unwrap()));
+    }
+
+    fn patch(&mut self, path: &str, patch: &Value) {
+        let (kind, _, name) =
+            self.documents.keys().find(|it| object_path(it) == path).unwrap().clone();
+        self.edit(&kind, &name, |it| merge(it, patch));
+    }
+
+    /// The Service of a Gateway.
+    pub(super) fn service(&self, gateway: &str) -> Option<&Value> {
+        let label = "gateway.networking.k8s.io/gateway-name";
+        self.documents.values().find(|it| it["metadata"]["labels"][label] == gateway)
+    }
+
+    /// The port of the nodes to which it leads.
+    pub(super) fn port(&self, gateway: &str, number: u16) -> Option<String> {
+        let ports = self.service(gateway)?["spec"]["ports"].as_array()?;
+        let target = ports.iter().find(|it| it["port"] == number)?["targetPort"].as_str()?;
+        Some(target.replace("gateway-", "spare-"))
+    }
+
+    /// The rule that takes a request at the address of a Gateway, or at `SHARED`.
+    pub(super) fn rule(&self, at: &str, url: &str) -> Option<&Value> {
+        let url: http::Uri = url.parse().unwrap();
+        let (scheme, host, path) = (url.scheme_str()?, url.host()?, url.path());
+        let number = url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+        let port = if at == SHARED { None } else { Some(self.port(at, number)?) };
+        let request =
+            MatchInput { scheme, host, path, port: port.as_deref(), ..MatchInput::default() };
+        self.table.first_match(&request).map(|found| &found.route.payload)
+    }
+
+    pub(super) fn serves(&self, at: &str, url: &str) -> bool {
+        self.rule(at, url).is_some_and(|rule| !rule["filters"].to_string().contains("deny"))
+    }
+
+    pub(super) fn status(&self, kind: &str, name: &str) -> &Value {
+        &self.documents[&key(kind, name)]["status"]
+    }
+
+    /// The state of a condition, which is given as a pointer such as `/listeners/0/Accepted`.
+    pub(super) fn condition(&self, kind: &str, name: &str, pointer: &str) -> String {
+        let (part, condition) = pointer.rsplit_once('/').unwrap();
+        state(self.status(kind, name).pointer(part).unwrap(), condition)
+    }
+}
+
+fn key(kind: &str, name: &str) -> Key {
+    (kind.to_owned(), "default".to_owned(), name.to_owned())
+}
+
+fn merge(document: &mut Value, patch: &Value) {
+    match patch.as_object() {
+        Some(fields) => fields.iter().for_each(|(key, value)| merge(&mut document[key], value)),
+        None => document.clone_from(patch),
+    }
+}
