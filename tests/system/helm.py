@@ -45,6 +45,7 @@ PORTS = (
     "sync.listeners.infra/edge:22=ssh,sync.listeners.infra/office:443=lan,sync.listeners.infra/office:80=lan"
 )
 VARIANTS = [
+    "sync.gatewayServices.enabled=true,nodes.service.annotations.a=b,sync.gatewayServices.annotations.c=d",
     PORTS + ",nodes.internal.service.type=NodePort,nodes.ports.lan.nodePort=30943",
     "sync.secrets=true,sync.gatewayClass.create=true,sync.ingressClass.default=true,nodes.http3=true",
     "nodes.kind=DaemonSet,nodes.service.type=ClusterIP,nodes.service.httpNodePort=30080",
@@ -56,6 +57,8 @@ VARIANTS = [
     "nodes.replicas=null,nodes.relay.enabled=true,nodes.relay.advertise=192.0.2.1:7600,image.pullSecrets={pull}",
 ]
 ARGUMENTS = {
+    "sync.gatewayServices.enabled=true,sync.gatewayServices.ports=3": "=:20000-20002",
+    "sync.mirrors=true": "--mirrors",
     "nodes.trustedProxies={10.0.0.0/8}": '"--trusted-proxies=10.0.0.0/8"',
     "nodes.proxyProtocol={10.0.0.0/8}": '"--proxy-protocol=10.0.0.0/8"',
     "podMonitor.enabled=true,podMonitor.labels.release=stack": "replacement: tradewind-nodes",
@@ -72,6 +75,9 @@ ARGUMENTS = {
     "sync.nginxConfigMap=a/b": "--nginx-config-map=a/b",
 }
 MISTAKES = {
+    "sync.gatewayServices.enabled=true,sync.gatewayServices.firstPort=8000": "already use the port 8080",
+    "sync.gatewayServices.enabled=true,nodes.hostNetwork=true": "without hostNetwork",
+    "sync.gatewayServices.enabled=true,nodes.service.annotations.a=b": "gatewayServices.annotations is missing",
     "nodes.ports.lan.port=8443": "already use the port 8443",
     "nodes.ports.ssh.port=22": "containerPort above 1023",
     "nodes.ports.default.port=9000": "choose another name",

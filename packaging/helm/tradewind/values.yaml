@@ -129,7 +129,17 @@ sync:
   gatewayClass:
     create: false
     name: tradewind
-  # The Gateways that this fleet serves, as NAMESPACE/NAME; needed if there are several.
+  # Serve every Gateway of the class at a Service of its own, and ListenerSets, TCPRoutes and mirrors. The
+  # Services are like nodes.service, but without its addresses, node ports and annotations.
+  gatewayServices:
+    enabled: false
+    # The spare ports of the nodes. Each port of each Gateway takes one.
+    ports: 128
+    firstPort: 20000
+    # Required if nodes.service has annotations, because each Service may need some of them:
+    # annotations: {}
+  # The Gateways that share the address of the Ingresses, as NAMESPACE/NAME. Without gatewayServices, this
+  # is needed if there are several.
   gateways: []
   # The named ports for listeners of Gateways (--map-listener), such as `"infra/edge:22": ssh`.
   listeners: {}
@@ -148,6 +158,8 @@ sync:
   nginxConfigMap: ""
   # Ignore the annotation ssl-passthrough, as ingress-nginx does without --enable-ssl-passthrough.
   ignoreSslPassthrough: false
+  # Translate mirrors, so that a second backend gets copies of requests. gatewayServices includes this.
+  mirrors: false
   # Serve Services of the type ExternalName.
   externalNames: false
   # The flags --pools and --node, which keep the addresses of pods current without an orchestrator. If the

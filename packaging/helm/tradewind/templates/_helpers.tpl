@@ -147,6 +147,34 @@ type: {{ .type | default "ClusterIP" }}
 {{- end }}
 {{- end -}}
 
+{{/*
+The spare ports for Gateways in YAML, or nothing. Rules are shared by the fleet, so their name differs for each
+prefix. The defaults are for `helm upgrade --reuse-values`.
+*/}}
+{{- define "tradewind.gatewayPorts" -}}
+{{- $values := .Values.sync.gatewayServices | default dict -}}
+{{- if $values.enabled -}}
+name: gateway-{{ sha256sum .Values.sync.prefix | trunc 6 }}
+first: {{ $values.firstPort | default 20000 }}
+count: {{ $values.ports | default 128 }}
+{{- end -}}
+{{- end -}}
+
+{{/* The value of --gateway-services, in YAML. */}}
+{{- define "tradewind.gatewayServices" -}}
+{{- $service := omit .Values.nodes.service "loadBalancerIP" "externalIPs" -}}
+namespace: {{ .Release.Namespace | quote }}
+owner: {{ include "tradewind.name" . }}-nodes
+annotations: {{ .Values.sync.gatewayServices.annotations | default dict | toJson }}
+spec:
+  {{- include "tradewind.serviceType" $service | nindent 2 }}
+  {{- if ne $service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ $service.externalTrafficPolicy }}
+  {{- end }}
+  selector:
+    {{- include "tradewind.selector" (dict "root" . "part" "nodes") | nindent 4 }}
+{{- end -}}
+
 {{/* The value of the orchestrator's --advertise. */}}
 {{- define "tradewind.advertise" -}}
 {{- $values := .Values.orchestrator -}}

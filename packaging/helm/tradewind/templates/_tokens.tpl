@@ -44,6 +44,7 @@ group={{ .root.Values.nodes.group | default $name }}
 writer={{ $sync.tokenName | default $name }},prefix={{ $sync.prefix }}
 {{- with include "tradewind.pools" .root }},pool={{ . }}/*{{ end -}}
 {{- range without (values ($sync.listeners | default dict)) "default" | uniq | sortAlpha }},port={{ . }}{{ end -}}
+{{- with include "tradewind.gatewayPorts" .root | fromYaml }},port={{ .name }}-*{{ end -}}
 {{- end -}}
 {{- end -}}
 

@@ -34,6 +34,13 @@
 {{- end }}
 {{- $_ := set $inService $isPublic (append (get $inService $isPublic) (int $it.port)) }}
 {{- end }}
+{{- with $spare := include "tradewind.gatewayPorts" . | fromYaml }}
+{{- range $inPod }}
+{{- if and (ge (int .) (int $spare.first)) (lt (int .) (int (add $spare.first $spare.count))) }}
+{{- $wrong = append $wrong (printf "sync.gatewayServices: the pods already use the port %d, so set another firstPort" (int .)) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if and $nodes.relay.advertise (not $nodes.relay.enabled) }}
 {{- $wrong = append $wrong "nodes.relay.advertise needs nodes.relay.enabled" }}
 {{- end }}
@@ -46,6 +53,14 @@
 {{- range $sync.listeners }}
 {{- if and $nodes.enabled (ne . "default") (not (hasKey ($nodes.ports | default dict) .)) }}
 {{- $wrong = append $wrong (printf "sync.listeners names the port %s: add it to nodes.ports" .) }}
+{{- end }}
+{{- end }}
+{{- if ($sync.gatewayServices).enabled }}
+{{- if or (not $nodes.enabled) $nodes.hostNetwork }}
+{{- $wrong = append $wrong "sync.gatewayServices needs nodes in this release without hostNetwork, which would open private Gateways at all addresses of the machines: use sync.gateways instead" }}
+{{- end }}
+{{- if and $nodes.service.annotations (not (hasKey $sync.gatewayServices "annotations")) }}
+{{- $wrong = append $wrong "sync.gatewayServices.annotations is missing: repeat those of nodes.service.annotations that every load balancer needs, such as for a private network or the PROXY protocol, or write {}" }}
 {{- end }}
 {{- end }}
 {{- if and $sync.publish.service $sync.publish.addresses }}

@@ -3,6 +3,7 @@
 {{- $onHost := $values.hostNetwork | default false }}
 {{- $http := ternary $values.service.httpPort 8080 $onHost | int }}
 {{- $https := ternary $values.service.httpsPort 8443 $onHost | int }}
+{{- $spare := include "tradewind.gatewayPorts" . | fromYaml }}
 {{- $lowest := min $http $https }}
 {{- range $values.ports }}{{ $lowest = min $lowest (.containerPort | default .port) }}{{ end }}
 {{- /* Kubernetes gives the capability for ports below 1024 to no other user than root. */}}
@@ -54,6 +55,9 @@ spec:
             {{- range $name, $it := $values.ports }}
             - --port={{ $name }}=:{{ $it.containerPort | default $it.port }}
             {{- end }}
+            {{- with $spare }}
+            - --port={{ .name }}=:{{ .first }}-{{ add .first .count -1 }}
+            {{- end }}
             - --peer-listen=:7500
             - --traffic-threads={{ $values.trafficThreads }}
             # The image has no shell for a preStop hook.
@@ -91,6 +95,9 @@ spec:
             {{- end }}
             {{- range $values.ports }}
             - { containerPort: {{ .containerPort | default .port }} }
+            {{- end }}
+            {{- range until (int $spare.count) }}
+            - { name: gateway-{{ . }}, containerPort: {{ add $spare.first . }} }
             {{- end }}
             - { name: peer, containerPort: 7500 }
             {{- if $values.relay.enabled }}

@@ -21,10 +21,12 @@ metadata:
     {{- include "tradewind.labels" $part | nindent 4 }}
 rules:
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, httproutes, grpcroutes, tlsroutes, tcproutes, referencegrants, backendtlspolicies]
+    resources: [gatewayclasses, gateways, listenersets, httproutes, grpcroutes, tlsroutes, tcproutes, referencegrants,
+      backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tlsroutes/status, tcproutes/status]
+    resources: [gatewayclasses/status, gateways/status, listenersets/status, httproutes/status, grpcroutes/status,
+      tlsroutes/status, tcproutes/status, backendtlspolicies/status]
     verbs: [patch]
   - { apiGroups: [networking.k8s.io], resources: [ingresses, ingressclasses], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
@@ -56,13 +58,16 @@ subjects:
     name: {{ include "tradewind.serviceAccount" . | quote }}
     namespace: {{ .Release.Namespace | quote }}
 ---
-# New replicas wait until the old ones have ended.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   {{- include "tradewind.metadata" $part | nindent 2 }}
 rules:
+  # New replicas wait until the old ones have ended.
   - { apiGroups: [""], resources: [pods], verbs: [list] }
+  {{- if ($values.gatewayServices).enabled }}
+  - { apiGroups: [""], resources: [services], verbs: [create, patch, delete] }
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -41,6 +41,13 @@ spec:
             {{- range $values.gateways }}
             - {{ printf "--gateway=%s" . | quote }}
             {{- end }}
+            {{- with include "tradewind.gatewayPorts" . | fromYaml }}
+            - --gateway-ports={{ .name }}:{{ .count }}
+            - {{ include "tradewind.gatewayServices" $ | fromYaml | toJson | printf "--gateway-services=%s" | quote }}
+            {{- end }}
+            {{- if or $values.mirrors ($values.gatewayServices).enabled }}
+            - --mirrors
+            {{- end }}
             {{- range $listener, $port := $values.listeners }}
             - {{ printf "--map-listener=%s=%s" $listener $port | quote }}
             {{- end }}
