@@ -179,13 +179,19 @@ impl Attachment {
             Condition::fails("NotAllowedByListeners", "no such listener takes this kind of route")
         };
         referenced.retain(|it| it.spec.route_kinds().contains(&&*route.key.0));
+        // A published route is kept at a port that is not served, but counts there only if it has no other.
+        let mut only_kept = Vec::new();
         for listener in referenced {
             let name = listener.spec.name.clone().unwrap_or_default();
             let at = AtListener { route, parent: gateway, listener, surroundings };
             match self.add_listener(&at, &mut parent.ports) {
+                Ok(()) if at.is_held_back() => only_kept.push((owner.key.clone(), name)),
                 Ok(()) => parent.listeners.push((owner.key.clone(), name)),
                 Err(condition) => refusal = condition,
             }
+        }
+        if parent.listeners.is_empty() {
+            parent.listeners = only_kept;
         }
         if parent.listeners.is_empty() {
             parent.accepted = refusal;
@@ -283,15 +289,20 @@ impl AtListener<'_> {
         }
     }
 
+    fn is_held_back(&self) -> bool {
+        let Surroundings { cluster, gateways, .. } = self.surroundings;
+        !gateways.serves_port(self.listener.spec, self.listener.gateway, cluster)
+    }
+
     /// Why the listener takes no new routes: they would be served at an address that may be public.
     fn obstacle(&self) -> Option<Note> {
         let GatewayListener { gateway, spec, .. } = self.listener;
-        let Surroundings { cluster, gateways, .. } = self.surroundings;
+        let gateways = &self.surroundings.gateways;
         if let Some((_, why)) = gateways.choices.missing_addresses.get(&gateway.full_name()) {
             let what = format!("{} takes no new routes: {why}", gateway.source());
             return Some(Note::new(what, "correct or remove its spec.addresses"));
         }
-        (!gateways.serves_port(spec, gateway, cluster)).then(|| {
+        self.is_held_back().then(|| {
             Note::new(
                 format!("this fleet does not serve the listener at port {}", json!(spec.port)),
                 "name each port whose routes are public with --listener-port, or use --map-listener",

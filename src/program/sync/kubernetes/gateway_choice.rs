@@ -43,9 +43,11 @@ pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
 }
 
 /// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
-/// status of its listeners.
+/// status of its listeners. That of a Gateway which has lost its own address is only left over.
 pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
-    is_left_out(&gateway.full_name(), gateways) && gateway.status.listeners.is_empty()
+    let had_own_address = gateway.status.conditions.iter().any(|it| it.r#type == SHARED_ADDRESS);
+    is_left_out(&gateway.full_name(), gateways)
+        && (gateway.status.listeners.is_empty() || had_own_address)
 }
 
 /// A Gateway without a supported listener needs no choice, and neither do mapped listeners.

@@ -40,7 +40,12 @@ pub(super) fn add_patches(
             statuses.add_gateway(gateway, &sets.remove(&gateway.key).unwrap_or_default());
         } else if is_unclaimed(gateway, &outcome.gateways) {
             let conditions = [("Accepted", not_chosen()), ("Programmed", not_chosen())];
-            statuses.patches.extend(conditions_patch(gateway, &conditions, now));
+            let Some(mut patch) = conditions_patch(gateway, &conditions, now) else { continue };
+            if !gateway.status.listeners.is_empty() {
+                patch.status["listeners"] = json!([]);
+                patch.status["addresses"] = json!([]);
+            }
+            statuses.patches.push(patch);
         }
     }
 }

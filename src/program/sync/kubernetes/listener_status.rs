@@ -120,6 +120,12 @@ impl<'a> Context<'a> {
                            or with the same hostname";
             return Condition::fails(reason, message);
         }
+        if spec.route_kinds().is_empty() {
+            return Condition::fails(
+                "UnsupportedProtocol",
+                "the protocol must be HTTP, HTTPS, TLS or TCP",
+            );
+        }
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
             return Condition::fails(
                 if spec.terminates_tls() { "UnsupportedValue" } else { "UnsupportedProtocol" },

@@ -112,11 +112,20 @@ fn published_routes_stay_at_the_shared_address_until_their_gateway_leaves_it() {
 
     world.delete("Gateway", "web");
     world.flags.gateways.clear();
-    assert_eq!(
-        served(&mut world.without_services(), SHARED),
-        [false; 3],
-        "a sole one stays private"
-    );
+    world = world.without_services();
+    assert_eq!(served(&mut world, SHARED), [false; 3], "a sole one stays private");
+    assert_eq!(world.condition("Gateway", "private", "/Programmed"), "False NotChosen");
+    assert_eq!(world.status("Gateway", "private")["addresses"], json!([]));
+}
+
+#[test]
+fn a_route_that_is_published_at_port_80_does_not_make_another_port_seem_served() {
+    let mut world = World::new();
+    add(&mut world, "web");
+    world.gateway("web", &[listener("http", 80, ""), listener("admin", 9000, "")]);
+    world.sync();
+    assert_eq!(world.condition("Gateway", "web", "/listeners/0/Accepted"), "True Accepted");
+    assert_eq!(world.condition("Gateway", "web", "/listeners/1/Accepted"), "False PortUnavailable");
 }
 
 #[test]
