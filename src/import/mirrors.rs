@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use tradewind_rules::wire::pools::MIRROR_HOST_SUFFIX;
 
 use super::draft::Draft;
 use super::missing::Note;
@@ -30,8 +31,7 @@ pub(super) fn extract_rules(
             service.regions = draft.regions;
             let (id, _) = rules.entry(name(&service)).or_insert_with_key(|name| {
                 let id = new_id(name);
-                // The token of every `sync` allows this host.
-                service.hosts = vec![format!("{}.mirror.owner.invalid", digest(&id))];
+                service.hosts = vec![format!("{}{MIRROR_HOST_SUFFIX}", digest(&id))];
                 service.source = format!("mirror of {}", draft.source);
                 service.filters.close();
                 (id, service)

@@ -48,6 +48,8 @@ struct State {
 enum Fault<'a> {
     /// The rule has no target at all. These are its pools; none for a service without endpoints.
     NoTargets(Vec<&'a PoolName>),
+    /// The same for a rule that no client depends on.
+    EmptyMirror,
     /// The rule has other targets, but no rule adds to this pool.
     Unknown(&'a PoolName),
     /// These pools have this many targets together with those of the rule.
@@ -183,7 +185,8 @@ impl<'a> Fault<'a> {
             let empty: Vec<&PoolName> = weighted.collect();
             // A rule whose pools all have weight 0 is meant to get no requests.
             let is_meant = empty.is_empty() && !used.pools.is_empty();
-            return if is_meant { Vec::new() } else { vec![Fault::NoTargets(empty)] };
+            let fault = if used.is_mirror { Fault::EmptyMirror } else { Fault::NoTargets(empty) };
+            return if is_meant { Vec::new() } else { vec![fault] };
         }
         let unknown = weighted.filter(|name| pools.sources(name).next().is_none());
         let mut faults: Vec<Fault<'a>> = unknown.map(Fault::Unknown).collect();
@@ -222,6 +225,12 @@ impl<'a> Fault<'a> {
                     )
                 });
                 Finding::new(Severity::Error, "no_targets", text, next)
+            }
+            Fault::EmptyMirror => {
+                let text =
+                    format!("{rules}: the mirror has no endpoints, so its copies are dropped");
+                let next = "start its service, or remove the mirror".to_owned();
+                Finding::new(Severity::Warning, "mirror_empty", text, next)
             }
             Fault::Unknown(name) => {
                 let text =

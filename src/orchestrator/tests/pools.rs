@@ -79,6 +79,10 @@ async fn rules_without_targets_or_with_too_many_are_problems() {
         (json!({ "a": pool("a", 1, 0) }), &["no_targets"]),
         (json!({ "a": pool("a", 1, 4_095), "b": pool("b", 2, 1), "c": pool("b", 1, 9) }), &[]),
         (json!({ "b": pool("b", 2, 2) }), &["pool_too_large"]),
+        (
+            json!({ "shop": { "match": { "hosts": ["a.mirror.owner.invalid"] }, "targets": [placeholder] } }),
+            &["mirror_empty"],
+        ),
         (json!({ "shop": { "targets": [placeholder] } }), &["no_targets"]),
         (json!({ "shop": null }), &[]),
     ] {

@@ -26,6 +26,8 @@ use crate::transport::body_copy::{BodyCopy, CopiedBody};
 
 /// The copies that a rule gets at once from one node, unless it has `limits.maxInFlight`.
 const COPIES_PER_RULE: u32 = 256;
+/// Up to this many copies of a rule may use the last of the memory for bodies.
+const FEW_COPIES: usize = 8;
 /// The copies of a node at once. Each takes a connection.
 const COPIES_PER_NODE: usize = 2_048;
 /// No client ends a copy by leaving, so even an endless response has this limit.
@@ -95,7 +97,12 @@ impl RequestCopy {
                 parts.headers.remove(TRANSFER_ENCODING);
             }
             (Some(own), Some(limit)) => {
-                let (copy, copied) = BodyCopy::of(own, limit, &original.worker.shedding.buffers)?;
+                let (copy, copied) = BodyCopy::of(
+                    own,
+                    limit,
+                    running.at_rule() > FEW_COPIES,
+                    &original.worker.shedding.buffers,
+                )?;
                 original.body_copies.push(copy);
                 body = Some(copied);
             }

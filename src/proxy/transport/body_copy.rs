@@ -16,6 +16,8 @@ use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 pub(crate) struct BodyCopy {
     kept: Replay,
     held: Held,
+    /// Whether its mirror has many other copies, as a slow one does.
+    is_one_of_many: bool,
     result: Sender<Result<Replay, MirrorResult>>,
 }
 
@@ -27,6 +29,7 @@ impl BodyCopy {
     pub(crate) fn of(
         body: &impl Body,
         limit: u64,
+        is_one_of_many: bool,
         buffers: &Arc<Buffers>,
     ) -> Result<(BodyCopy, CopiedBody), MirrorResult> {
         if body.size_hint().lower() > limit {
@@ -35,13 +38,15 @@ impl BodyCopy {
         let held = buffers.hold_for_long(0).ok_or(MirrorResult::Busy)?;
         let kept = Replay::up_to(body, usize::try_from(limit).unwrap_or(usize::MAX));
         let (result, copied) = channel();
-        Ok((BodyCopy { kept, held, result }, copied))
+        Ok((BodyCopy { kept, held, is_one_of_many, result }, copied))
     }
 
     /// Adds a frame; none if the copy is given up.
     pub(crate) fn add(mut self, frame: &Frame<Bytes>) -> Option<BodyCopy> {
         let copy = match frame.data_ref() {
-            Some(data) if !self.held.grow_for_long(data.len() + PIECE_OVERHEAD) => {
+            Some(data)
+                if !self.held.grow_for_long(data.len() + PIECE_OVERHEAD, self.is_one_of_many) =>
+            {
                 // The receiver may have stopped waiting.
                 drop(self.result.send(Err(MirrorResult::Busy)));
                 return None;
@@ -57,5 +62,22 @@ impl BodyCopy {
     pub(crate) fn complete(mut self) {
         self.kept.keep::<()>(&None);
         drop(self.result.send(Ok(self.kept.holding(self.held))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_mirror_leaves_memory_for_the_copies_of_another_one() {
+        let (buffers, data) = (Arc::new(Buffers::of(1 << 20)), Bytes::from(vec![0; 10_000]));
+        let copy = |is_one_of_many| {
+            let body = http_body_util::Full::new(data.clone());
+            let (copy, result) = BodyCopy::of(&body, 1 << 20, is_one_of_many, &buffers).ok()?;
+            Some((copy.add(&Frame::data(data.clone()))?, result))
+        };
+        let stuck: Vec<_> = std::iter::from_fn(|| copy(true)).collect();
+        assert!(stuck.len() > 30 && copy(false).is_some());
     }
 }

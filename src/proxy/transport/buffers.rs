@@ -55,9 +55,12 @@ impl Held {
         self.join(self.buffers.hold(bytes))
     }
 
-    /// The same within the limit of `hold_for_long`.
-    pub(crate) fn grow_for_long(&mut self, bytes: usize) -> bool {
-        self.join(self.buffers.hold_for_long(bytes))
+    /// The same within the limit of `hold_for_long`. A user that `has_many` leaves a quarter of that to others.
+    pub(crate) fn grow_for_long(&mut self, bytes: usize, has_many: bool) -> bool {
+        let total = self.buffers.total;
+        self.join(
+            self.buffers.hold_leaving(bytes, total / 2 + if has_many { total / 8 } else { 0 }),
+        )
     }
 
     fn join(&mut self, more: Option<Held>) -> bool {

@@ -25,7 +25,12 @@ pub struct PoolUse {
     pub own: usize,
     /// Whether one of those has a weight.
     pub has_own_weight: bool,
+    /// Whether it is a translated rule that gets only copies of requests.
+    pub is_mirror: bool,
 }
+
+/// What the host of such a rule ends with. The token of every `sync` allows it.
+pub const MIRROR_HOST_SUFFIX: &str = ".mirror.owner.invalid";
 
 /// A rule with `home`, reduced to what is compared with the rules of other regions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +103,11 @@ fn pool_use(data: &[u8]) -> Option<PoolUse> {
     let entry = |target: &proto::Target| Some((PoolName::parse(&target.pool)?, has_weight(target)));
     Some(PoolUse {
         pools: entries.into_iter().filter_map(entry).collect(),
+        is_mirror: data
+            .r#match
+            .iter()
+            .flat_map(|it| &it.hosts)
+            .any(|host| host.ends_with(MIRROR_HOST_SUFFIX)),
         own: own.len(),
         has_own_weight: own.into_iter().any(has_weight),
     })
