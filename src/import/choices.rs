@@ -10,7 +10,7 @@ pub use super::draft::NodePort;
 use super::placement::Placement;
 
 /// The entrances that the user has named. An empty list means that the flag was not given.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Choices {
     pub entry_points: Vec<String>,
     /// `--map-entry-point`, by names in lower case.

@@ -40,6 +40,7 @@ mod older_releases;
 mod order;
 mod passthrough;
 mod pools;
+mod recipe;
 mod shared_sites;
 mod sticky;
 mod summary;

@@ -8,7 +8,7 @@ use super::missing::Note;
 use super::weights::Set;
 
 /// The flags `--pools`, `--region` and `--via` of `sync`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placement {
     /// What the names of the pools begin with. Without it, routes list their own targets.
     pub pools: Option<String>,
@@ -51,16 +51,17 @@ impl Placement {
         if !draft.has_targets() {
             return;
         }
+        draft.sets.iter_mut().for_each(|set| self.locate(set));
+        draft.write_targets();
         if self.region.is_none() {
             return note_missing_region(draft);
         }
-        draft.sets.iter_mut().for_each(|set| self.locate(set));
-        draft.write_targets();
-        // Without a pool or a target, no region has anything to allow.
-        if let Some(steps) = draft.regions.steps()
-            && (self.has_pools() || draft.has_endpoints())
-        {
+        let Some(steps) = draft.regions.steps() else { return };
+        if self.has_pools() || draft.has_endpoints() {
             draft.set_in("balance", "regions", json!([{ "use": steps }]));
+        } else {
+            // Without a pool or a target, no region has anything to allow.
+            draft.remove_in("balance", "regions");
         }
     }
 }

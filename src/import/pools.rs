@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tradewind_model::limits::TARGETS_PER_RULE;
-use tradewind_model::rule::Action;
 use tradewind_rules::wire::document::ParsedRule;
 
 use super::draft::Draft;
 use super::missing::Note;
-use super::placement::Placement;
-use super::translation::{Import, Imported};
+use super::recipe::Recipe;
+use super::translation::Imported;
 use super::weights::{Set, scaled};
 
 /// The longest part of a pool's name that is taken from the name of a service.
@@ -67,32 +66,11 @@ impl<'a> Pools<'a> {
 
     /// A rule for each service, also for one without endpoints.
     pub(super) fn into_rules(self, mut new_id: impl FnMut(&str) -> String) -> Vec<Imported> {
-        let rule = |set: &Set| {
+        let rule = |set: Set| {
             let id = new_id(&format!("pool.{}", set.service.replace('/', ".")));
             pool_rule(&id, &format!("{}/{}", self.name, set.service), set)
         };
-        self.services.values().filter_map(rule).collect()
-    }
-}
-
-/// Makes some pool rules again. `changed` gets the service of each pool, and returns its new targets.
-pub(super) fn refresh(
-    import: &mut Import,
-    placement: &Placement,
-    changed: impl Fn(&str) -> Option<Set>,
-) {
-    let Some(pools) = &placement.pools else { return };
-    let refreshed = |rule: &ParsedRule| {
-        let Action::Pool(pool) = &rule.rule.action else { return None };
-        let name = pool.name.as_str();
-        let mut set = changed(name.strip_prefix(pools.as_str())?.strip_prefix('/')?)?;
-        placement.locate(&mut set);
-        pool_rule(rule.id.as_str(), name, &set)
-    };
-    for one in &mut import.rules {
-        if let Some(new) = refreshed(&one.rule) {
-            *one = new;
-        }
+        self.services.into_values().filter_map(rule).collect()
     }
 }
 
@@ -111,13 +89,14 @@ pub(super) fn segment(name: &str) -> String {
 }
 
 /// The rule of a pool. An endpoint that no rule can have is left out, and the others stay.
-fn pool_rule(id: &str, name: &str, set: &Set) -> Option<Imported> {
+pub(super) fn pool_rule(id: &str, name: &str, set: Set) -> Option<Imported> {
     let source = format!("pool {name}");
     let mut targets: Vec<Value> = set.targets.iter().cloned().chain(set.marked_leaving()).collect();
+    let recipe = Recipe::of(Draft { sets: vec![set], ..Draft::default() });
     let mut urls = BTreeSet::new();
     targets.retain(|target| urls.insert(target["url"].to_string()));
     if let Some(rule) = check(id, name, &targets) {
-        return Some(Imported::new(rule, source, Vec::new()));
+        return Some(Imported { recipe, ..Imported::new(rule, source, Vec::new()) });
     }
     let count = targets.len();
     targets.retain(|target| check(id, name, std::slice::from_ref(target)).is_some());
@@ -132,7 +111,7 @@ fn pool_rule(id: &str, name: &str, set: &Set) -> Option<Imported> {
         "give the service at most {TARGETS_PER_RULE} different addresses that rules allow: \
          docs/reference/rules.md#targets"
     );
-    Some(Imported::new(rule, source, vec![Note::new(what, instead)]))
+    Some(Imported { recipe, ..Imported::new(rule, source, vec![Note::new(what, instead)]) })
 }
 
 fn check(id: &str, name: &str, targets: &[Value]) -> Option<ParsedRule> {

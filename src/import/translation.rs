@@ -16,7 +16,9 @@ use super::ids::{at_port, id};
 use super::input_state::InputState;
 use super::missing::Note;
 use super::older_releases::{Substitute, substitute};
+use super::placement::Placement;
 use super::pools::Pools;
+use super::recipe::Recipe;
 use super::summary::Summary;
 use super::weights::Set;
 use super::{auth_services, closed, mirrors, order, passthrough, shared_sites};
@@ -54,11 +56,47 @@ pub struct Imported {
     pub substitute: Option<Substitute>,
     /// The path at which its auth service redirects by itself, for releases without `signInUrl`.
     pub redirecting_auth_path: Option<&'static str>,
+    pub(super) recipe: Option<Recipe>,
 }
 
 impl Imported {
     pub fn new(rule: ParsedRule, source: String, notes: Vec<Note>) -> Imported {
-        Imported { rule, source, notes, substitute: None, redirecting_auth_path: None }
+        Imported {
+            rule,
+            source,
+            notes,
+            substitute: None,
+            redirecting_auth_path: None,
+            recipe: None,
+        }
+    }
+
+    /// The rule of a draft, or else one that refuses its requests. If even that is invalid, returns its
+    /// source and notes.
+    pub(super) fn of_draft(
+        id: &str,
+        draft: Draft,
+        placement: &Placement,
+    ) -> Result<Imported, (String, Vec<Note>)> {
+        let (source, mut notes) = (draft.source.clone(), draft.notes.clone());
+        let imported = match draft.check(id) {
+            Ok(rule) => Imported {
+                // Earlier releases have no pools at all.
+                substitute: if placement.has_pools() { None } else { substitute(&draft, id) },
+                redirecting_auth_path: draft.redirecting_auth_path,
+                ..Imported::new(rule, source, notes)
+            },
+            Err(problems) => {
+                let mut closed = draft.clone();
+                closed.note(invalid(&problems));
+                notes.clone_from(&closed.notes);
+                let Some(rule) = closed::refusing_rule(&closed, id) else {
+                    return Err((source, notes));
+                };
+                Imported::new(rule, source, notes)
+            }
+        };
+        Ok(Imported { recipe: Recipe::of(draft), ..imported })
     }
 
     pub fn source_at_port(&self) -> SourceAtPort {
@@ -202,24 +240,12 @@ impl Translation {
         pools.into_rules(new_id)
     }
 
-    /// The rule of a draft, or else one that refuses its requests.
-    fn check(&mut self, id: &str, mut draft: Draft) -> Option<Imported> {
-        let problems = match draft.check(id) {
-            Ok(rule) => {
-                // Earlier releases have no pools at all.
-                let has_pools = self.choices.placement.has_pools();
-                let substitute = if has_pools { None } else { substitute(&draft, id) };
-                let Draft { source, notes, redirecting_auth_path, .. } = draft;
-                return Some(Imported { rule, source, notes, substitute, redirecting_auth_path });
-            }
-            Err(problems) => problems,
+    /// The rule of a draft. Without one, its notes are kept.
+    fn check(&mut self, id: &str, draft: Draft) -> Option<Imported> {
+        let (source, notes) = match Imported::of_draft(id, draft, &self.choices.placement) {
+            Ok(imported) => return Some(imported),
+            Err(left) => left,
         };
-        draft.note(invalid(&problems));
-        let rule = closed::refusing_rule(&draft, id);
-        let Draft { source, notes, .. } = draft;
-        if let Some(rule) = rule {
-            return Some(Imported::new(rule, source, notes));
-        }
         let what = "it has no rule at all, because none of its hosts is valid";
         let why = Note::advice(what, "replace variables such as ${DOMAIN} by their values");
         self.notes.extend(notes.into_iter().chain([why]).map(|note| (source.clone(), note)));

@@ -21,6 +21,28 @@ pub(super) struct Set {
     pub(super) leaving: Vec<Value>,
     /// Edits of the requests that only these targets get.
     pub(super) request_headers: Option<Value>,
+    /// None unless its targets are endpoints, which change more often than anything else.
+    pub(super) origin: Option<Origin>,
+}
+
+/// The port of a service whose endpoints are the targets of a set.
+#[derive(Clone, Debug)]
+pub(super) struct Origin {
+    /// Its namespace and name.
+    pub(super) service: (String, String),
+    pub(super) port_name: String,
+    pub(super) scheme: String,
+    pub(super) server_name: Option<String>,
+}
+
+impl Origin {
+    pub(super) fn target(&self, address: &str) -> Value {
+        let mut target = json!({ "url": format!("{}://{address}", self.scheme) });
+        if let Some(name) = &self.server_name {
+            target["serverName"] = json!(name);
+        }
+        target
+    }
 }
 
 impl Set {

@@ -13,14 +13,12 @@ use super::backend_tls::BackendTls;
 use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::condition::Condition;
 use super::listeners::Surroundings;
-use super::route_filters;
 use super::route_rules::rule_names;
+use super::{endpoints, route_filters};
 use crate::draft::Draft;
 use crate::missing::Note;
-use crate::placement::Placement;
-use crate::pools::{refresh, segment};
-use crate::translation::Import;
-use crate::weights::Set;
+use crate::pools::segment;
+use crate::weights::{Origin, Set};
 
 /// Where references of a route lead.
 #[derive(Debug, Default)]
@@ -167,29 +165,25 @@ impl Backends {
         }
         identity.extend(server_name.map(|name| format!("/{}", segment(name))));
         let scheme = own_scheme.unwrap_or(scheme);
-        let Endpoints { ready, terminating } = addresses(reference, own, number, cluster);
         // Pods have certificates for the name of their Service, and not for their addresses.
         let has_pods = service.is_some_and(|one| one.selector.is_some());
         let own_name =
             (scheme == "https" && has_pods && cluster.is_live()).then(|| dns_name(reference));
-        let url = |address: &String| {
-            let mut target = json!({ "url": format!("{scheme}://{address}") });
-            if let Some(name) = server_name.or(own_name.as_deref()) {
-                target["serverName"] = json!(name);
-            }
-            target
+        let origin = Origin {
+            service: (namespace.to_owned(), name.to_owned()),
+            port_name: own.map(|own| own.name.clone()).unwrap_or_default(),
+            scheme: scheme.to_owned(),
+            server_name: server_name.map(str::to_owned).or(own_name),
         };
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
-        self.sets.push(Set {
-            name: group,
-            service: identity,
-            weight,
-            priority: 0,
-            targets: ready.iter().map(url).collect(),
-            leaving: terminating.difference(&ready).map(url).collect(),
-            request_headers: None,
-        });
+        let mut set = Set { name: group, service: identity, weight, ..Set::default() };
+        match named_address(reference, own, number, cluster) {
+            Some(address) => set.targets.push(origin.target(&address)),
+            None => set.origin = Some(origin),
+        }
+        endpoints::fill(&mut set, cluster);
+        self.sets.push(set);
     }
 
     /// Adds sets whose shares are of another whole.
@@ -258,86 +252,32 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
     backends.sets
 }
 
-/// Makes the pools of some Services again, after nothing but their endpoints has changed.
-pub fn refresh_pools(
-    import: &mut Import,
-    services: &BTreeSet<(String, String)>,
-    cluster: &Cluster,
-    placement: &Placement,
-) {
-    refresh(import, placement, |identity| {
-        let mut parts = identity.split('/');
-        let (namespace, name) = (parts.next()?, parts.next()?);
-        if !services.contains(&(namespace.to_owned(), name.to_owned())) {
-            return None;
-        }
-        let port = &Port::Number(parts.next()?.parse().ok()?);
-        let scheme = parts.next().unwrap_or("http");
-        let mut backends = Backends::default();
-        let reference = Reference::new(namespace, name, port, scheme);
-        backends.add(&Reference { server_name: parts.next(), ..reference }, cluster);
-        backends.sets.pop()
-    });
-}
-
-/// The addresses of a port of a Service.
-#[derive(Default)]
-struct Endpoints {
-    ready: BTreeSet<String>,
-    /// Terminating but still serving. Like kube-proxy, rules use them if none is ready.
-    terminating: BTreeSet<String>,
-}
-
 fn dns_name(reference: &Reference<'_>) -> String {
     format!("{}.{}.svc.cluster.local", reference.name, reference.namespace)
 }
 
-/// Where a Service is reached. `own` is its port with this `number`, if it declares that.
-fn addresses(
+/// Where a Service is reached, unless at its endpoints. `own` is its port with this `number`, if it
+/// declares that.
+fn named_address(
     reference: &Reference<'_>,
     own: Option<&ServicePort>,
     number: u64,
     cluster: &Cluster,
-) -> Endpoints {
+) -> Option<String> {
     let Reference { namespace, name, .. } = *reference;
     let spec = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
     let target_port = own.and_then(|own| own.target_port.number()).unwrap_or(number);
     let address = if let Some(external) = spec.filter(|it| it.r#type == "ExternalName") {
         format!("{}:{target_port}", external.external_name.as_deref().unwrap_or_default())
     } else if cluster.is_live() {
-        return endpoints(namespace, name, own.map_or("", |own| &own.name), cluster);
+        return None;
     } else if spec.is_some_and(|it| it.cluster_ip == "None") {
         // The name of a headless Service resolves to its pods.
         format!("{}:{target_port}", dns_name(reference))
     } else {
         format!("{}:{number}", dns_name(reference))
     };
-    Endpoints { ready: BTreeSet::from([address]), terminating: BTreeSet::new() }
-}
-
-fn endpoints(namespace: &str, name: &str, port_name: &str, cluster: &Cluster) -> Endpoints {
-    let mut found = Endpoints::default();
-    for slice in cluster.slices(namespace, name) {
-        let mut ports = slice.spec.ports.iter().filter(|port| port.name == port_name);
-        let Some(port) = ports.find_map(|port| port.port) else { continue };
-        for endpoint in &slice.spec.endpoints {
-            let conditions = &endpoint.conditions;
-            let addresses = if conditions.ready != Some(false) {
-                &mut found.ready
-            } else if conditions.terminating && conditions.serving {
-                &mut found.terminating
-            } else {
-                continue;
-            };
-            addresses.extend(endpoint.addresses.first().map(
-                |address| match address.contains(':') {
-                    true => format!("[{address}]:{port}"),
-                    false => format!("{address}:{port}"),
-                },
-            ));
-        }
-    }
-    found
+    Some(address)
 }
 
 /// While ReferenceGrants cannot be read, a route keeps the Services that it has, and gains none.

@@ -1,9 +1,11 @@
 //! Objects by kind, namespace and name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use serde::Deserialize;
 use serde_json::Value;
+use tradewind_model::lock::Locked;
 
 use super::api::gateway::FromNamespaces;
 use super::api::object::{
@@ -21,6 +23,8 @@ pub struct Cluster {
     objects: BTreeMap<Key, AnyObject>,
     /// The EndpointSlices in `objects`, by the namespace and name of their Service.
     slices: BTreeMap<(String, String), BTreeSet<Key>>,
+    /// The Services that were looked up, whether they exist or not.
+    used_services: Arc<Mutex<BTreeSet<Key>>>,
     /// The policies in manifests. Those of different groups can have the same key.
     policies: Vec<AnyObject>,
     /// The controller whose gateways count. None for manifests: there everything counts, and
@@ -180,6 +184,15 @@ impl Cluster {
         all.filter(|policy: &&Policy| policy.spec.affects_routes(&policy.group))
     }
 
+    /// Whether a Service was looked up by its name since `forget_used_services`.
+    pub fn is_used_service(&self, key: &Key) -> bool {
+        self.used_services.locked().contains(key)
+    }
+
+    pub fn forget_used_services(&self) {
+        self.used_services.locked().clear();
+    }
+
     /// The EndpointSlices of a Service.
     pub fn slices(&self, namespace: &str, name: &str) -> impl Iterator<Item = &EndpointSlice> {
         let keys = self.slices.get(&(namespace.to_owned(), name.to_owned()));
@@ -192,7 +205,12 @@ impl Cluster {
     }
 
     pub fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&AnyObject> {
-        self.objects.get(&(kind.to_owned(), namespace.to_owned(), name.to_owned()))
+        let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
+        let object = self.objects.get(&key);
+        if kind == "Service" {
+            self.used_services.locked().insert(key);
+        }
+        object
     }
 
     pub fn find<T: Kind>(&self, namespace: &str, name: &str) -> Option<&T> {

@@ -17,7 +17,6 @@ mod exec_plugin;
 mod fallbacks;
 mod former_prefixes;
 mod health;
-mod held_rules;
 mod inherited;
 mod refusals;
 mod releases;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
 use tradewind_import::kubernetes::Published;
 use tradewind_import::translation::{Import, Imported, SourceAtPort};
@@ -24,7 +25,6 @@ use tradewind_rules::wire::pools::is_pool;
 use super::fallbacks::{Plan, Refusal};
 use super::former_prefixes;
 use super::health::Health;
-use super::held_rules::HeldRules;
 use super::inherited::{Inherited, Wanted, published};
 use super::node_writer::{Documents, NodeWriter};
 use super::refusals::{Refusals, is_refusal};
@@ -79,8 +79,8 @@ pub(crate) struct Prefix {
     inherited: Inherited,
     /// Has the task that removes former prefixes, from the first commit on.
     moving: JoinSet<()>,
-    /// Only after a write that succeeded, and only with pools.
-    held: Option<HeldRules>,
+    /// When all rules were last compared and written, and the version of the mark since then.
+    compared: Option<(Instant, u64)>,
     /// The notes that were logged: each is logged once.
     logged_notes: BTreeSet<String>,
     /// Ends with the process.
@@ -116,6 +116,13 @@ pub(crate) enum NotWritten {
     Refused(Failure),
     /// The orchestrator did not take them this time.
     Failed(Failure),
+}
+
+/// Which rules an update has looked at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compared {
+    All,
+    Changed,
 }
 
 /// Which rules a commit changes.
@@ -160,7 +167,7 @@ impl Prefix {
             refusals: Refusals::default(),
             inherited: Inherited::default(),
             moving: JoinSet::new(),
-            held: None,
+            compared: None,
             logged_notes: BTreeSet::new(),
             _lock: lock,
         })
@@ -173,13 +180,25 @@ impl Prefix {
     /// Makes the rules of the prefix equal to these, in one commit; none where they are. Rules that
     /// the token does not allow are reported, and are no failure.
     pub(crate) async fn keep(&mut self, import: &Import) -> Result<(), NotWritten> {
+        self.keep_changed(import, None).await.map(drop)
+    }
+
+    /// The same for an import that was kept before, and in which the rules with these indices have
+    /// other targets now. The other rules are compared only if that cannot be avoided.
+    pub(super) async fn keep_changed(
+        &mut self,
+        import: &Import,
+        changed: Option<BTreeSet<usize>>,
+    ) -> Result<Compared, NotWritten> {
         // An entrance that appears later must not stop the updates of all other routes.
         let is_first = !std::mem::replace(&mut self.has_started, true);
         if is_first && let Some(missing) = import.missing_choices.first() {
             let failure = Failure::usage(format!("no rule was changed, because {missing}"));
             return Err(NotWritten::Refused(failure.next(missing.next_step())));
         }
-        self.log_notes(import);
+        if changed.is_none() {
+            self.log_notes(import);
+        }
         // An earlier process or a replica may have written overrides, too.
         if let Some(nodes) = &mut self.nodes
             && (nodes.end_outage() || is_first)
@@ -190,7 +209,15 @@ impl Prefix {
         if !self.is_in_outage() {
             let client = self.shared.client.clone();
             let is_watched = self.nodes.is_some();
-            let written = while_answering(&client, is_watched, self.commit(import)).await;
+            let commit = async {
+                if let Some(changed) = changed
+                    && self.write_changed(import, &changed).await
+                {
+                    return Ok(Compared::Changed);
+                }
+                self.commit(import).await.map(|()| Compared::All)
+            };
+            let written = while_answering(&client, is_watched, commit).await;
             match written {
                 Some(Err(NotWritten::Failed(_))) if is_watched && !client.is_answering().await => {}
                 Some(written) => return written,
@@ -205,6 +232,10 @@ impl Prefix {
         self.refusals.by_source(import)
     }
 
+    pub(super) fn was_compared_within(&self, time: Duration) -> bool {
+        self.compared.is_some_and(|(at, _)| at.elapsed() < time)
+    }
+
     /// Whether pools are written at a node, because no orchestrator answers.
     pub(crate) fn is_in_outage(&self) -> bool {
         self.nodes.as_ref().is_some_and(NodeWriter::is_in_outage)
@@ -215,7 +246,7 @@ impl Prefix {
         let Some(nodes) = &mut self.nodes else { return Failure::failed(NO_ORCHESTRATOR) };
         if !nodes.is_in_outage() {
             nodes.begin_outage(&self.shared.client, self.refusals.ids());
-            self.held = None;
+            self.compared = None;
         }
         match nodes.write(import, &self.mark).await {
             Ok(()) => Failure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current")),
@@ -262,36 +293,24 @@ impl Prefix {
     }
 
     async fn write(&mut self, import: &Import, scope: Scope) -> Result<(), NotWritten> {
-        let (held, Plan { mut writes, refused }) = if let Some(found) = self.changed_pools(import) {
-            found
-        } else {
-            let held = self.list().await.map_err(NotWritten::Failed)?;
-            let plan = self.plan(import, &held.rules, scope);
-            (held, plan)
-        };
-        let marked = self.check_mark(&held.rules)?;
+        let held = self.list().await.map_err(NotWritten::Failed)?;
+        let Plan { mut writes, refused } = self.plan(import, &held, scope);
+        let marked = self.check_mark(&held)?;
         let is_marked = marked.is_some_and(|mark| mark.data.as_ref() == Some(&self.mark.data));
-        let has_pools = import.rules.iter().any(Imported::is_pool);
         if scope == Scope::Pools && !is_marked {
             return Ok(());
         }
         let refused = (scope == Scope::All).then_some(refused);
         if writes.is_empty() && is_marked {
             self.report(refused, import);
-            self.held = has_pools.then_some(held);
+            self.compared = marked.map(|mark| (Instant::now(), mark.version));
             return Ok(());
         }
         let expected = Some(marked.map_or(0, |mark| mark.version));
         writes.push(Write { expected, ..self.mark_write() });
         let applied = self.apply(&writes).await.map_err(NotWritten::Failed)?;
         self.report(refused, import);
-        for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
-            let what = if rule.outcome == "retired" { "deleted" } else { "written" };
-            tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
-            for warning in &rule.warnings {
-                tracing::warn!(rule = rule.id, "{warning}");
-            }
-        }
+        log_writes(&applied);
         self.takes_over = false;
         // A pool that is new to the ledger gets its version from the orchestrator, and only a second
         // write can overtake its override.
@@ -303,9 +322,8 @@ impl Prefix {
             let cause = "a pool that was written at a node has not been adopted yet";
             return Err(NotWritten::Failed(Failure::failed(cause)));
         }
-        if has_pools {
-            self.held = held.after(&writes, &applied);
-        }
+        let mark = applied.rules.iter().find(|rule| rule.id == self.mark.id.as_str());
+        self.compared = mark.map(|mark| (Instant::now(), mark.version));
         Ok(())
     }
 
@@ -329,28 +347,34 @@ impl Prefix {
         }
     }
 
-    async fn list(&self) -> Result<HeldRules, Failure> {
+    async fn list(&self) -> Result<Vec<Stored>, Failure> {
         let mut held = self.shared.client.list(&self.shared.text).await?;
         // Drains belong to operators, whatever the prefix is.
         held.retain(|rule| !is_drain_rule_id(&rule.id));
         if self.shared.sends_heartbeats() {
             held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
         }
-        Ok(HeldRules::listed(held))
+        Ok(held)
     }
 
-    /// The rules after the last write, and the writes since then, if these only change pools. They
-    /// expect no version, because a replica has often written the same already.
-    fn changed_pools(&mut self, import: &Import) -> Option<(HeldRules, Plan)> {
-        let held = self.held.take().filter(HeldRules::is_recent)?;
-        let mut plan = self.plan(import, &held.rules, Scope::All);
-        for write in &mut plan.writes {
-            if write.expected == Some(0) || !write.data.as_deref().is_some_and(is_pool) {
-                return None;
+    /// Writes some rules without reading any, and returns whether that has worked. They expect no version,
+    /// because a replica has often written the same already.
+    async fn write_changed(&self, import: &Import, changed: &BTreeSet<usize>) -> bool {
+        let Some((_, mark_version)) = self.compared else { return false };
+        let (refused, mut writes) = (self.refusals.ids(), Vec::new());
+        for one in changed.iter().map(|index| &import.rules[*index]) {
+            // Such a rule is written as a fallback, or with inherited protection.
+            if refused.contains(&one.rule.id) || import.input.is_incomplete && !one.is_pool() {
+                return false;
             }
-            write.expected = None;
+            let data = self.releases.data_of(one, self.shared.source.kind);
+            writes.push(Write::new(one.rule.id.clone(), Some(data)));
         }
-        Some((held, plan))
+        if writes.is_empty() {
+            return true;
+        }
+        writes.push(Write { expected: Some(mark_version), ..self.mark_write() });
+        self.shared.client.apply(&writes, false).await.inspect(log_writes).is_ok()
     }
 
     fn plan(&mut self, import: &Import, held: &[Stored], scope: Scope) -> Plan {
@@ -480,6 +504,16 @@ impl Prefix {
             now.insert(text);
         }
         self.logged_notes = now;
+    }
+}
+
+fn log_writes(applied: &Applied) {
+    for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
+        let what = if rule.outcome == "retired" { "deleted" } else { "written" };
+        tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
+        for warning in &rule.warnings {
+            tracing::warn!(rule = rule.id, "{warning}");
+        }
     }
 }
 

@@ -3,8 +3,9 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -14,6 +15,8 @@ use super::status::Status;
 use super::{gateway, ingress, policy, route, service, traefik};
 use crate::fields::text_of;
 use crate::passthrough::HostClaim;
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Kind, namespace and name of an object.
 pub type Key = (String, String, String);
@@ -30,6 +33,8 @@ pub struct Object {
     pub api_version: String,
     /// The file, where there is one.
     file: String,
+    /// Of everything that a translation may read.
+    input_hash: u64,
 }
 
 /// An object of a known kind.
@@ -160,7 +165,27 @@ impl AnyObject {
         let key = (kind, namespace.to_owned(), text_of(&metadata.name)?);
         let group = api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
         let has_spec = !matches!(&*key.0, "ConfigMap" | "Secret" | "EndpointSlice");
+        let spec = if has_spec { spec } else { rest.into() };
+        let Metadata {
+            labels,
+            annotations,
+            uid,
+            generation,
+            creation_timestamp,
+            deletion_timestamp,
+            ..
+        } = &metadata;
+        let input = (
+            &spec,
+            labels,
+            &**annotations,
+            uid,
+            generation,
+            creation_timestamp,
+            deletion_timestamp,
+        );
         let object = Object {
+            input_hash: HASHER.hash_one(input),
             key,
             metadata,
             status: status.into_inner(),
@@ -168,8 +193,7 @@ impl AnyObject {
             api_version,
             file: file.into(),
         };
-        (!object.key.0.is_empty())
-            .then(|| decode(object, if has_spec { spec } else { rest.into() }))
+        (!object.key.0.is_empty()).then(|| decode(object, spec))
     }
 
     /// The object without its contents, which kubectl also copies into an annotation.
@@ -210,6 +234,11 @@ impl Object {
 
     pub fn name(&self) -> &str {
         &self.key.2
+    }
+
+    /// Whether another version of it differs at most in its status.
+    pub fn has_same_input(&self, other: &Object) -> bool {
+        self.input_hash == other.input_hash
     }
 
     /// `NAMESPACE/NAME`.

@@ -7,6 +7,7 @@
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::api::object::Key;
 use tradewind_import::kubernetes::{Cluster, Condition, SecretName, Served, TlsReference};
 use tradewind_model::moment::WallTime;
 
@@ -37,7 +38,7 @@ pub(crate) struct Duties {
 /// The channels to and from their tasks.
 pub(super) struct RunningDuties {
     duties: Duties,
-    patches: watch::Sender<Vec<Patch>>,
+    pub(super) patches: watch::Sender<Vec<Patch>>,
     /// None until the objects are known.
     references: watch::Sender<Option<References>>,
     checked: watch::Receiver<CheckedSecrets>,
@@ -91,6 +92,16 @@ impl Duties {
 }
 
 impl RunningDuties {
+    /// Whether the object may be the Service of a Gateway, or have its endpoints.
+    pub(super) fn depend_on(&self, (kind, namespace, _): &Key) -> bool {
+        matches!(kind.as_str(), "Service" | "EndpointSlice")
+            && self
+                .duties
+                .gateway_services
+                .as_ref()
+                .is_some_and(|it| it.template.namespace == *namespace)
+    }
+
     /// Adds the address of each Gateway to the choices.
     pub(super) fn choose_addresses(&self, cluster: &Cluster, choices: &mut Choices) {
         let Duties { publish, gateway_services, .. } = &self.duties;

@@ -9,6 +9,7 @@ use tokio::sync::watch::{Sender, channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::Object;
 use tradewind_model::moment::WallTime;
 
 use super::duties::RunningDuties;
@@ -16,10 +17,11 @@ use super::entrances::Entrances;
 use super::events::{self, Events};
 use super::objects::Objects;
 use super::outcome::Outcome;
-use super::patch::Patch;
+use super::patch::{Patch, are_applied};
 use super::resources::{LISTENER_SETS, RESOURCES, SECRETS, TCP_ROUTES};
 use super::status::patches;
 use super::status_writer::StatusWriter;
+use super::translator::Due;
 use super::warnings::Warnings;
 use super::watch::{Change, watch};
 use super::{Kubernetes, access};
@@ -27,7 +29,7 @@ use crate::console::failure::Failure;
 use crate::console::output::time;
 use crate::sync::api::Api;
 use crate::sync::health::Activity;
-use crate::sync::prefix::{NotWritten, Prefix};
+use crate::sync::prefix::{Compared, NotWritten, Prefix};
 
 struct Follower {
     api: Api,
@@ -66,14 +68,18 @@ impl Kubernetes {
         let mut logged = String::new();
         loop {
             let batch = next_batch(&mut changes, next_comparison - Instant::now()).await;
-            let mut is_due = next_comparison <= Instant::now();
-            for change in batch {
-                is_due |= follower.objects.apply(change);
-            }
-            if !is_due {
-                continue;
-            }
-            let pause = match follower.update(prefix).await {
+            let is_time = next_comparison <= Instant::now();
+            let due = batch.into_iter().map(|change| follower.apply(change)).max();
+            let updated = match due {
+                None | Some(Due::Nothing) if !is_time => continue,
+                Some(Due::Endpoints) if !is_time => match follower.update_endpoints(prefix).await {
+                    Ok(true) => continue,
+                    Ok(false) => follower.update(prefix).await,
+                    Err(error) => Err(error),
+                },
+                _ => follower.update(prefix).await,
+            };
+            let pause = match updated {
                 Ok(pause) => pause,
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
@@ -138,6 +144,30 @@ impl Kubernetes {
 }
 
 impl Follower {
+    fn apply(&mut self, change: Change) -> Due {
+        let is_for_duties = change.key().is_some_and(|key| self.duties.depend_on(key));
+        let is_expected = matches!(&change, Change::Put(object) if self.has_wanted_status(object));
+        match self.objects.apply(change) {
+            Due::Statuses if is_expected => Due::Nothing,
+            due if is_for_duties => due.max(Due::Statuses),
+            due => due,
+        }
+    }
+
+    /// Whether the object has exactly the status that is being written to it. That of a Gateway is an input
+    /// as well.
+    fn has_wanted_status(&self, object: &Object) -> bool {
+        let lists =
+            [&self.statuses, &self.optional_statuses, &self.duties.patches].map(Sender::borrow);
+        object.key.0 != "Gateway" && are_applied(lists.iter().flat_map(|list| list.iter()), object)
+    }
+
+    /// Writes the rules whose endpoints have changed. Returns whether nothing else remains to be done.
+    async fn update_endpoints(&mut self, prefix: &mut Prefix) -> Result<bool, NotWritten> {
+        let Some(outcome) = self.objects.refresh() else { return Ok(false) };
+        Ok(write_rules(prefix, outcome).await? == Compared::Changed)
+    }
+
     /// Writes the rules and the statuses, and returns when to compare them again.
     async fn update(&mut self, prefix: &mut Prefix) -> Result<Duration, NotWritten> {
         if !self.objects.are_listed() {
@@ -176,7 +206,11 @@ impl Follower {
         health.rely_on(outcome.import.input.balancer);
         // First, so that nodes which have the rules in force have these certificates, too.
         outcome.secrets = self.duties.checked_secrets();
-        let is_in_force = write_rules(prefix, outcome).await?;
+        if !prefix.was_compared_within(COMPARISON_LIFETIME) {
+            outcome.unwritten = None;
+        }
+        write_rules(prefix, outcome).await?;
+        let is_in_force = prefix.is_in_force().await.map_err(NotWritten::Failed)?;
         let now = (self.now)();
         self.duties.update(cluster, outcome, now);
         let warnings = Warnings::of(cluster, outcome);
@@ -217,11 +251,13 @@ pub(super) async fn next_batch(
     batch
 }
 
-/// Writes the rules, and returns whether the nodes have them in force.
-async fn write_rules(prefix: &mut Prefix, outcome: &mut Outcome) -> Result<bool, NotWritten> {
-    prefix.keep(&outcome.import).await?;
-    outcome.refused = prefix.refused_sources(&outcome.import);
-    prefix.is_in_force().await.map_err(NotWritten::Failed)
+async fn write_rules(prefix: &mut Prefix, outcome: &mut Outcome) -> Result<Compared, NotWritten> {
+    let compared = prefix.keep_changed(&outcome.import, outcome.unwritten.take()).await?;
+    outcome.unwritten = Some(BTreeSet::new());
+    if compared == Compared::All {
+        outcome.refused = prefix.refused_sources(&outcome.import);
+    }
+    Ok(compared)
 }
 
 /// Changes that wait to be read.
@@ -232,6 +268,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(50);
 pub(super) const MAX_BATCH_DELAY: Duration = Duration::from_millis(250);
 /// How often the rules are compared without a change: somebody may have edited them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// For so long after a comparison, only changed rules are written. It is below `RESYNC_INTERVAL`.
+const COMPARISON_LIFETIME: Duration = Duration::from_secs(25);
 /// How soon nodes are asked again whether they have the rules in force.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long statuses wait for nodes that do not have the rules in force yet.

@@ -10,7 +10,7 @@ use tradewind_import::kubernetes::{Cluster, Published, is_of_controller, needed_
 use super::contents::Contents;
 use super::outcome::Outcome;
 use super::resources::{Resource, is_fetched};
-use super::translator::Translator;
+use super::translator::{Due, Translator};
 use super::watch::Change;
 use crate::sync::api::{Api, Refused};
 
@@ -44,12 +44,11 @@ impl Objects {
         self.awaited.is_empty()
     }
 
-    /// Applies what a watch has reported, and returns whether that can change a rule or a status.
-    pub(super) fn apply(&mut self, change: Change) -> bool {
+    /// Applies what a watch has reported.
+    pub(super) fn apply(&mut self, change: Change) -> Due {
         self.awaited.retain(|kind| change.kind() != Some(kind));
         if !change.kind().is_some_and(is_fetched) || matches!(change, Change::Forbidden(_)) {
-            self.change_cluster(change);
-            return true;
+            return self.change_cluster(change);
         }
         let matters = change.key().is_none_or(|key| self.needed.contains(key))
             || matches!(&change, Change::Put(it) if it.typed().is_some_and(is_of_controller));
@@ -59,12 +58,18 @@ impl Objects {
             self.translator = Translator::default();
         }
         change.apply(&mut self.contents.index);
-        matters
+        if matters { Due::Everything } else { Due::Nothing }
     }
 
-    fn change_cluster(&mut self, change: Change) {
-        self.translator.note(&change, &self.cluster);
+    fn change_cluster(&mut self, change: Change) -> Due {
+        let due = self.translator.note(&change, &self.cluster);
         change.apply(&mut self.cluster);
+        due
+    }
+
+    /// The translation that was written last, with the present endpoints, if it still holds otherwise.
+    pub(super) fn refresh(&mut self) -> Option<&mut Outcome> {
+        self.translator.refresh(&self.cluster).filter(|outcome| outcome.unwritten.is_some())
     }
 
     pub(super) fn set_published(&mut self, published: Published) {

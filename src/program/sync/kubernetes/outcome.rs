@@ -1,6 +1,6 @@
 //! What became of the objects of a cluster, from which their statuses and warnings are made.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::kubernetes::{Condition, Gateways, RouteState, TlsReference};
 use tradewind_import::translation::{Import, Imported, SourceAtPort};
@@ -12,6 +12,8 @@ pub(super) struct Outcome {
     pub(super) gateways: Gateways,
     pub(super) routes: Vec<RouteState>,
     pub(super) import: Import,
+    /// The indices of the rules whose endpoints have changed since the import was written, if it was.
+    pub(super) unwritten: Option<BTreeSet<usize>>,
     pub(super) tls_references: Vec<TlsReference>,
     /// None without `--secrets`.
     pub(super) secrets: Option<CheckedSecrets>,

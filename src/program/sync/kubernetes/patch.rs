@@ -1,9 +1,10 @@
 //! A change of an object's status, and how our conditions join those that it has.
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::Condition;
 use tradewind_import::kubernetes::api::object::Object;
-use tradewind_import::kubernetes::api::status::StatusCondition;
+use tradewind_import::kubernetes::api::status::{Status, StatusCondition};
 
 use super::resources::status_path;
 
@@ -33,6 +34,13 @@ impl Patch {
         ["ancestors", "supportedFeatures"].iter().any(|key| self.status.get(key).is_some())
             || self.path.contains("/listenersets/")
     }
+}
+
+/// Whether some of the patches are for this object, and each of those describes its whole status.
+pub(super) fn are_applied<'a>(patches: impl Iterator<Item = &'a Patch>, object: &Object) -> bool {
+    let mut own = patches.filter(|it| object.metadata.uid.as_ref() == Some(&it.uid)).peekable();
+    own.peek().is_some()
+        && own.all(|it| Status::deserialize(&it.status).is_ok_and(|it| it == object.status))
 }
 
 /// The patch that gives an object these conditions, unless it has them.

@@ -1,13 +1,13 @@
 //! Keeps the translation of a cluster, and repeats only as much of it as the changes require.
 //!
 //! Translating 1,000 routes with 20 endpoints each takes some hundred milliseconds, and nearly all
-//! changes are those of endpoints. With `--pools`, they affect only the pools of their Services.
+//! changes are those of endpoints. They affect only the rules of their Services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::Key;
-use tradewind_import::kubernetes::{Cluster, Gateways, refresh_pools, translate};
+use tradewind_import::kubernetes::{Cluster, Gateways, refresh_endpoints, translate};
 use tradewind_import::translation::Translation;
 
 use super::outcome::Outcome;
@@ -21,29 +21,68 @@ pub(super) struct Translator {
     services: BTreeSet<(String, String)>,
 }
 
+/// What has to be computed again after a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Due {
+    Nothing,
+    /// The targets of some rules.
+    Endpoints,
+    Statuses,
+    Everything,
+}
+
 impl Translator {
     /// Notes a change that has not been applied to the cluster yet.
-    pub(super) fn note(&mut self, change: &Change, cluster: &Cluster) {
-        let former_service = |(kind, namespace, name): &Key| {
-            cluster.get(kind, namespace, name).and_then(|it| it.service_of_slice())
+    pub(super) fn note(&mut self, change: &Change, cluster: &Cluster) -> Due {
+        let Some(latest) = &self.latest else { return Due::Everything };
+        // With pools, every Service has a rule.
+        let is_unused = |key: &Key| {
+            key.0 == "Service"
+                && !latest.gateways.choices.placement.has_pools()
+                && !cluster.is_used_service(key)
         };
+        if change.key().is_some_and(is_unused) {
+            return Due::Nothing;
+        }
+        let former =
+            change.key().and_then(|(kind, namespace, name)| cluster.get(kind, namespace, name));
+        self.services.extend(former.and_then(|it| it.service_of_slice()));
         match change {
             Change::Put(slice) if slice.key.0 == "EndpointSlice" => {
-                self.services.extend(former_service(&slice.key));
                 self.services.extend(slice.service_of_slice());
+                Due::Endpoints
             }
-            Change::Removed(key) if key.0 == "EndpointSlice" => {
-                self.services.extend(former_service(key));
+            Change::Removed(key) if key.0 == "EndpointSlice" => Due::Endpoints,
+            Change::Put(object) if former.is_some_and(|it| it.has_same_input(object)) => {
+                Due::Statuses
             }
             // A kind that is not installed is listed again and again.
             Change::Listed(kind, objects)
                 if objects.is_empty()
                     && cluster.of_kind(kind).next().is_none()
-                    && !cluster.unreadable.contains(kind) => {}
-            Change::Forbidden(kind) if cluster.unreadable.contains(kind) => {}
-            Change::DutyDone => {}
-            _ => self.latest = None,
+                    && !cluster.unreadable.contains(kind) =>
+            {
+                Due::Nothing
+            }
+            Change::Forbidden(kind) if cluster.unreadable.contains(kind) => Due::Nothing,
+            Change::DutyDone => Due::Statuses,
+            _ => {
+                self.latest = None;
+                Due::Everything
+            }
         }
+    }
+
+    /// The last translation with the present endpoints, if it still holds otherwise.
+    pub(super) fn refresh(&mut self, cluster: &Cluster) -> Option<&mut Outcome> {
+        let services = std::mem::take(&mut self.services);
+        let mut latest = self.latest.take()?;
+        let placement = &latest.gateways.choices.placement;
+        let changed = refresh_endpoints(&mut latest.import, &services, cluster, placement)?;
+        if let Some(unwritten) = &mut latest.unwritten {
+            unwritten.extend(changed);
+        }
+        Some(self.latest.insert(latest))
     }
 
     /// The translation of the cluster as it is now.
@@ -53,12 +92,9 @@ impl Translator {
         choices: &Choices,
         ids: &str,
     ) -> &mut Outcome {
-        let services = std::mem::take(&mut self.services);
-        match &mut self.latest {
-            Some(latest) if choices.placement.has_pools() => {
-                refresh_pools(&mut latest.import, &services, cluster, &choices.placement);
-            }
-            latest => *latest = None,
+        self.latest.take_if(|latest| latest.gateways.choices != *choices);
+        if self.refresh(cluster).is_none() {
+            cluster.forget_used_services();
         }
         self.latest.get_or_insert_with(|| outcome(cluster, choices, ids))
     }
@@ -75,11 +111,15 @@ pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcom
         secrets: None,
         unreachable: BTreeMap::new(),
         refused: BTreeMap::new(),
+        unwritten: None,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+    use rand::seq::IndexedRandom;
     use serde_json::{Value, json};
     use tradewind_import::kubernetes::api::object::AnyObject;
 
@@ -99,42 +139,107 @@ mod tests {
         put("EndpointSlice", name, body)
     }
 
+    fn service(name: &str) -> Change {
+        put("Service", name, json!({ "spec": { "ports": [{ "port": 80 }] } }))
+    }
+
+    fn ingress(name: &str, service: &str, annotations: &Value, address: &str) -> Change {
+        let backend = json!({ "service": { "name": service, "port": { "number": 80 } } });
+        let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
+        let body = json!({
+            "metadata": { "annotations": annotations },
+            "spec": { "ingressClassName": "edge", "rules": [{ "host": "a.test", "http": { "paths": paths } }] },
+            "status": { "loadBalancer": { "ingress": [{ "ip": address }] } },
+        });
+        put("Ingress", name, body)
+    }
+
+    struct Bed(Cluster, Translator, Choices);
+
+    impl Bed {
+        fn new(has_pools: bool, has_region: bool) -> Bed {
+            let mut choices = Choices::default();
+            choices.placement.pools = has_pools.then(|| "prod/eu".to_owned());
+            choices.placement.region = has_region.then(|| "fra".to_owned());
+            let mut bed = Bed(
+                Cluster::for_controller(Some("ours".to_owned())),
+                Translator::default(),
+                choices,
+            );
+            bed.change(put("IngressClass", "edge", json!({ "spec": { "controller": "ours" } })));
+            bed
+        }
+
+        /// Checks that the rules are those of a whole translation, and that each changed one is written.
+        fn change(&mut self, change: Change) -> (Due, String) {
+            let Bed(cluster, translator, choices) = self;
+            let before = outcome(cluster, choices, "").import.rules;
+            let due = translator.note(&change, cluster);
+            change.apply(cluster);
+            let Outcome { import, unwritten, .. } = translator.update(cluster, choices, "");
+            if let Some(unwritten) = unwritten.replace(BTreeSet::new()) {
+                let differs =
+                    |index: &usize| before[*index].rule.data != import.rules[*index].rule.data;
+                assert_eq!(unwritten, (0..before.len()).filter(differs).collect());
+            }
+            let rules = import.to_yaml().unwrap();
+            assert_eq!(rules, outcome(cluster, choices, "").import.to_yaml().unwrap());
+            (due, rules)
+        }
+    }
+
+    #[test]
+    fn only_what_a_rule_depends_on_is_translated() {
+        for (has_pools, of_unused) in [(false, Due::Nothing), (true, Due::Everything)] {
+            let mut bed = Bed::new(has_pools, true);
+            let grpc = json!({ "nginx.ingress.kubernetes.io/backend-protocol": "GRPC" });
+            for (change, due) in [
+                (ingress("web", "a", &json!({}), "10.0.0.1"), Due::Everything),
+                (service("a"), Due::Everything),
+                (service("b"), of_unused),
+                (ingress("web", "a", &json!({}), "10.0.0.2"), Due::Statuses),
+                (ingress("web", "a", &grpc, "10.0.0.2"), Due::Everything),
+                (slice("one", "a", "10.1.0.1"), Due::Endpoints),
+                (Change::Listed("Gateway", Vec::new()), Due::Nothing),
+                (Change::Listed("EndpointSlice", Vec::new()), Due::Everything),
+            ] {
+                let shown = format!("{change:?}");
+                assert_eq!(bed.change(change).0, due, "{shown}");
+            }
+            assert!(bed.change(slice("two", "a", "10.1.0.2")).1.contains("h2c://10.1.0.2:8080"));
+        }
+    }
+
     #[test]
     fn changed_endpoints_give_the_same_rules_as_a_whole_translation() {
-        let service = || json!({ "spec": { "ports": [{ "port": 80 }] } });
-        let backend = json!({ "service": { "name": "a", "port": { "number": 80 } } });
-        let ingress = json!({
-            "metadata": { "annotations": { "nginx.ingress.kubernetes.io/backend-protocol": "GRPC" } },
-            "spec": { "ingressClassName": "edge", "defaultBackend": backend },
-        });
-        let key = ("EndpointSlice".to_owned(), "default".to_owned(), "one".to_owned());
-        // Each change, and whether the former translation is kept.
-        let changes = [
-            (put("IngressClass", "edge", json!({ "spec": { "controller": "ours" } })), false),
-            (put("Service", "a", service()), false),
-            (put("Service", "b", service()), false),
-            (put("Ingress", "web", ingress), false),
-            (slice("one", "a", "10.1.0.1"), true),
-            (slice("two", "a", "10.1.0.2"), true),
-            (slice("one", "b", "10.1.0.3"), true),
-            (Change::Removed(key), true),
-            (Change::Listed("Gateway", Vec::new()), true),
-            (Change::Listed("EndpointSlice", Vec::new()), false),
+        let nginx = |key: &str| format!("nginx.ingress.kubernetes.io/{key}");
+        let settings = [
+            json!({ nginx("backend-protocol"): "HTTPS" }),
+            json!({ nginx("affinity"): "cookie", "tradewind.dev/regions": "own" }),
+            json!({ nginx("ssl-passthrough"): "true" }),
         ];
-        let mut choices = Choices::default();
-        choices.placement.pools = Some("prod/eu".to_owned());
-        choices.placement.region = Some("fra".to_owned());
-        let mut cluster = Cluster::for_controller(Some("ours".to_owned()));
-        let mut translator = Translator::default();
-        let mut has_used_h2c = false;
-        for (step, (change, is_kept)) in changes.into_iter().enumerate() {
-            translator.note(&change, &cluster);
-            assert_eq!(translator.latest.is_some(), is_kept, "step {step}");
-            change.apply(&mut cluster);
-            let rules = translator.update(&cluster, &choices, "").import.to_yaml().unwrap();
-            assert_eq!(rules, outcome(&cluster, &choices, "").import.to_yaml().unwrap());
-            has_used_h2c |= rules.contains("h2c://10.1.0.2:8080");
+        let canary = json!({ nginx("canary"): "true", nginx("canary-weight"): "10" });
+        let mut rng = SmallRng::seed_from_u64(1);
+        for annotations in &settings {
+            for (has_pools, has_region) in [(false, false), (false, true), (true, true)] {
+                let mut bed = Bed::new(has_pools, has_region);
+                for (name, annotations) in [("a", annotations), ("b", &canary)] {
+                    bed.change(service(name));
+                    bed.change(ingress(name, name, annotations, ""));
+                }
+                for _ in 0..25 {
+                    let mut pick = |all: &[&'static str]| *all.choose(&mut rng).unwrap();
+                    let name = pick(&["one", "two", "three"]);
+                    let change = match pick(&["10.1.0.1", "10.1.0.2", "fd00::1", "no address", ""])
+                    {
+                        "" => {
+                            Change::Removed(("EndpointSlice".into(), "default".into(), name.into()))
+                        }
+                        address => slice(name, pick(&["a", "a", "b", "unused"]), address),
+                    };
+                    assert_eq!(bed.change(change).0, Due::Endpoints);
+                }
+            }
         }
-        assert!(has_used_h2c);
     }
 }

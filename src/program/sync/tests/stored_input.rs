@@ -23,6 +23,7 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_test_support::seeds;
 
 use super::objects::Objects;
+use super::translator::Due;
 use super::translator::outcome;
 use super::watch::Change;
 use crate::console::client::Stored;
@@ -376,9 +377,12 @@ fn without_reference_grants_a_route_keeps_its_services_and_gains_none() {
 fn only_a_config_map_or_secret_that_may_be_needed_causes_a_translation() {
     let mut objects = Objects::new(Bed::new(false).cluster, &[]);
     let of_team = |kind| object(kind, "team", "settings", json!({}));
-    assert!(!objects.apply(Change::Put(of_team("Secret"))));
-    assert!(!objects.apply(Change::Put(of_team("ConfigMap"))));
-    assert!(!objects.apply(Change::Removed(of_team("ConfigMap").key.clone())));
-    assert!(objects.apply(Change::Put(config_map("ingress-nginx-controller", &Value::Null))));
-    assert!(objects.apply(Change::Put(of_team("Service"))));
+    assert_eq!(objects.apply(Change::Put(of_team("Secret"))), Due::Nothing);
+    assert_eq!(objects.apply(Change::Put(of_team("ConfigMap"))), Due::Nothing);
+    assert_eq!(objects.apply(Change::Removed(of_team("ConfigMap").key.clone())), Due::Nothing);
+    assert_eq!(
+        objects.apply(Change::Put(config_map("ingress-nginx-controller", &Value::Null))),
+        Due::Everything
+    );
+    assert_eq!(objects.apply(Change::Put(of_team("Service"))), Due::Everything);
 }

@@ -18,7 +18,7 @@ pub(crate) struct GatewayServices {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Template {
     /// The namespace and the name of the nodes' Service, which owns them.
-    pub(super) namespace: String,
+    pub(crate) namespace: String,
     pub(super) owner: String,
     #[serde(default)]
     pub(super) annotations: BTreeMap<String, String>,
