@@ -14,6 +14,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tradewind_platform::ticks;
 
 use super::net::address_policy::PeerPolicy;
 use super::options::NodeOptions;
@@ -57,7 +58,7 @@ impl FleetAddresses {
             }
             self.update(resolved.values().flatten().copied());
             tokio::select! {
-                () = tokio::time::sleep(UPDATE_INTERVAL) => {}
+                () = ticks::sleep(UPDATE_INTERVAL) => {}
                 Some(lookup) = lookups.join_next() => {
                     // Known addresses stay excluded while the resolver fails.
                     if let Ok((authority, Ok(Ok(found)))) = lookup {

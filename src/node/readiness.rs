@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tradewind_control::port::background;
 use tradewind_model::readiness::NotReadyCause;
+use tradewind_platform::ticks;
 use tradewind_proxy::routes::readiness::ReadinessWatch;
 
 use super::peer_server::{PeerState, not_ready_cause};
@@ -32,8 +33,9 @@ pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>, is_h
     background::spawn(async move {
         let mut watch = ReadinessWatch::default();
         loop {
+            let has_rules = routes.load().readiness_rules().next().is_some();
             tokio::select! {
-                () = tokio::time::sleep(UPDATE_INTERVAL) => {}
+                () = ticks::sleep(if has_rules { UPDATE_INTERVAL } else { 2 * UPDATE_INTERVAL }) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
             let routes = routes.load();

@@ -19,6 +19,7 @@ use tradewind_engine::port::Input;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::file_text;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::ticks;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::read_file;
 
@@ -112,7 +113,7 @@ impl WatchedFile {
             // At first there are no rules that a half-written file could replace.
             let is_first = self.last.is_none();
             if !is_first {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                ticks::sleep(POLL_INTERVAL).await;
             }
             let is_due = self.changes.is_due(tokio::fs::metadata(&self.path).await.ok());
             if !is_first && !is_due {

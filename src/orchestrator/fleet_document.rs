@@ -2,10 +2,12 @@
 //! command, and at most twice a second for all dashboards.
 
 use bytes::Bytes;
+use serde_json::json;
 use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
 use tradewind_control::wire::fleet::document::nodes::{Addresses, Arrival, NodeEntry};
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
 use tradewind_control::wire::fleet::facts::{Feed, FleetFacts};
+use tradewind_control::wire::fleet::outline::{Hashes, Outline, OutlinedNode};
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::selection::{MAX_LISTED, Selection};
 use tradewind_control::wire::fleet::writer::fleet_document;
@@ -33,6 +35,26 @@ use super::store::recent_changes::RecentChange;
 pub(crate) fn text(shared: &Shared, reader: Reader, selection: &Selection) -> Bytes {
     let respond = |now| selection.response(make(shared, selection, now));
     shared.fleet.document.text(shared.clock, reader, selection, respond)
+}
+
+/// The parts of the outline that a node with these hashes lacks, as JSON text.
+pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
+    let outline = shared.fleet.document.outline(shared.clock, |now| {
+        let (view, followers) = (shared.records.view(), shared.fleet.followers());
+        let seen = shared.fleet.observe(&followers, view.ledger.position());
+        let nodes = node_rows(&followers, &seen, &shared.clock).into_iter().take(MAX_LISTED);
+        let outlined = |NodeEntry { name, region, state, relay_address, .. }| OutlinedNode {
+            name,
+            region,
+            state,
+            relay_address,
+        };
+        Outline::new(
+            json!(changes(shared, &followers, &view.ledger, now)),
+            nodes.map(outlined).collect(),
+        )
+    });
+    json!(outline.beyond(known)).to_string().into()
 }
 
 /// The rules to list with their traffic, and how many the selection includes.
@@ -76,12 +98,7 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
         let followers = shared.fleet.followers();
         let position = view.ledger.position();
         let seen = shared.fleet.observe(&followers, position);
-        let recent = shared.records.recent_changes();
-        let changes = recent
-            .iter()
-            .take(CHANGES)
-            .map(|one| change(one, &followers, &view.ledger, now))
-            .collect();
+        let changes = changes(shared, &followers, &view.ledger, now);
         (
             node_rows(&followers, &seen, &shared.clock),
             group_rows(&groups(&followers, &seen)),
@@ -188,6 +205,11 @@ fn arrival(follower: &Follower, followers: &Followers, head: Position) -> Option
     let spread = followers.propagation.spread(head, std::iter::once(&follower.hello.node));
     let after_ms = spread.last_node.map(|_| (spread.last.as_secs_f64() * 1e3).round());
     (!spread.reached.is_empty()).then_some(Arrival { after_ms, by_stream: spread.by_stream > 0 })
+}
+
+fn changes(shared: &Shared, followers: &Followers, ledger: &Ledger, now: Moment) -> Vec<Change> {
+    let recent = shared.records.recent_changes();
+    recent.iter().take(CHANGES).map(|one| change(one, followers, ledger, now)).collect()
 }
 
 /// A commit, and how far it has come among the connected nodes.

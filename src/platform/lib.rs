@@ -13,4 +13,5 @@ pub mod identity;
 pub mod net;
 pub mod storage;
 pub mod telemetry;
+pub mod ticks;
 pub mod tls;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
+use tradewind_platform::ticks;
 use tradewind_platform::tls::store::Certificates;
 
 use super::background;
@@ -55,7 +56,7 @@ pub async fn reload_on_change<E: Display + Send + 'static>(
     let mut last = None;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = ticks::sleep(POLL_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         let Ok(read) = tokio::task::spawn_blocking(reload.clone()).await else { return };

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tradewind_control::port::background;
 use tradewind_engine::port::Input;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_platform::ticks;
 use tradewind_platform::tls::on_demand::Demand;
 use tradewind_proxy::listener::threads::ProxyConfig;
 use tradewind_proxy::routes::prober::Prober;
@@ -230,7 +231,7 @@ async fn count_requests(
 ) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(COUNT_INTERVAL) => {}
+            () = ticks::sleep(COUNT_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         if messages.send(Message::input(Input::Served(requests.answered()))).await.is_err() {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tradewind_model::rule::rate_limit::REPORT_DELAY_MAX;
+use tradewind_platform::ticks;
 
 use super::client::PeerClient;
 use crate::blocking::run_blocking;
@@ -19,15 +20,18 @@ use crate::traffic::shared_limits::SharedLimits;
 /// notices that its orchestrator has frozen.
 pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watch::Receiver<bool>) {
     let copying = async {
+        let begun = Instant::now();
         while limits.view.load().neighbours.is_empty() {
-            tokio::time::sleep(NEIGHBOUR_POLL_INTERVAL).await;
+            // A node may stay alone.
+            let is_new = begun.elapsed() < SECOND_COPY_DELAY;
+            ticks::sleep(if is_new { NEIGHBOUR_POLL_INTERVAL } else { STREAM_POLL_INTERVAL }).await;
         }
         copy(&limits, &peers, Duration::ZERO).await;
         // The first neighbours may have been new themselves, or unreachable.
         let mut may_have_missed = true;
         let mut earliest = Instant::now() + SECOND_COPY_DELAY;
         loop {
-            tokio::time::sleep(STREAM_POLL_INTERVAL).await;
+            ticks::sleep(STREAM_POLL_INTERVAL).await;
             may_have_missed |= !limits.follows();
             if may_have_missed && Instant::now() >= earliest {
                 // Reports that the neighbour has counted may still be on their way here. If they arrived

@@ -17,6 +17,7 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::table::RoutesState;
+use tradewind_proxy::routes::unmeasured::Unmeasured;
 use tradewind_routing::balance::prior::{PeerReport, Prior, triangulate};
 
 use super::client::PeerClient;
@@ -35,9 +36,9 @@ pub(crate) async fn run(
     loop {
         // A later change of the rules wakes the task.
         active.mark_unchanged();
-        let unknown = routes.locked().unknown_targets(clock.now());
-        let least = if schedule.0.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
-        let due = schedule.take_due(unknown, clock.now());
+        let least = if schedule.batches.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
+        schedule.add_from(&mut routes.locked(), clock.now());
+        let due = schedule.take_due(clock.now());
         if !due.is_empty() {
             let named = if due.len() > MAX_NAMED { &[] } else { &due[..] };
             let priors = match_targets(&due, &ask(&view.load_full(), &peers, named).await);
@@ -46,7 +47,7 @@ pub(crate) async fn run(
                 tracing::debug!(imported, "imported latency estimates from peers");
             }
         }
-        let longest = schedule.next().map_or(IDLE_INTERVAL, |at| at.since(clock.now()));
+        let longest = schedule.next().since(clock.now());
         let pause = async {
             tokio::time::sleep(least).await;
             // Without the activation thread, the rules don't change any more.
@@ -56,8 +57,7 @@ pub(crate) async fn run(
                 }
             };
             // Ends at a change or after the wait, whichever is first.
-            let _ =
-                tokio::time::timeout(longest.min(MAX_PAUSE).saturating_sub(least), change).await;
+            let _ = tokio::time::timeout(longest.saturating_sub(least), change).await;
         };
         tokio::select! {
             () = pause => {}
@@ -66,33 +66,52 @@ pub(crate) async fn run(
     }
 }
 
-/// For each target without a measurement, when it is asked for next, and the wait before that.
+/// When the targets without a measurement are asked for. A change of the rules costs only its own targets.
 #[derive(Default)]
-struct Schedule(BTreeMap<Arc<TargetAddress>, (Moment, Duration)>);
+struct Schedule {
+    batches: Vec<Batch>,
+    /// When all targets were last searched for measurements that have expired.
+    searched_at: Option<Moment>,
+}
+
+/// Targets that were found at the same time.
+struct Batch {
+    targets: Unmeasured,
+    due_at: Moment,
+    /// The wait before that.
+    wait: Duration,
+}
 
 impl Schedule {
-    /// Those of the unknown targets that are asked for now.
-    fn take_due(
-        &mut self,
-        unknown: Vec<Arc<TargetAddress>>,
-        now: Moment,
-    ) -> Vec<Arc<TargetAddress>> {
-        let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
-        for target in unknown {
-            let (mut at, mut wait) =
-                before.get(&target).copied().unwrap_or((now, INITIAL_DELAY / 2));
-            if at <= now {
-                wait = (wait * 2).min(MAX_INTERVAL);
-                at = now + wait;
-                due.push(target.clone());
-            }
-            self.0.insert(target, (at, wait));
+    fn add_from(&mut self, routes: &mut RoutesState, now: Moment) {
+        let mut targets = routes.take_new_targets();
+        if self.next_search() <= now {
+            self.searched_at = Some(now);
+            targets = routes.unknown_targets(now);
+            targets.exclude(self.batches.iter().map(|batch| &batch.targets));
         }
+        self.batches.push(Batch { targets, due_at: now, wait: INITIAL_DELAY / 2 });
+    }
+
+    /// The targets that are asked for now.
+    fn take_due(&mut self, now: Moment) -> Vec<Arc<TargetAddress>> {
+        let mut due = Vec::new();
+        for batch in self.batches.iter_mut().filter(|batch| batch.due_at <= now) {
+            due.extend(batch.targets.remaining(now));
+            batch.wait = (batch.wait * 2).min(MAX_INTERVAL);
+            batch.due_at = now + batch.wait;
+        }
+        self.batches.retain(|batch| !batch.targets.is_empty());
         due
     }
 
-    fn next(&self) -> Option<Moment> {
-        self.0.values().map(|(at, _)| *at).min()
+    fn next_search(&self) -> Moment {
+        let pause = if self.batches.is_empty() { IDLE_INTERVAL } else { MAX_PAUSE };
+        self.searched_at.map_or(Moment::START, |at| at + pause)
+    }
+
+    fn next(&self) -> Moment {
+        self.batches.iter().map(|batch| batch.due_at).fold(self.next_search(), Moment::min)
     }
 }
 
@@ -167,23 +186,42 @@ const MIN_DISTANCE_STEP: Duration = Duration::from_millis(3);
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::samples::address;
+    use tradewind_model::moment::WallTime;
+    use tradewind_proxy::routes::table::RouteChange;
+    use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
     use super::*;
+
+    /// Gives a rule this one target, and returns its address.
+    fn put(routes: &mut RoutesState, id: &str, port: u16) -> Arc<TargetAddress> {
+        let text = format!("{{ id: {id}, data: {{ targets: ['http://127.0.0.1:{port}'] }} }}");
+        let parsed = rules_from_yaml_or_json(&text).unwrap().remove(0);
+        let address = Arc::new(parsed.rule.targets()[0].address.clone());
+        let rule = Some(Arc::new(parsed.rule));
+        routes.apply(vec![RouteChange {
+            id: parsed.id,
+            version: None,
+            rule,
+            created: WallTime(0),
+        }]);
+        address
+    }
 
     #[test]
     fn a_new_target_is_asked_for_at_once_and_does_not_make_the_others_due() {
         let (mut schedule, mut asked) = (Schedule::default(), Vec::new());
-        let unknown = Arc::new(address(1));
+        let mut routes = RoutesState::new(Arc::default());
+        let unknown = put(&mut routes, "stays", 1);
         for second in 0..600 {
-            let new = Arc::new(address(1_000 + second));
+            let new = put(&mut routes, "changes", 1_000 + second);
             let now = Moment::START + Duration::from_secs(second.into());
-            let due = schedule.take_due(vec![unknown.clone(), new.clone()], now);
+            schedule.add_from(&mut routes, now);
+            let due = schedule.take_due(now);
             assert!(due.contains(&new));
             asked.extend(due.contains(&unknown).then_some(second));
         }
         assert_eq!(asked[..5], [0, 1, 2, 3, 5]);
         assert_eq!(asked[asked.len() - 1] - asked[asked.len() - 2], 120);
-        assert_eq!(schedule.0.len(), 2);
+        assert_eq!(schedule.batches.len(), 2);
     }
 }

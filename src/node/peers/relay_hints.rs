@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::follow::RelayNode;
+use tradewind_platform::ticks;
 
 use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;
@@ -30,7 +31,7 @@ pub(crate) async fn run(
     let (mut asked, mut interval) = (Instant::now(), Duration::ZERO);
     loop {
         tokio::select! {
-            () = tokio::time::sleep(MIN_INTERVAL) => {}
+            () = ticks::sleep(MIN_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         let view = view.load_full();

@@ -1,9 +1,8 @@
 //! What this node's page shows: the document of its orchestrator, or without one what the node and
 //! its neighbours know.
 //!
-//! The orchestrator is asked every second while somebody reads the dashboard, and once a minute
-//! otherwise, so that a node that loses it still has the changes of the last hour. The first reader
-//! after a pause waits for a current document.
+//! The orchestrator is asked every second while somebody reads the dashboard. Otherwise the node only
+//! keeps an outline. The first reader after a pause waits for a current document.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,6 +18,7 @@ use tonic::transport::Channel;
 use tradewind_control::wire::fleet::document::nodes::NodeEntry;
 use tradewind_control::wire::fleet::document::{FleetDocument, ForwardedDocument, Source};
 use tradewind_control::wire::fleet::facts::{Feed, FleetFacts};
+use tradewind_control::wire::fleet::outline::{self, Outline, Wanted};
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::rules::search_text;
 use tradewind_control::wire::fleet::selection::{FleetList, Selection};
@@ -46,6 +46,7 @@ use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::ticks;
 use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 
@@ -88,6 +89,7 @@ struct State {
     /// The last summary of this node, with its number.
     summary: (u64, TrafficReport),
     received: Option<Received>,
+    outline: Outline,
     /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
     neighbours: BTreeMap<NodeId, Known>,
     /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
@@ -100,7 +102,6 @@ struct State {
 struct Received {
     at: Moment,
     document: ForwardedDocument,
-    nodes: Vec<NodeEntry>,
 }
 
 /// A node that is or was a neighbour.
@@ -170,7 +171,8 @@ impl FleetPage {
             return self.document();
         }
         if self.without_orchestrator().is_none() {
-            let text = Handle::current().block_on(self.ask(orchestrators, selection));
+            let text =
+                Handle::current().block_on(self.ask(orchestrators, selection, Wanted::Cached));
             // An older orchestrator ignores the selection.
             if let Some(text) = text.filter(|it| serde_json::from_str::<FleetList>(it).is_ok()) {
                 return text.into();
@@ -180,9 +182,29 @@ impl FleetPage {
         selection.response(document).to_string().into()
     }
 
-    async fn ask(&self, orchestrators: &Orchestrators, selection: &Selection) -> Option<String> {
+    /// Fetches the document if it `is_read`, or else what has changed of the outline.
+    async fn update(&self, orchestrators: &Orchestrators, is_read: bool) {
+        let wanted =
+            if is_read { Wanted::Cached } else { Wanted::Outline(self.state().outline.hashes) };
+        let Some(text) = self.ask(orchestrators, &Selection::default(), wanted).await else {
+            return;
+        };
+        let document = if is_read { serde_json::from_str(&text).ok() } else { None };
+        let mut state = self.state();
+        // Otherwise each node would take two of the connections that an orchestrator accepts.
+        state.channel.take_if(|_| !is_read);
+        state.outline.update(&text);
+        state.received = document.map(|document| Received { at: self.clock.now(), document });
+    }
+
+    async fn ask(
+        &self,
+        orchestrators: &Orchestrators,
+        selection: &Selection,
+        wanted: Wanted,
+    ) -> Option<String> {
         let mut channel = self.state().channel.clone();
-        let text = orchestrators.fleet_document(&mut channel, selection).await;
+        let text = orchestrators.fleet_document(&mut channel, selection, wanted).await;
         self.state().channel = channel;
         text
     }
@@ -203,7 +225,7 @@ impl FleetPage {
         loop {
             let interval = self.view.load().summary_interval.max(POLL_INTERVAL);
             tokio::select! {
-                () = tokio::time::sleep(interval * SUMMARIES_PER_LINKS) => {}
+                () = ticks::sleep(interval * SUMMARIES_PER_LINKS) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
             let links = self.links(&self.state());
@@ -231,9 +253,7 @@ impl FleetPage {
         };
         if let Some(why) = without {
             document.detached = Some(why);
-            if let Some(last) = &state.received {
-                document.changes.clone_from(&last.document.changes);
-            }
+            document.changes = state.outline.changes.clone().or(document.changes);
         }
         Bytes::from(json!(document).to_string())
     }
@@ -337,7 +357,7 @@ impl FleetPage {
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
             row(name, &known.region, if is_heard { "live" } else { "unknown" }, "a neighbour")
         });
-        let others = state.received.iter().flat_map(|last| &last.nodes).filter_map(|node| {
+        let others = state.outline.nodes.iter().flatten().filter_map(|node| {
             let name = NodeId::parse(&node.name)?;
             let is_other = name != self.node && !state.neighbours.contains_key(&name);
             // Without an orchestrator, nobody says whether it runs.
@@ -391,13 +411,13 @@ impl FleetPage {
         let mut numbers: BTreeMap<PeerAddr, u64> = BTreeMap::new();
         loop {
             tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = ticks::sleep(POLL_INTERVAL) => {}
                 () = self.readers.update_wanted() => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
             let now = self.clock.now();
             let is_read = self.readers.are_present(now);
-            let is_due = is_read || asked.is_none_or(|at| now.since(at) >= IDLE_INTERVAL);
+            let is_due = is_read || asked.is_none_or(|at| now.since(at) >= outline::INTERVAL);
             let is_followed = self.without_orchestrator().is_none();
             self.note_neighbours(!is_followed);
             if let Some(url) = orchestrators.followed() {
@@ -406,10 +426,7 @@ impl FleetPage {
             if is_followed {
                 if is_due {
                     asked = Some(now);
-                    let text = self.ask(&orchestrators, &Selection::default()).await;
-                    if let Some(last) = text.and_then(|it| Received::read(&it, self.clock.now())) {
-                        self.state().received = Some(last);
-                    }
+                    self.update(&orchestrators, is_read).await;
                 }
             } else if is_read {
                 self.ask_neighbours(&peers, &mut numbers).await;
@@ -456,19 +473,10 @@ impl FleetPage {
     }
 }
 
-impl Received {
-    fn read(text: &str, at: Moment) -> Option<Received> {
-        let document = serde_json::from_str(text).ok()?;
-        // A document is passed on even if this release cannot read its entries.
-        let FleetDocument { nodes, .. } = serde_json::from_str(text).unwrap_or_default();
-        Some(Received { at, document, nodes })
-    }
-}
-
 impl State {
     /// The address on which a node was a relay in the last document of the orchestrator.
     fn relay_address(&self, name: &NodeId) -> Option<SocketAddr> {
-        let node = self.received.as_ref()?.nodes.iter().find(|node| node.name == name.as_str())?;
+        let node = self.outline.nodes.iter().flatten().find(|node| node.name == name.as_str())?;
         node.relay_address.as_ref()?.parse().ok()
     }
 }
@@ -553,8 +561,6 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The links are reported with every third summary, so less often in a large fleet.
 const SUMMARIES_PER_LINKS: u32 = 3;
-/// How often the orchestrator is asked while nobody reads the dashboard.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a reader waits for a current document. After that, `ageMs` says how old it is.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Neighbours that are remembered, and asked for their traffic.

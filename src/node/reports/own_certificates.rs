@@ -17,7 +17,6 @@ use tradewind_platform::telemetry::connection_counters::Handshakes;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::matching::rejected::is_for_host;
 
 use crate::traffic::options::TrafficOptions;
 
@@ -74,7 +73,7 @@ impl OwnCertificates {
     /// The connections since the last call, with the hosts of these rules that lack a certificate or whose
     /// clients reject it.
     pub(crate) fn connections(&self, metrics: &RequestMetrics, routes: &Routes) -> Connections {
-        let (connections, mut names) = metrics.connection_outcomes.take();
+        let (connections, names) = metrics.connection_outcomes.take();
         let Some(certificates) = &self.for_clients else { return connections };
         let (mut failing, mut uncovered) = (Vec::new(), Vec::new());
         let host = |name: &str, rule: &RuleId, counts: Handshakes| TlsHost {
@@ -85,11 +84,6 @@ impl OwnCertificates {
             failed: counts.failed,
         };
         for route in routes.routes().filter(|it| !it.is_site() && !it.rule.hosts.is_empty()) {
-            names.retain(|name, counts| {
-                let is_own = is_for_host(&route.rule, name);
-                failing.extend(is_own.then(|| host(name, &route.id, *counts)));
-                !is_own
-            });
             for pattern in &route.rule.hosts {
                 if let HostPattern::Exact(name) = pattern
                     && uncovered.len() < MAX_NAMES
@@ -103,7 +97,12 @@ impl OwnCertificates {
                 }
             }
         }
-        names.keys().for_each(|name| metrics.connection_outcomes.forget(name));
+        for (name, counts) in names {
+            match routes.naming(&name) {
+                Some(route) => failing.push(host(&name, &route.id, counts)),
+                None => metrics.connection_outcomes.forget(&name),
+            }
+        }
         failing.sort_by_key(|host| std::cmp::Reverse(host.failed));
         let mut hosts = [failing, uncovered].concat();
         hosts.retain(|host| host.has_certificate || !certificates.are_on_demand());

@@ -23,6 +23,7 @@ use tradewind_model::reports::traffic::{
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 use tradewind_proxy::routes::active::{
@@ -106,7 +107,7 @@ pub(crate) async fn run(
     summarizer.summarize();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(summarizer.interval()) => {}
+            () = ticks::sleep(summarizer.interval()) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         let summary = Box::new(summarizer.summarize());

@@ -18,6 +18,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 use tradewind_control::wire::commit_note::add_note;
+use tradewind_control::wire::fleet::outline::Wanted;
 use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::peer::write_proto::{ForwardedResult, apply_request, read_apply};
 use tradewind_control::wire::purges::request::PurgeRequest;
@@ -253,13 +254,15 @@ impl Orchestrators {
         &self,
         channel: &mut Option<Channel>,
         selection: &Selection,
+        wanted: Wanted,
     ) -> Option<String> {
         if channel.is_none() {
             *channel = self.connect_followed().await.map(|(_, channel)| channel);
         }
         let mut client =
             FleetServiceClient::new(channel.clone()?).max_decoding_message_size(DOCUMENT_BYTES);
-        let request = self.request(GetFleetRequest::from(selection.clone()));
+        let mut request = self.request(GetFleetRequest::from(selection.clone()));
+        wanted.write(request.metadata_mut());
         match tokio::time::timeout(DOCUMENT, client.get_fleet(request)).await {
             Ok(Ok(answer)) => Some(answer.into_inner().document),
             _ => {

@@ -7,12 +7,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
 
 use super::cache_pressure::CachePressure;
 use super::limits::resident;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while the cache is empty.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest pause between sweeps. Purged entries are unusable at once, so a sweep only frees memory.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a sweep is so many times as long as the sweep, which limits it to 2 % of a core.
@@ -39,10 +42,14 @@ pub(crate) async fn run(
     }
 }
 
+async fn pause(store: &CacheStore) {
+    ticks::sleep(if store.statistics().bytes == 0 { IDLE_INTERVAL } else { POLL_INTERVAL }).await;
+}
+
 async fn sweep(store: &Arc<CacheStore>) {
     let mut due = Instant::now();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        pause(store).await;
         let began = Instant::now();
         if store.unswept().is_some_and(|size| size > URGENT_BYTES || began >= due) {
             in_background(store, CacheStore::sweep).await;
@@ -55,7 +62,7 @@ async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
     let configured = store.statistics().limit;
     let mut pressure = CachePressure::default();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        pause(store).await;
         let before = store.statistics();
         // A node that has never used its cache has nothing to give up.
         if before.bytes == 0 && before.limit == configured {
@@ -101,7 +108,7 @@ mod tests {
             assert!(store.unswept().is_some());
             let swept = async {
                 while store.unswept().is_some() {
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                    ticks::sleep(POLL_INTERVAL).await;
                 }
             };
             tokio::time::timeout(5 * MIN_PAUSE, swept).await.unwrap();

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_platform::dns;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::ticks;
 use tradewind_proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
 use tradewind_proxy::exchange::shedding;
 use tradewind_proxy::exchange::shedding::Shedding;
@@ -154,8 +155,9 @@ async fn watch(
                 );
             }
         }
+        let is_far_from_limit = used.is_some_and(|used| used.saturating_add(AMPLE_BYTES) < limit);
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = ticks::sleep(if is_far_from_limit { 2 * POLL_INTERVAL } else { POLL_INTERVAL }) => {}
             _ = last_served.changed() => return,
         }
     }
@@ -254,8 +256,10 @@ const WINDOWED: u64 = 8;
 const CACHED: u64 = 8;
 /// The memory of the cache where the system does not report its own.
 const FALLBACK_CACHE_BYTES: u64 = 256 << 20;
+/// With so much memory left, it is read half as often.
+const AMPLE_BYTES: u64 = 768 << 20;
 /// Interval between memory readings.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::timeout;
 use tradewind_engine::relays::parents::ParentHealth;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
@@ -18,6 +18,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_model::protocol::relay::{ProbeAnswer, RelayState};
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::upstream::parents::{Parent, Parents};
 use tradewind_proxy::upstream::relay_probe::{ProbeConnection, probe};
@@ -77,8 +78,7 @@ impl ParentProber {
     /// Runs until the node ends, or another process has taken over.
     pub(crate) async fn run(mut self, mut ended: watch::Receiver<bool>) {
         let (mut changes, wake) = (self.parents.changes(), self.wake.clone());
-        let mut ticks = tokio::time::interval(TICK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = ticks::interval(TICK_INTERVAL);
         loop {
             tokio::select! {
                 biased;

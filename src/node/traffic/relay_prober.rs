@@ -11,12 +11,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 use tradewind_engine::relays::detours::{DetourAnswer, DetourId, Detours};
 use tradewind_engine::relays::directory::{RelayDirectory, RelayId};
 use tradewind_engine::relays::is_revoked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::relay::ProbeAnswer;
+use tradewind_platform::ticks;
 use tradewind_proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe, probe_detour};
 use tradewind_proxy::upstream::relays::{Relay, Relaying};
 
@@ -50,8 +50,7 @@ impl RelayProber {
 
     /// Runs until the node ends, or another process has taken over.
     pub(crate) async fn run(mut self, mut ended: watch::Receiver<bool>) {
-        let mut ticks = tokio::time::interval(TICK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = ticks::interval(TICK_INTERVAL);
         loop {
             tokio::select! {
                 // First, because a process that was replaced must not report the relay as draining.

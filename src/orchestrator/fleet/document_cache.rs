@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
+use tradewind_control::wire::fleet::outline::{self, Outline};
 use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
@@ -20,6 +21,8 @@ const MIN_LIFETIME: Duration = Duration::from_millis(450);
 /// A document is kept this many times as long as it took to make: the dashboard of a very large
 /// fleet takes a twentieth of a core, and is renewed less often.
 const LIFETIME_FACTOR: u32 = 20;
+/// The same for the outline, which nobody looks at while the orchestrator runs.
+const OUTLINE_LIFETIME_FACTOR: u32 = 500;
 
 /// The last document, and what the next one is made with.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(crate) struct DocumentCache {
     last: Mutex<BTreeMap<Selection, Document>>,
     /// The listed rules: decoding them anew each second would cost more than the rest.
     rules: Mutex<Rules>,
+    /// With the time at which it expires.
+    outline: Mutex<Option<(Moment, Arc<Outline>)>>,
 }
 
 struct Document {
@@ -72,6 +77,22 @@ impl DocumentCache {
         last.retain(|_, document| now < document.expires_at);
         last.insert(selection.clone(), Document { text: text.clone(), made_at: now, expires_at });
         text
+    }
+
+    /// The last outline, or a new one from `make` if that has expired.
+    pub(crate) fn outline(
+        &self,
+        clock: Clock,
+        make: impl FnOnce(Moment) -> Outline,
+    ) -> Arc<Outline> {
+        let mut last = self.outline.locked();
+        let now = clock.now();
+        last.take_if(|(expires_at, _)| *expires_at <= now);
+        let (_, outline) = last.get_or_insert_with(|| {
+            let outline = Arc::new(make(now));
+            (now + outline::INTERVAL.min(clock.now().since(now) * OUTLINE_LIFETIME_FACTOR), outline)
+        });
+        outline.clone()
     }
 
     pub(super) fn rules(&self) -> MutexGuard<'_, Rules> {

@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::messages as words;
 use tradewind_control::wire::fleet::messages::NodePage;
+use tradewind_control::wire::fleet::outline::Wanted;
 use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
@@ -53,10 +54,15 @@ impl FleetService for Fleet {
     }
 
     async fn get_fleet(&self, request: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
+        let wanted = Wanted::read(request.metadata());
         let selection = Selection::from(request.into_inner()).checked();
         let selection = selection.map_err(|why| Status::invalid_argument(why.to_string()))?;
         let shared = self.shared.clone();
-        let make = move || fleet_document::text(&shared, Reader::Command, &selection);
+        let make = move || match wanted {
+            None => fleet_document::text(&shared, Reader::Command, &selection),
+            Some(Wanted::Cached) => fleet_document::text(&shared, Reader::Dashboard, &selection),
+            Some(Wanted::Outline(known)) => fleet_document::outline(&shared, known),
+        };
         let made = tokio::task::spawn_blocking(make).await;
         let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
         // It is JSON, and so it is UTF-8.

@@ -23,3 +23,5 @@ pub mod sites;
 pub mod source;
 pub(crate) mod steering;
 pub mod table;
+pub mod unmeasured;
+mod whole_targets;

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::ticks;
 
 use crate::routes::checks::Check;
 use crate::routes::checks::rounds::Round;
@@ -121,15 +122,18 @@ async fn follow_names(routes: Arc<Mutex<RoutesState>>, resolver: Resolver) {
         let watched = routes.locked().watched_names();
         resolver.refresh(&watched);
         drop(watched);
-        sleep(NAMES_PAUSE).await;
-        let _ = timeout(SWEEP_INTERVAL, changes.notify.notified()).await;
+        let earliest = sleep(NAMES_PAUSE);
+        tokio::select! {
+            () = ticks::sleep(SWEEP_INTERVAL) => {}
+            () = changes.notify.notified() => earliest.await,
+        }
     }
 }
 
 /// Drops the replaced versions of rules, and the failing checks, that a relay no longer needs.
 async fn sweep_relay_routes(relay_routes: Arc<RelayRoutes>) {
     loop {
-        sleep(SWEEP_INTERVAL).await;
+        ticks::sleep(SWEEP_INTERVAL).await;
         relay_routes.expire(Instant::now());
         relay_routes.failing.prune();
     }

@@ -63,6 +63,7 @@ pub struct RoutesState {
     pools: PoolState,
     names: NameState,
     targets: BTreeMap<TargetKey, Weak<TargetState>>,
+    new_targets: Vec<Weak<TargetState>>,
     policies: RecentPolicies,
     checks: Checks,
     auth_sources: Arc<AuthSources>,
@@ -90,6 +91,7 @@ impl RoutesState {
         let former = FormerRulesState::new();
         RoutesState {
             targets: BTreeMap::new(),
+            new_targets: Vec::new(),
             policies: RecentPolicies::default(),
             checks: Checks::default(),
             auth_sources: Arc::default(),
@@ -198,6 +200,7 @@ impl RoutesState {
         self.join_changed_pools();
         if self.targets.len() >= self.sweep_at {
             self.targets.retain(|_, known| known.strong_count() > 0);
+            self.new_targets.retain(|known| known.strong_count() > 0);
             self.names.sweep();
             self.pools.lists.sweep(None);
             self.sweep_at = SWEEP_MIN.max(self.targets.len() * 2);

@@ -209,6 +209,16 @@ impl<T> Table<T> {
         self.at(port).is_some_and(PortRules::takes_connections)
     }
 
+    /// A rule of any port whose `hosts` include this one, other than a site.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn naming(&self, host: &str) -> Option<&Arc<Route<T>>> {
+        let named = self.named.values().map(|rules| &**rules);
+        [&self.ordinary, &self.everywhere]
+            .into_iter()
+            .chain(named)
+            .find_map(|rules| rules.naming(self.seed, host))
+    }
+
     /// Whether any rule of this port answers requests.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn takes_requests(&self, port: Option<&str>) -> bool {

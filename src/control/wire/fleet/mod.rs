@@ -7,6 +7,7 @@
 pub mod document;
 pub mod facts;
 pub mod messages;
+pub mod outline;
 pub mod region_drain;
 pub mod selection;
 pub mod writer;

@@ -1,5 +1,6 @@
 //! Simulated nodes: the stream and the ledger of a node, and no requests.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
@@ -11,7 +12,9 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
+use tradewind_control::wire::fleet::outline::{self, Outline, Wanted};
 use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::{Position, SignedHead};
@@ -19,12 +22,18 @@ use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{FeedState, Hello, Path, Report};
+use tradewind_model::protocol::report_details::{
+    MAX_LINKS, NeighbourLink, NodeLinks, ReportDetails, TargetLink,
+};
+use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
 use tradewind_model::reports::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
 use tradewind_node::net::connect::Connector;
 use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 
 use super::statistics::quantile;
@@ -63,8 +72,9 @@ impl FollowStream {
     }
 
     /// Sends a message.
-    async fn say(&self, said: &FromNode) -> Result<(), AnyError> {
-        for message in follow_requests(said) {
+    async fn say(&self, said: &FromNode, details: &ReportDetails) -> Result<(), AnyError> {
+        for mut message in follow_requests(said) {
+            add_details(&mut message, details);
             self.said.send(message).await?;
         }
         Ok(())
@@ -154,10 +164,15 @@ impl Follower {
         let region = self.traffic.map_or(0, |sizes| self.number % sizes.regions);
         let hello = Hello { region: name(region), head: self.head, ..hello(self.number) };
         let mut stream = FollowStream::open(Connector::new(None), url, hello).await?;
+        // The task ends with the stream.
+        let mut outlines = JoinSet::new();
+        outlines.spawn(fetch_outlines(url.to_owned()));
+        let mut summaries = 0;
         let mut ticks = interval(Duration::from_secs(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut every, mut last) = (Duration::ZERO, Instant::now());
         loop {
+            let mut details = ReportDetails::default();
             let has_changed = tokio::select! {
                 message = stream.next() => match message? {
                     Some(FromOrchestrator::Welcome(welcome)) => {
@@ -185,7 +200,10 @@ impl Follower {
                     {
                         let window = std::mem::replace(&mut last, Instant::now()).elapsed();
                         let summary = summary(window, region, sizes, &mut self.rng);
-                        stream.say(&FromNode::Traffic(Box::new(summary))).await?;
+                        details.outcomes = Some(Box::new(outcomes(&summary)));
+                        summaries += 1;
+                        details.links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
+                        stream.say(&FromNode::Traffic(Box::new(summary)), &details).await?;
                     }
                     false
                 }
@@ -194,9 +212,65 @@ impl Follower {
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
             }
-            stream.say(&FromNode::Report(Box::new(report(head.head.position())))).await?;
+            stream.say(&FromNode::Report(Box::new(report(head.head.position()))), &details).await?;
         }
     }
+}
+
+/// Asks as a node without readers does, over a connection of its own.
+async fn fetch_outlines(url: String) -> Result<(), AnyError> {
+    let (endpoint, mut held) = (Endpoint::from_shared(url)?, Outline::default());
+    loop {
+        let channel = endpoint.connect_with_connector(Connector::new(None)).await?;
+        let mut request = tonic::Request::new(proto::GetFleetRequest::default());
+        Wanted::Outline(held.hashes).write(request.metadata_mut());
+        held.update(
+            &FleetServiceClient::new(channel).get_fleet(request).await?.into_inner().document,
+        );
+        // Thousands of copies would take more memory than the orchestrator has.
+        (held.changes, held.nodes) = (None, None);
+        tokio::time::sleep(outline::INTERVAL).await;
+    }
+}
+
+/// All requests have succeeded.
+fn outcomes(summary: &TrafficSummary) -> OutcomeSummary {
+    let good = |requests: Requests| Outcomes { requests: requests.answered, ..Outcomes::default() };
+    let of_rule = |traffic: &RuleTraffic| RuleOutcomes {
+        rule: traffic.rule.clone(),
+        outcomes: good(traffic.requests),
+        ended: traffic.requests.answered,
+        rejected_with: 0,
+        rejected_at: Vec::new(),
+        hedges: HedgeCounts::default(),
+    };
+    OutcomeSummary {
+        total: good(summary.total),
+        rules: summary.rules.iter().map(of_rule).collect(),
+        ..OutcomeSummary::default()
+    }
+}
+
+/// Some neighbours, and as many targets as a report can have.
+fn links() -> Arc<NodeLinks> {
+    let time = Duration::from_millis(5);
+    let neighbour = |number| NeighbourLink {
+        name: format!("follower-{number}"),
+        kind: "near".to_owned(),
+        rtt: Some(time),
+    };
+    let target = |number| TargetLink {
+        url: format!("http://127.0.1.{number}:8080"),
+        latency: time,
+        age: time,
+        source: "measured".to_owned(),
+        handicap: String::new(),
+    };
+    Arc::new(NodeLinks {
+        neighbours: (0..NEIGHBOURS).map(neighbour).collect(),
+        targets: (0..MAX_LINKS).map(target).collect(),
+        ..NodeLinks::default()
+    })
 }
 
 /// About a hundred requests a second, to a target in the region.
@@ -278,6 +352,8 @@ fn hello(number: usize) -> Hello {
 pub(super) const TARGETS: usize = 3;
 /// Rules with requests at one node in a second.
 const BUSY: usize = 10;
+const NEIGHBOURS: usize = 8;
+const SUMMARIES_PER_LINKS: u64 = 3;
 /// How long anything may take.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// A whole configuration in one message.

@@ -1,8 +1,7 @@
 //! What the state of the targets shows, for people and for peers. A host name has one row, however many
 //! replicas it has.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use tradewind_model::ids::RuleId;
@@ -16,31 +15,8 @@ use tradewind_routing::balance::prior::Prior;
 
 use super::RoutesState;
 use crate::routes::active::{ActiveRoute, ActiveRule, TargetState, Upstream};
-use crate::upstream::endpoint::Endpoint;
-
-/// Collects what was found at all replicas of a target.
-struct WholeTargets<T> {
-    replicas: BTreeMap<Arc<TargetAddress>, BTreeSet<Option<IpAddr>>>,
-    found: BTreeMap<Arc<TargetAddress>, T>,
-}
-
-impl<T> Default for WholeTargets<T> {
-    fn default() -> Self {
-        WholeTargets { replicas: BTreeMap::new(), found: BTreeMap::new() }
-    }
-}
-
-impl<T> WholeTargets<T> {
-    fn add(&mut self, at: &Endpoint, finding: T) {
-        if at.is_current() {
-            let replicas = self.replicas.entry(at.address.clone()).or_default();
-            replicas.insert(at.ip());
-            if replicas.len() >= at.replica_count() {
-                self.found.insert(at.address.clone(), finding);
-            }
-        }
-    }
-}
+use crate::routes::unmeasured::Unmeasured;
+use crate::routes::whole_targets::WholeTargets;
 
 impl RoutesState {
     /// The latency estimates of all targets, one row per address. Of several server names or replicas, that
@@ -132,12 +108,14 @@ impl RoutesState {
     }
 
     /// Targets without a recent sample of this node; in order, once per address.
-    pub fn unknown_targets(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
-        let mut unknown = WholeTargets::default();
-        for known in self.states().filter(|known| !known.cell.is_sampled(now)) {
-            unknown.add(&known.endpoint, ());
-        }
-        unknown.found.into_keys().collect()
+    pub fn unknown_targets(&self, now: Moment) -> Unmeasured {
+        let unknown = self.states().filter(|known| !known.cell.is_sampled(now));
+        Unmeasured(unknown.map(|known| Arc::downgrade(&known)).collect())
+    }
+
+    /// The targets that rules have added since the last call.
+    pub fn take_new_targets(&mut self) -> Unmeasured {
+        Unmeasured(std::mem::take(&mut self.new_targets))
     }
 
     /// Targets without recent traffic; `limit` at the most.

@@ -116,6 +116,7 @@ impl RoutesState {
             let cell = replica.as_ref().map(|_| self.cell_of_new_replica(&endpoint));
             let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
             self.targets.insert(key, Arc::downgrade(&known));
+            self.new_targets.push(Arc::downgrade(&known));
             known
         });
         known.endpoint.learned.idle_limit.state(target.idle_timeout);

@@ -128,7 +128,12 @@ fn what_peers_find_typical_is_the_mean_over_a_rules_targets_whoever_else_names_t
     bed.put("two", other);
     let now = bed.clock.now();
     let prior = |svc_ms| Prior { net_ms: 1.0, svc_ms, err: 0.0, age: Duration::ZERO };
-    let told = bed.state.unknown_targets(now).into_iter().zip([800.0, 40.0, 20.0].map(prior));
+    let told = bed
+        .state
+        .unknown_targets(now)
+        .remaining(now)
+        .into_iter()
+        .zip([800.0, 40.0, 20.0].map(prior));
     let told: BTreeMap<_, _> = told.collect();
     assert_eq!(told.len(), 3);
     assert_eq!(bed.state.import(&told, now), 3);

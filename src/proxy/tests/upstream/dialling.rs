@@ -61,7 +61,7 @@ fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
     let bed = Bed::start(forward(&[listener.local_addr().unwrap()]));
     let now = bed.clock.now();
     let prior = Prior { net_ms: 90.0, svc_ms: 5.0, err: 0.0, age: Duration::ZERO };
-    let target = bed.state.unknown_targets(now).remove(0);
+    let target = bed.state.unknown_targets(now).remaining(now).remove(0);
     assert_eq!(bed.state.import(&[(target, prior)].into(), now), 1);
     let state = Mutex::new(bed.state);
     let (_, dialer) = named(Scheme::Http, 1, &[]);

@@ -56,10 +56,18 @@ impl<T> Branch<T> {
             alternative.scheme != Some(ClientScheme::Http) && !is_solver
         };
         let serves = |bucket: &Bucket<T>| bucket.find(&|_, _| true, &is_meant, None).is_some();
-        serves(&self.any)
-            || self.rest.as_ref().is_some_and(|rest| serves(rest.regex.all()))
-            || self.prefix.values().into_iter().any(serves)
-            || self.exact.values().into_iter().any(serves)
+        self.buckets().any(serves)
+    }
+
+    pub(super) fn any_route(&self) -> Option<&Arc<Route<T>>> {
+        self.buckets().find_map(Bucket::first)
+    }
+
+    /// Those by path come last, because listing them takes longest.
+    fn buckets(&self) -> impl Iterator<Item = &Bucket<T>> {
+        let regex = self.rest.as_ref().map(|rest| rest.regex.all());
+        let by_path = [&self.prefix, &self.exact].into_iter().flat_map(Trie::values);
+        [&self.any].into_iter().chain(regex).chain(by_path)
     }
 
     fn each_bucket(

@@ -82,6 +82,13 @@ impl<T> Hosts<T> {
         found
     }
 
+    /// Any rule of the most specific pattern that has this host.
+    pub(super) fn naming(&self, seed: Seed, host: &str) -> Option<&Arc<Route<T>>> {
+        let mut ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
+        let of_suffix = || ends.find_map(|suffix| self.suffix.find(seed, suffix));
+        self.exact.find(seed, host).or_else(of_suffix)?.any_route()
+    }
+
     /// How many bytes of the host the most specific pattern with a rule for HTTPS has; 0 if there is none.
     pub(super) fn specificity(&self, seed: Seed, host: &str) -> usize {
         if self.exact.find(seed, host).is_some_and(Branch::serves_https) {

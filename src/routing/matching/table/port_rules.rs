@@ -68,6 +68,11 @@ impl<T> PortRules<T> {
         rules.find(seed, &connection, &|_, _| true, &|_| true).map(|found| found.route)
     }
 
+    pub(super) fn naming(&self, seed: Seed, host: &str) -> Option<&Arc<Route<T>>> {
+        let parts = [&self.by_server_name, &self.hosts, &self.maintenance, &self.ready];
+        parts.into_iter().find_map(|rules| rules.naming(seed, host))
+    }
+
     /// Pairs of rules that only age and id tell apart where both match.
     pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
         self.parts().into_iter().flat_map(Hosts::ties)

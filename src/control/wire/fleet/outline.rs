@@ -1,0 +1,134 @@
+//! What a node keeps of the fleet's document while nobody reads it: the changes and the list of nodes. It
+//! shows them when it has lost its orchestrator.
+//!
+//! Nodes ask by metadata of `GetFleet`. An orchestrator up to 0.4.0 ignores that and sends the whole
+//! document, which can be read as an outline, too.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+/// How often a node asks for the outline.
+pub const INTERVAL: Duration = Duration::from_secs(60);
+const CACHED: &str = "tradewind-cached";
+const OUTLINE: &str = "tradewind-outline";
+
+/// What a caller of `GetFleet` wants in place of a new document.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Wanted {
+    /// The document that dashboards share.
+    Cached,
+    /// The parts of the outline whose hashes differ from these.
+    Outline(Hashes),
+}
+
+/// Of the changes, and of the nodes.
+pub type Hashes = [u32; 2];
+
+/// A part is missing if the receiver has it already.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outline {
+    pub changes: Option<Value>,
+    pub nodes: Option<Vec<OutlinedNode>>,
+    pub hashes: Hashes,
+}
+
+/// The fields of a `NodeEntry` that rarely change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct OutlinedNode {
+    pub name: String,
+    pub region: String,
+    pub state: String,
+    pub relay_address: Option<String>,
+}
+
+impl Wanted {
+    pub fn read(metadata: &MetadataMap) -> Option<Wanted> {
+        match metadata.get(OUTLINE) {
+            Some(known) => {
+                Some(Wanted::Outline(serde_json::from_slice(known.as_bytes()).unwrap_or_default()))
+            }
+            None => metadata.contains_key(CACHED).then_some(Wanted::Cached),
+        }
+    }
+
+    pub fn write(self, metadata: &mut MetadataMap) {
+        let (key, value) = match self {
+            Wanted::Cached => (CACHED, json!(true)),
+            Wanted::Outline(known) => (OUTLINE, json!(known)),
+        };
+        if let Ok(value) = MetadataValue::try_from(value.to_string()) {
+            metadata.insert(key, value);
+        }
+    }
+}
+
+impl Outline {
+    pub fn new(changes: Value, nodes: Vec<OutlinedNode>) -> Outline {
+        let hash = |part: &Value| {
+            let [a, b, c, d, ..] = *blake3::hash(part.to_string().as_bytes()).as_bytes();
+            u32::from_le_bytes([a, b, c, d])
+        };
+        Outline {
+            hashes: [&changes, &json!(nodes)].map(hash),
+            changes: Some(changes),
+            nodes: Some(nodes),
+        }
+    }
+
+    /// What a node with these hashes lacks.
+    pub fn beyond(&self, [changes, nodes]: Hashes) -> Outline {
+        Outline {
+            changes: self.changes.as_ref().filter(|_| changes != self.hashes[0]).cloned(),
+            nodes: self.nodes.as_ref().filter(|_| nodes != self.hashes[1]).cloned(),
+            hashes: self.hashes,
+        }
+    }
+
+    /// Takes the parts that a response of `GetFleet` has.
+    pub fn update(&mut self, response: &str) {
+        let Ok(Outline { changes, nodes, hashes }) = serde_json::from_str(response) else { return };
+        *self = Outline {
+            changes: changes.or(self.changes.take()),
+            nodes: nodes.or(self.nodes.take()),
+            hashes,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_gets_only_the_parts_that_have_changed() {
+        let mut held = Outline::default();
+        for (revision, name, sent) in [
+            (1, "a", [true, true]),
+            (1, "a", [false, false]),
+            (2, "a", [true, false]),
+            (2, "b", [false, true]),
+        ] {
+            let node = OutlinedNode { name: name.to_owned(), ..OutlinedNode::default() };
+            let current = Outline::new(json!([{ "revision": revision }]), vec![node]);
+            let mut metadata = MetadataMap::new();
+            assert_eq!(Wanted::read(&metadata), None);
+            Wanted::Outline(held.hashes).write(&mut metadata);
+            let Some(Wanted::Outline(known)) = Wanted::read(&metadata) else {
+                panic!("{metadata:?}")
+            };
+            let response = current.beyond(known);
+            assert_eq!([response.changes.is_some(), response.nodes.is_some()], sent);
+            held.update(&json!(response).to_string());
+            assert_eq!(held, current);
+        }
+        held.update(
+            r#"{ "rules": [], "changes": [], "nodes": [{ "name": "old", "revision": 7 }] }"#,
+        );
+        assert_eq!((&*held.nodes.unwrap()[0].name, held.hashes), ("old", [0, 0]));
+    }
+}

@@ -1,0 +1,33 @@
+//! Joins findings about replicas into findings about their names.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tradewind_model::rule::TargetAddress;
+
+use crate::upstream::endpoint::Endpoint;
+
+/// Collects what was found at all replicas of a target.
+pub(super) struct WholeTargets<T> {
+    replicas: BTreeMap<Arc<TargetAddress>, BTreeSet<Option<IpAddr>>>,
+    pub(super) found: BTreeMap<Arc<TargetAddress>, T>,
+}
+
+impl<T> Default for WholeTargets<T> {
+    fn default() -> Self {
+        WholeTargets { replicas: BTreeMap::new(), found: BTreeMap::new() }
+    }
+}
+
+impl<T> WholeTargets<T> {
+    pub(super) fn add(&mut self, at: &Endpoint, finding: T) {
+        if at.is_current() {
+            let replicas = self.replicas.entry(at.address.clone()).or_default();
+            replicas.insert(at.ip());
+            if replicas.len() >= at.replica_count() {
+                self.found.insert(at.address.clone(), finding);
+            }
+        }
+    }
+}
