@@ -5,6 +5,8 @@
     benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
     benches/instructions.py --connect BINARY      with a new connection for each request
     benches/instructions.py --handshake BINARY    a full TLS handshake, without a request
+    benches/instructions.py --http2 BINARY        a browser's request over TLS, with the access log
+    benches/instructions.py --grpc BINARY         a call in clear text, with the access log
     benches/instructions.py --redirects BINARY    with 2,000 path expressions, beside nginx
     benches/instructions.py --filters BINARY      what each filter of a rule adds
     benches/instructions.py --keep DIR BINARY     keeps the profiles, for callgrind_annotate
@@ -34,8 +36,11 @@ import time
 import tomllib
 import urllib.request
 
+import http2_load
+
 CONNECTIONS = 64
 WARM_UP_ROUNDS, COUNTED_ROUNDS = 50, 50  # each with one request on every connection
+STREAM_ROUNDS = 200  # more, because these include the opening of their connections
 TIMEOUT_SECONDS = 120
 MAX_GROWTH = 0.03
 REPOSITORY = pathlib.Path(__file__).resolve().parent.parent
@@ -139,12 +144,13 @@ def connect(port, stack):
             for _ in range(CONNECTIONS)]
 
 
-def node(binary, more="", tls=False, redirects=()):
+def node(binary, more="", tls=False, redirects=(), log="off"):
     """Returns a function that writes a node's rules, and returns its command and readiness check."""
     own, site = more if isinstance(more, tuple) else (more, "")
 
     def prepare(folder, port, origin):
-        rules = f"id: shop\ndata:\n  targets: [{{ url: 'http://{origin}' }}]\n{own}"
+        url = origin if "://" in origin else f"http://{origin}"
+        rules = f"id: shop\ndata:\n  targets: [{{ url: '{url}' }}]\n{own}"
         if site:
             rules += f"---\nid: site\ndata:\n  site: {{}}\n{site}"
         for number, expression in enumerate(redirects):
@@ -154,7 +160,7 @@ def node(binary, more="", tls=False, redirects=()):
         peer = f"127.0.0.1:{free_port()}"
         command = [binary, "node", "--id", "counted", "--listen", f"127.0.0.1:{port}",
                    "--peer-listen", peer, "--data", folder / "node", "--rules",
-                   folder / "rules.yaml", "--access-log", "off", "--traffic-threads", "1"]
+                   folder / "rules.yaml", "--access-log", log, "--traffic-threads", "1"]
         if tls:
             write_certificate(folder)
             command += ["--listen-tls", f"127.0.0.1:{TLS_PORT}", "--certificate", folder / "site.pem"]
@@ -196,12 +202,18 @@ def total(profile):
     return int(re.search(rb"^totals: (\d+)", profile, re.M)[1])
 
 
-def each_request(prepare, name, keep, reconnects=False, handshakes=False):
+def each_request(prepare, name, keep, reconnects=False, handshakes=False, streams=None):
     """Counts one proxy. Its profile, of the counted rounds only, is copied to the folder `keep`."""
     origin, port = Origin(), free_port()
+    count = (STREAM_ROUNDS if streams else COUNTED_ROUNDS) * CONNECTIONS
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
         folder = pathlib.Path(temporary)
-        command, ready = prepare(folder, port, origin.address)
+        address = origin.address
+        if streams:
+            is_grpc = streams == "grpc"
+            address = stack.enter_context(http2_load.target(is_grpc, folder, free_port()))
+            send = functools.partial(http2_load.send, is_grpc, folder, port if is_grpc else TLS_PORT)
+        command, ready = prepare(folder, port, address)
         log = stack.enter_context(open(folder / "log", "w"))
         vgdb = f"--vgdb-prefix={folder}/vgdb"
         proxy = subprocess.Popen(
@@ -214,10 +226,15 @@ def each_request(prepare, name, keep, reconnects=False, handshakes=False):
 
         try:
             wait_until(ready, proxy)
-            clients = connect(port, stack)
-            request = ask(proxy, clients, origin, REQUEST, WARM_UP_ROUNDS)
+            if streams:
+                send(WARM_UP_ROUNDS * CONNECTIONS)
+            else:
+                clients = connect(port, stack)
+                request = ask(proxy, clients, origin, REQUEST, WARM_UP_ROUNDS)
             callgrind("instrumentation on")
-            if handshakes:
+            if streams:
+                send(count)
+            elif handshakes:
                 shake_hands(COUNTED_ROUNDS)
             elif reconnects:
                 ask_over_new_connections(proxy, port, origin, COUNTED_ROUNDS)
@@ -234,7 +251,7 @@ def each_request(prepare, name, keep, reconnects=False, handshakes=False):
     if keep:
         keep.mkdir(parents=True, exist_ok=True)
         (keep / f"callgrind.{re.sub(r'[^A-Za-z0-9]+', '-', name).strip('-')}").write_bytes(profile)
-    return total(profile) / (COUNTED_ROUNDS * CONNECTIONS)
+    return total(profile) / count
 
 
 def filters(binary, only, keep):
@@ -247,19 +264,23 @@ def filters(binary, only, keep):
             print(f"{name}: {added:+,.0f}, {100 * added / bare:+.1f} %", flush=True)
 
 
-def compare(proxies, keep, reconnects, handshakes):
+def compare(proxies, keep, reconnects=False, handshakes=False, streams=None):
     first = None
     for name, prepare in proxies:
-        each = each_request(prepare, name, keep, reconnects, handshakes)
+        each = each_request(prepare, name, keep, reconnects, handshakes, streams)
         first = first or each
         print(f"{name}: {each:,.0f} instructions a request, {each / first:.3f}", flush=True)
 
 
-def check(binary, keep):
+def node_for(binary, streams):
+    return node(binary, tls=True, log="/dev/null") if streams else node(binary)
+
+
+def check(binary, keep, streams):
     """Fails if the binary needs more instructions than the recorded figure allows."""
-    machine = platform.machine()
+    machine = platform.machine() + (f"-{streams}" if streams else "")
     recorded = tomllib.loads((REPOSITORY / RECORD).read_text()).get(machine)
-    each = round(each_request(node(binary), binary, keep))
+    each = round(each_request(node_for(binary, streams), binary, keep, streams=streams))
     how = f"write `{machine} = {each}` in {RECORD}"
     if recorded is None:
         sys.exit(f"{each:,} instructions a request, but {machine} has no recorded figure: {how}.")
@@ -278,7 +299,10 @@ def main():
     parser.add_argument("binaries", nargs="*", metavar="BINARY")
     parser.add_argument("--keep", type=pathlib.Path, metavar="DIR")
     parser.add_argument("--only", default="", metavar="REGEX", help="selects among --filters")
-    parser.add_argument("--connect", action="store_true")
+    clients = parser.add_mutually_exclusive_group()
+    clients.add_argument("--connect", action="store_true")
+    for name in ("http2", "grpc"):
+        clients.add_argument(f"--{name}", action="store_const", const=name, dest="streams")
     mode = parser.add_mutually_exclusive_group()
     for flag in ("--nginx", "--filters", "--check", "--handshake", "--redirects"):
         mode.add_argument(flag, action="store_true")
@@ -287,10 +311,15 @@ def main():
         parser.error("--filters and --check take one binary")
     if (arguments.filters or arguments.check) and arguments.connect:
         parser.error("--filters and --check use kept connections; leave out --connect")
+    if arguments.streams and (arguments.nginx or arguments.filters or arguments.handshake or arguments.redirects):
+        parser.error("--http2 and --grpc take only binaries, --keep and --check")
     if arguments.filters:
         filters(arguments.binaries[0], arguments.only, arguments.keep)
     elif arguments.check:
-        check(arguments.binaries[0], arguments.keep)
+        check(arguments.binaries[0], arguments.keep, arguments.streams)
+    elif arguments.binaries and arguments.streams:
+        nodes = [(binary, node_for(binary, arguments.streams)) for binary in arguments.binaries]
+        compare(nodes, arguments.keep, streams=arguments.streams)
     elif arguments.binaries or arguments.nginx or arguments.redirects:
         redirects = REDIRECTS if arguments.redirects else ()
         peer = ("nginx", functools.partial(nginx, redirects=redirects))

@@ -10,8 +10,8 @@ use http::{Response, StatusCode, Version, request};
 
 use crate::transport::body::BodyError;
 use crate::transport::failure::Failure;
+use crate::transport::headers::{GRPC_STATUS, grpc_status};
 
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// `grpc-timeout` has at most eight digits.
@@ -124,7 +124,7 @@ pub(crate) fn status_of_head(status: StatusCode, headers: &HeaderMap) -> Option<
 
 /// The value of `grpc-status` in a head or in trailers.
 pub(crate) fn stated_status(fields: &HeaderMap) -> Option<u16> {
-    fields.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()
+    grpc_status(fields)?.to_str().ok()?.parse().ok()
 }
 
 /// The gRPC status for a failure.

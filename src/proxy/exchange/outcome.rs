@@ -98,7 +98,7 @@ fn shortfall(record: &RequestRecord, method: &Method) -> Option<Symptom> {
 /// By the gRPC status in a head or in trailers. Codes that the caller may have caused are refusals,
 /// such as its own deadline or an unknown method.
 pub(crate) fn of_grpc_status(fields: &HeaderMap) -> RequestOutcome {
-    match fields.get("grpc-status").map(|status| status.as_bytes()) {
+    match headers::grpc_status(fields).map(|status| status.as_bytes()) {
         None | Some(b"0") => RequestOutcome::Good,
         Some(b"14") => RequestOutcome::Failed(Fault::Unavailable { retry_after: None }),
         // UNKNOWN, INTERNAL and DATA_LOSS.

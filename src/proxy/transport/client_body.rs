@@ -19,8 +19,8 @@ pub(crate) enum ClientBody {
     Http2(ReceivedStream),
     /// Boxed, so that the others need no room for it.
     Http3(Box<Upload>),
-    /// An HTTP/3 request that ended with its head. It can still receive interim responses.
-    Http3Empty(Rc<Interim>),
+    /// A request over HTTP/2 or HTTP/3 that ended with its head. It can still receive interim responses.
+    EmptyStream(Rc<Interim>),
 }
 
 impl ClientBody {
@@ -30,7 +30,7 @@ impl ClientBody {
             ClientBody::Empty | ClientBody::Http1(_) => None,
             ClientBody::Http2(stream) => Some(stream.interim.clone()),
             ClientBody::Http3(upload) => Some(upload.interim.clone()),
-            ClientBody::Http3Empty(interim) => Some(interim.clone()),
+            ClientBody::EmptyStream(interim) => Some(interim.clone()),
         }
     }
 }
@@ -44,7 +44,7 @@ impl Body for ClientBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         match self.get_mut() {
-            ClientBody::Empty | ClientBody::Http3Empty(_) => Poll::Ready(None),
+            ClientBody::Empty | ClientBody::EmptyStream(_) => Poll::Ready(None),
             ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(ExchangeError::Hyper),
             ClientBody::Http2(stream) => stream.poll_frame(cx),
             ClientBody::Http3(upload) => upload.poll_frame(cx),
@@ -53,7 +53,7 @@ impl Body for ClientBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            ClientBody::Empty | ClientBody::Http3Empty(_) => true,
+            ClientBody::Empty | ClientBody::EmptyStream(_) => true,
             ClientBody::Http1(body) => body.is_end_stream(),
             ClientBody::Http2(stream) => stream.is_end_stream(),
             ClientBody::Http3(upload) => upload.is_end_stream(),
@@ -62,7 +62,7 @@ impl Body for ClientBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            ClientBody::Empty | ClientBody::Http3Empty(_) => SizeHint::with_exact(0),
+            ClientBody::Empty | ClientBody::EmptyStream(_) => SizeHint::with_exact(0),
             ClientBody::Http1(body) => body.size_hint(),
             ClientBody::Http2(stream) => stream.size_hint(),
             ClientBody::Http3(upload) => upload.size_hint(),

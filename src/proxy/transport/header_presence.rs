@@ -40,9 +40,7 @@ impl HeaderPresence {
     /// The fields of a request. Joins a cookie that was split over HTTP/2.
     pub(crate) fn of_request(parts: &mut request::Parts) -> HeaderPresence {
         let presence = HeaderPresence::of(&parts.headers);
-        let may_be_split = presence.cookie && parts.version >= Version::HTTP_2;
-        // A malformed request is refused later.
-        if may_be_split && !headers::have_surrounding_whitespace(&parts.headers) {
+        if presence.cookie && parts.version >= Version::HTTP_2 {
             headers::join_cookies(&mut parts.headers);
         }
         presence

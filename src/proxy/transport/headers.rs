@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
 use http::header::{
-    ALT_SVC, CONNECTION, CONTENT_LENGTH, COOKIE, DATE, FORWARDED, HOST, HeaderMap, HeaderName,
-    HeaderValue, RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
+    ALT_SVC, CONNECTION, CONTENT_LENGTH, COOKIE, DATE, Entry, FORWARDED, HOST, HeaderMap,
+    HeaderName, HeaderValue, RETRY_AFTER, TRAILER, TRANSFER_ENCODING, VIA,
 };
 use tradewind_rules::filters::header_removal::remove_matching;
 use tradewind_rules::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
@@ -20,6 +20,7 @@ use crate::transport::relay_headers::is_between_nodes;
 
 /// See RFC 8586.
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 /// See RFC 9209.
 pub(crate) const PROXY_STATUS: HeaderName = HeaderName::from_static("proxy-status");
 /// The id of a request through all its hops.
@@ -32,6 +33,7 @@ pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwa
 pub(crate) const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// Whether a field is hop-by-hop.
+#[inline]
 pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
     // The compiler compares lengths first, which is faster than comparing each name.
     matches!(
@@ -53,6 +55,7 @@ pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
 /// path of the request.
 ///
 /// This includes every spelling that a target may take for such a field.
+#[inline]
 fn is_replaced(name: &HeaderName) -> bool {
     let name = name.as_str();
     match name.as_bytes()[0] {
@@ -104,6 +107,11 @@ fn is_for_heads(name: &HeaderName) -> bool {
             | "expect"
     );
     described || is_replaced(name)
+}
+
+/// The status of a gRPC call. Comparing the few names of its head or trailers costs less than a hash.
+pub(crate) fn grpc_status(fields: &HeaderMap) -> Option<&HeaderValue> {
+    fields.iter().find_map(|(name, value)| (*name == GRPC_STATUS).then_some(value))
 }
 
 /// Whether a list field contains this token.
@@ -193,7 +201,6 @@ impl Fields for HeaderMap {
 impl Fields for Vec<u8> {
     fn add(&mut self, name: &HeaderName, value: &HeaderValue) {
         let (name, value) = (name.as_str().as_bytes(), value.as_bytes());
-        self.reserve(name.len() + value.len() + 4);
         self.extend_from_slice(name);
         self.extend_from_slice(b": ");
         self.extend_from_slice(value);
@@ -250,22 +257,37 @@ pub(crate) fn for_target(
 
 /// Joins a cookie that was split into several fields (RFC 9113, section 8.2.3).
 pub(crate) fn join_cookies(headers: &mut HeaderMap) {
-    if headers.get_all(COOKIE).iter().nth(1).is_none() {
+    if headers.len() == headers.keys_len() {
         return;
     }
-    let crumbs: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    let Entry::Occupied(mut crumbs) = headers.entry(COOKIE) else { return };
+    // A malformed request is refused later.
+    if crumbs.iter().any(has_surrounding_whitespace) {
+        return;
+    }
+    let mut whole =
+        Vec::with_capacity(crumbs.iter().map(|crumb| crumb.len() + 2).sum::<usize>() - 2);
+    for (index, crumb) in crumbs.iter().enumerate() {
+        if index > 0 {
+            whole.extend_from_slice(b"; ");
+        }
+        whole.extend_from_slice(crumb.as_bytes());
+    }
     // Parts of valid values make a valid value.
-    if let Ok(whole) = HeaderValue::from_bytes(&crumbs.join(&b"; "[..])) {
-        headers.insert(COOKIE, whole);
+    if let Ok(whole) = HeaderValue::try_from(whole) {
+        crumbs.insert(whole);
     }
 }
 
 /// Whether a value begins or ends with whitespace. That is malformed in HTTP/2 (RFC 9113, section
 /// 8.2.1), and in HTTP/1.1 the whitespace would not belong to the value.
 pub(crate) fn have_surrounding_whitespace(fields: &HeaderMap) -> bool {
-    let is_blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
-    let mut values = fields.values().map(HeaderValue::as_bytes);
-    values.any(|value| is_blank(value.first()) || is_blank(value.last()))
+    fields.values().any(has_surrounding_whitespace)
+}
+
+#[inline]
+fn has_surrounding_whitespace(value: &HeaderValue) -> bool {
+    matches!(value.as_bytes(), [b' ' | b'\t', ..] | [.., b' ' | b'\t'])
 }
 
 /// Removes such whitespace, as a parser of HTTP/1.1 does. gRPC servers leave it in their error messages.

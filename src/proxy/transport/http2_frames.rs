@@ -44,6 +44,12 @@ impl FrameScanner {
         let skipped = (bytes.len() - *at).min(self.skip as usize);
         self.skip -= skipped as u32;
         *at += skipped;
+        // Nearly always the head is in one piece.
+        if let (0, Some(head)) = (self.head_bytes, bytes[*at..].first_chunk::<HEAD>()) {
+            self.head[..HEAD].copy_from_slice(head);
+            self.head_bytes = HEAD;
+            *at += HEAD;
+        }
         while self.head_bytes < self.head_length() {
             let read = (bytes.len() - *at).min(self.head_length() - self.head_bytes);
             if read == 0 {

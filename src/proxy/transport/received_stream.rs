@@ -71,9 +71,8 @@ impl ReceivedStream {
         head: &HeaderMap,
         interim: Rc<Interim>,
     ) -> ReceivedStream {
-        let bodiless = stream.is_end_stream();
-        let left = if bodiless { Some(0) } else { headers::content_length(head) };
-        let is_expected = !bodiless && headers::lists(head, &EXPECT, "100-continue");
+        let left = headers::content_length(head);
+        let is_expected = headers::lists(head, &EXPECT, "100-continue");
         ReceivedStream { stream, left, has_data: true, is_expected, interim }
     }
 
@@ -105,7 +104,8 @@ impl ReceivedStream {
     }
 
     pub(super) fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        // Asking h2 takes a lock.
+        self.left.is_none_or(|left| left == 0) && self.stream.is_end_stream()
     }
 
     pub(super) fn size_hint(&self) -> SizeHint {

@@ -39,18 +39,20 @@ pub(super) fn serve(
     mut respond: SendResponse<Bytes>,
     flow_control: &Rc<FlowControl>,
     mut open: OpenStream,
-) -> impl Future<Output = ()> + use<> {
+) -> Pin<Box<impl Future<Output = ()> + use<>>> {
     let (parts, stream) = request.into_parts();
     let length = || headers::content_length(&parts.headers);
-    let stream = StreamReceiver::new(stream, flow_control, length);
     let interim = Rc::<Interim>::default();
     let mut upload = None;
     // A stream that may become a tunnel has no request body.
     let (body, from_client) = if parts.method == Method::CONNECT {
-        (ClientBody::Empty, Some(stream))
+        (ClientBody::Empty, Some(StreamReceiver::new(stream, flow_control, length)))
+    } else if stream.is_end_stream() {
+        (ClientBody::EmptyStream(interim.clone()), None)
     } else {
+        let stream = StreamReceiver::new(stream, flow_control, length);
         // Another node copes with a stopped stream, and its bytes would cross regions in vain.
-        let stream = if stream.is_end_stream() || service.client.node().is_some() {
+        let stream = if service.client.node().is_some() {
             Lent::for_good(stream)
         } else {
             let (stream, returned) = Lent::new(stream);
@@ -63,7 +65,8 @@ pub(super) fn serve(
     // Another node has to see that a body broke off.
     let is_call = grpc::is_call(&parts) && service.client.node().is_none();
     let answer = service.answer(parts, body);
-    async move {
+    // Boxed, because Tokio copies a task's future several times.
+    Box::pin(async move {
         let response = {
             let mut answer = pin!(answer);
             poll_fn(|cx| {
@@ -99,14 +102,14 @@ pub(super) fn serve(
             (body, _) => {
                 let status = head.status();
                 let sending = pin!(send(&mut respond, head, body, is_call, &open));
-                match upload {
+                match upload.and_then(Upload::unless_read) {
                     None => _ = sending.await,
-                    // Boxed, as most requests have no body.
+                    // Boxed, as most bodies have been read by now.
                     Some(upload) => Box::pin(upload.respond(status, sending)).await,
                 }
             }
         }
-    }
+    })
 }
 
 /// Sends the head of a response; resets the stream where h2 refuses it.
@@ -140,9 +143,10 @@ async fn send(
         return true;
     }
     loop {
-        let frame = poll_fn(|cx| match to.poll_reset(cx) {
-            Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Ok),
-            Poll::Ready(_) => Poll::Ready(Err(())),
+        // A frame that is ready needs no check for a reset, because sending it fails then.
+        let frame = poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
+            Poll::Pending => to.poll_reset(cx).map(|_| Err(())),
+            Poll::Ready(frame) => Poll::Ready(Ok(frame)),
         });
         let Ok(frame) = frame.await else { return false };
         let frame = match frame {

@@ -10,7 +10,7 @@ use crate::exchange::bounds::Bounds;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::flow_control::window::BASE_WINDOW;
 use crate::transport::headers;
-use crate::transport::lent::Returned;
+use crate::transport::lent::{Lent, Returned};
 
 /// How long an upload is discarded after its response. curl needs only the time to read the status,
 /// and Chromium shows the response when the stream is stopped.
@@ -34,6 +34,15 @@ impl Upload {
         let is_large = headers::content_length(head).is_some_and(|it| it > BASE_WINDOW.into());
         let exceeds_window = is_large && !head.contains_key(EXPECT);
         Upload { stream, exceeds_window, lingering: bounds.lingering }
+    }
+
+    /// None if the whole body has been read, as it usually has when the response begins.
+    pub(super) fn unless_read(mut self) -> Option<Upload> {
+        match self.stream.try_recv() {
+            Ok(stream) if stream.is_end_stream() => None,
+            Ok(stream) => Some(Upload { stream: Lent::new(stream).1, ..self }),
+            Err(_) => Some(self),
+        }
     }
 
     /// Sends a response with this status, and discards what no target reads of the upload.

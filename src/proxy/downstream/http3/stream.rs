@@ -163,7 +163,7 @@ async fn take_body(
     if first.is_none() && from.has_ended() {
         let announced = headers::content_length(&parts.headers);
         return if announced.unwrap_or(0) == 0 {
-            Ok((ClientBody::Http3Empty(interim.clone()), Rest::Nothing))
+            Ok((ClientBody::EmptyStream(interim.clone()), Rest::Nothing))
         } else {
             Err(())
         };

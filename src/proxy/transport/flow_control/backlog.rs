@@ -4,7 +4,7 @@
 //! full of small messages would take many times its size. So a connection that receives many small
 //! frames moves them out of h2, and joins them here. Other streams pass straight through.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
 
@@ -40,12 +40,14 @@ pub(crate) struct Backlog<S: Source> {
     end: Option<Box<S::End>>,
     /// h2 wakes only the task that has polled last.
     reader: Waker,
+    /// Remembered, because asking h2 takes a lock.
+    has_ended: Cell<bool>,
 }
 
 impl<S: Source> Backlog<S> {
     pub(super) fn new(source: S) -> Backlog<S> {
         let (pieces, joined, reader) = (VecDeque::new(), BytesMut::new(), Waker::noop().clone());
-        Backlog { source, pieces, joined, bytes: 0, end: None, reader }
+        Backlog { source, pieces, joined, bytes: 0, end: None, reader, has_ended: Cell::new(false) }
     }
 
     /// The bytes that the source no longer has.
@@ -92,7 +94,9 @@ impl<S: Source> Source for Backlog<S> {
     }
 
     fn has_ended(&self) -> bool {
-        self.bytes == 0 && self.end.is_none() && self.source.has_ended()
+        let is_drained = self.bytes == 0 && self.end.is_none();
+        self.has_ended.update(|had_ended| had_ended || is_drained && self.source.has_ended());
+        self.has_ended.get()
     }
 }
 

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::header::{HeaderMap, TE};
+use http::header::HeaderMap;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -264,12 +264,12 @@ impl Exchange {
             }
             let (mut parts, body) = response.into_parts();
             headers::trim_values(&mut parts.headers);
+            let presence = HeaderPresence::of(&parts.headers);
             // TE is only allowed in requests (RFC 9113, section 8.2.2).
-            if parts.headers.contains_key(TE) {
+            if presence.te {
                 return Poll::Ready(Err(ExchangeError::Message));
             }
             self.body = Some(Received(self.window.backlog(body)));
-            let presence = HeaderPresence::of(&parts.headers);
             let head = Response::from_parts(parts, presence);
             if !self.lacks_end() {
                 return Poll::Ready(Ok(head));

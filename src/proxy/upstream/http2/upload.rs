@@ -266,7 +266,8 @@ impl<F: Future<Output = ()> + 'static> Executor<F> for Tasks {
             self.0.connection.get_or_init(|| task.abort_handle());
             return;
         }
-        let task = spawn_local(task);
+        // Boxed, because Tokio copies a task's future several times.
+        let task = spawn_local(Box::pin(task));
         if let Some(upload) = self.0.next.take() {
             upload.task.replace(Some(task));
             if upload.cancelled.get() {
