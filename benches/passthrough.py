@@ -73,6 +73,8 @@ def transfer(pid: int, port: int, target: socket.socket, is_upload: bool) -> flo
         length = client.send(hello.read())
         with target.accept()[0] as server:
             server.recv(length, socket.MSG_WAITALL)
+            # A node carries no further bytes until the target has answered the hello.
+            client.recv(server.send(b"\x16"))
             sender, receiver = (client, server) if is_upload else (server, client)
             before, space = cpu_seconds(pid), bytearray(BLOCK)
             pool.map(sender.sendall, [BLOCK] * BLOCKS)

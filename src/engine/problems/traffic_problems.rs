@@ -71,9 +71,16 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
 
 /// Nodes at which clients do not get as far as a request.
 fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
-    let what = "connections are closed at once, because --max-connections or the limit of open files is reached";
+    let what = "connections are closed at once, because --max-connections or the limit of open files is reached, \
+        or the CPU cannot keep up with TLS handshakes";
     let full = |node: &NodeWatch| node.refused_connections.incident(second);
-    let full = of_nodes(traffic, full, "node_full", what, "raise these limits, or add capacity");
+    let full = of_nodes(
+        traffic,
+        full,
+        "node_full",
+        what,
+        "raise these limits, or add capacity; the node's log names the cause",
+    );
     let failing = ConnectionFault::ALL.into_iter().filter_map(move |fault| {
         let incident = |node: &NodeWatch| {
             let incident = node.unusable.incident(second).filter(|_| node.fault == Some(fault));

@@ -24,6 +24,7 @@ words! {
         TotalTimeout = "total_timeout",
         Revoked = "revoked",
         MaxConnections = "max_connections",
+        HandshakeQueue = "handshake_queue",
         Overloaded = "overloaded",
         Memory = "memory",
         Buffering = "buffering",
@@ -55,6 +56,9 @@ impl Cut {
             Cut::MaxConnections => {
                 "refused a connection at --max-connections or the limit of open files"
             }
+            Cut::HandshakeQueue => {
+                "refused a connection, because the CPU cannot keep up with TLS handshakes"
+            }
             Cut::Overloaded => "refused a request at --max-requests or --max-memory",
             Cut::Memory => "ended the longest-stalled transfer to stay within --max-memory",
             Cut::Buffering => "stopped buffering a request body at an eighth of --max-memory",
@@ -78,6 +82,7 @@ impl Cuts {
         match cut {
             Cut::KeepAlive => tracing::debug!(reason, total, detail, "{text}"),
             Cut::MaxConnections
+            | Cut::HandshakeQueue
             | Cut::Overloaded
             | Cut::Memory
             | Cut::Buffering

@@ -10,9 +10,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
 use crate::transport::activity::Activity;
+use crate::transport::tunnel_copy::TunnelEnd;
 
 /// A connection to which bytes can be returned after they were read.
 pub(crate) struct ClientStream<T> {
@@ -128,6 +130,21 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
+
+impl<T: TunnelEnd> TunnelEnd for ClientStream<T> {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        self.inner.plain_socket().filter(|_| self.unread.is_empty())
+    }
+
+    fn check_splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let sent = self.inner.check_splice(cx, sent);
+        self.record(sent)
     }
 }
 

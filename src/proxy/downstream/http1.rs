@@ -36,11 +36,12 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
 use crate::transport::reused_timer::Timer;
+use crate::transport::tunnel_copy::TunnelEnd;
 
 /// Serves requests until the connection ends; a connection that speaks HTTP/2 is served as such.
 pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch::Receiver<Phase>)
 where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    T: TunnelEnd + 'static,
 {
     let bounds = &service.pipeline.worker.bounds;
     let mut drain = pin!(DrainSignal::with_hand_over_grace(phase.clone(), bounds.hand_over_grace));
@@ -73,7 +74,7 @@ where
 /// Takes a step after which the connection carries no more HTTP/1.1.
 async fn finish<T>(last: Next<T>, service: ConnectionService, phase: watch::Receiver<Phase>)
 where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    T: TunnelEnd + 'static,
 {
     match last {
         Next::Http2(stream) => {
@@ -121,7 +122,7 @@ async fn serve_requests<T>(
     state: &mut State,
 ) -> Next<T>
 where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
+    T: TunnelEnd + 'static,
 {
     let client = &service.client;
     let waiting = WaitingRequest::new(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
@@ -179,7 +180,7 @@ where
         let parts = serving.into_parts();
         let mut stream = parts.io.into_inner().into_inner();
         stream.set_shuts_down(true);
-        Box::pin(tunnel.carry(stream, parts.read_buf)).await;
+        Box::pin(async move { tunnel.carry(&mut stream, parts.read_buf).await }).await;
         return Next::Close;
     }
     let complete = Pin::new(&mut serving).await.is_ok();

@@ -14,6 +14,7 @@ use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::stall::Stall;
+use crate::transport::tunnel_copy::TunnelEnd;
 
 /// What a client reads from.
 pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {
@@ -95,6 +96,20 @@ impl<T: ClientIo> StallGuard<T> {
             self.has_failed = true;
         }
         Poll::Ready(Err(ErrorKind::TimedOut.into()))
+    }
+}
+
+impl<T: ClientIo> TunnelEnd for StallGuard<T> {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        self.inner.socket()
+    }
+
+    fn check_splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        self.check_write(cx, sent)
     }
 }
 

@@ -44,7 +44,7 @@ use crate::upstream::relays::Relay;
 
 /// The record of a running request.
 pub(crate) struct RequestRecorder {
-    worker: Rc<Worker>,
+    pub(super) worker: Rc<Worker>,
     pub(crate) activity: Rc<Activity>,
     pub(crate) begun: Instant,
     /// As the client sent it.

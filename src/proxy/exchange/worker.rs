@@ -19,6 +19,7 @@ use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
 use crate::routes::readiness_state::Readiness;
 use crate::routes::sites::Routes;
+use crate::transport::handshake_queue::HandshakeQueue;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::write_batch::WriteBatch;
 use crate::upstream::pool::Pool;
@@ -36,6 +37,7 @@ pub(crate) struct Worker {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) pool: Rc<Pool>,
     pub(crate) pipes: Rc<Pipes>,
+    pub(crate) handshakes: Rc<HandshakeQueue>,
     pub(crate) write_batch: WriteBatch,
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,

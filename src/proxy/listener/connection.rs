@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -23,7 +23,7 @@ use crate::downstream::splicing_stream::SplicingStream;
 use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::{http1, http2};
 use crate::exchange::client::{Client, Gateway};
-use crate::listener::handshake::{Handshake, Port, Secured, fault, handshake};
+use crate::listener::handshake::{Handshake, Port, Secured, fault, handshake, note_refusal};
 use crate::listener::hello::HANDSHAKE_RECORD;
 use crate::listener::{detours, passthrough, proxy_protocol, relay_probes};
 use crate::phases::auth::CertificateWatch;
@@ -98,7 +98,11 @@ pub(crate) async fn serve(
         http1::serve(stream, ConnectionService { pipeline, client }, phase).await;
     } else {
         let stream = StallGuard::new(stream, client.activity.clone());
-        Box::pin(serve_tls(stream, client, &port, is_only_for_nodes, pipeline, phase)).await;
+        let serving =
+            Box::pin(begin_tls(stream, client, &port, is_only_for_nodes, pipeline, phase)).await;
+        if let Some(serving) = serving {
+            serving.await;
+        }
     }
 }
 
@@ -117,44 +121,46 @@ fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) 
     cuts::note_client(Cut::Handshake, address, "no PROXY header");
 }
 
-/// Serves a connection over TLS; closes it where the handshake fails or takes too long.
-async fn serve_tls(
+/// Returns what serves a connection after its handshake, and takes no more memory than that kind of
+/// connection needs. Closes the connection where the handshake fails or takes too long.
+async fn begin_tls(
     stream: StallGuard<TcpStream>,
     plain: Rc<Client>,
     port: &Port,
     is_only_for_nodes: bool,
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
-) {
-    let (address, gateway) = (plain.address(), plain.gateway());
-    let metrics = pipeline.worker.metrics.clone();
+) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
+    let (address, metrics) = (plain.address(), &pipeline.worker.metrics);
     let outcomes = &metrics.connection_outcomes;
     let handshake = handshake(stream, port, is_only_for_nodes, &pipeline.worker);
-    let secured = match timeout(pipeline.worker.bounds.handshake, handshake)
-        .await
-        .unwrap_or_else(|late| Err(late.into()))
-    {
-        Ok(Handshake::Secured(secured)) => secured,
-        Ok(Handshake::MissingProxyHeader) => return note_missing_header(&pipeline, address, false),
+    let handshake = timeout(pipeline.worker.bounds.handshake, handshake).await;
+    match handshake.unwrap_or_else(|late| Err(late.into())) {
+        Ok(Handshake::Secured(secured)) => {
+            outcomes.usable();
+            return Some(Box::pin(serve_secured(secured, plain, pipeline, phase)));
+        }
         Ok(Handshake::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
             // The reset of a node that has given up may have been lost with its link.
             tcp::enable_quick_keep_alive(&stream.get_ref().0.inner);
             let client = Client::of_node(address, node).succeeding(&plain);
             let service = ConnectionService { pipeline, client };
-            return Box::pin(serve_node(stream, service, own, phase)).await;
+            return Some(Box::pin(serve_node(stream, service, own, phase)));
         }
         Ok(Handshake::Passed(stream, name, hello)) => {
             outcomes.usable();
-            return Box::pin(passthrough::serve_tls(stream, &plain, &name, hello, &pipeline)).await;
+            return Some(Box::pin(passthrough::serve_tls(stream, plain, name, hello, pipeline)));
         }
+        Ok(Handshake::MissingProxyHeader) => note_missing_header(&pipeline, address, false),
+        Ok(Handshake::Shed) => note_refusal(&pipeline.worker, Cut::HandshakeQueue),
         Ok(Handshake::PlainHttp(mut stream)) => {
             metrics.failed_handshakes.fetch_add(1, Relaxed);
             outcomes.failed(ConnectionFault::PlainHttp);
             let lingering = pipeline.worker.bounds.lingering;
             let service = ConnectionService { pipeline, client: plain };
             service.refuse(&mut stream, PLAIN_HTTP).await;
-            return linger(stream, lingering).await;
+            linger(stream, lingering).await;
         }
         Err(error) => {
             metrics.failed_handshakes.fetch_add(1, Relaxed);
@@ -165,10 +171,19 @@ async fn serve_tls(
                 }
                 cuts::note_client(Cut::Handshake, address, error);
             }
-            return;
         }
-    };
-    outcomes.usable();
+    }
+    None
+}
+
+async fn serve_secured(
+    secured: Secured,
+    plain: Rc<Client>,
+    pipeline: Rc<Pipeline>,
+    phase: watch::Receiver<Phase>,
+) {
+    let (address, gateway) = (plain.address(), plain.gateway());
+    let metrics = pipeline.worker.metrics.clone();
     let Secured { stream, identity, chain, is_tcp } = secured;
     // Some clients compare the names in a certificate only after the handshake, and then leave.
     let name = stream.get_ref().1.server_name();
@@ -183,7 +198,7 @@ async fn serve_tls(
         serve_http(stream, ConnectionService { pipeline, client }, phase).await;
     }
     if let Some(name) = doubtful {
-        outcomes.handshake(&name, activity.was_used());
+        metrics.connection_outcomes.handshake(&name, activity.was_used());
     }
 }
 

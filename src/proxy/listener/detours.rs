@@ -13,16 +13,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tradewind_model::lock::Locked;
 
 use crate::downstream::drain::Phase;
-use crate::exchange::body::tunnel::copy;
 use crate::exchange::worker::Worker;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
+use crate::transport::tunnel_copy::{SharedEnd, TunnelEnd, copy};
 use crate::upstream::remote::Remote;
 use crate::upstream::silence::Watched;
 use crate::upstream::stream::Stream;
@@ -46,7 +46,7 @@ struct Permit<'a> {
 
 /// Serves a node that asks for a tunnel. Closing the connection refuses it.
 pub(super) async fn carry(
-    mut near: impl AsyncRead + AsyncWrite + Unpin,
+    mut near: impl TunnelEnd,
     node: &NodePeer,
     worker: &Worker,
     mut phase: watch::Receiver<Phase>,
@@ -69,11 +69,10 @@ pub(super) async fn carry(
         return;
     }
     let (moved, has_half_closed) = (Cell::new(Instant::now()), Notify::new());
-    let ((near_in, near_out), (far_in, far_out)) =
-        (tokio::io::split(near), tokio::io::split(&mut far));
+    let (near_end, far_end) = (SharedEnd::new(&mut near), SharedEnd::new(&mut far));
     let both = async {
-        let up = pass(near_in, far_out, (&moved, &has_half_closed), worker);
-        tokio::try_join!(up, pass(far_in, near_out, (&moved, &has_half_closed), worker))
+        let up = pass(&near_end, &far_end, (&moved, &has_half_closed), worker);
+        tokio::try_join!(up, pass(&far_end, &near_end, (&moved, &has_half_closed), worker))
     };
     let ending = async {
         let mut silence = LAST_SILENCE;
@@ -131,13 +130,15 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
 
 /// Copies one direction, and passes its end on.
 async fn pass(
-    from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
+    from: &SharedEnd<'_>,
+    to: &SharedEnd<'_>,
     (moved, has_half_closed): (&Cell<Instant>, &Notify),
     worker: &Worker,
 ) -> Result<(), ()> {
     let count = |bytes: usize| _ = worker.metrics.detour_bytes.fetch_add(bytes as u64, Relaxed);
-    copy(Bytes::new(), from, &mut to, (moved, &Cell::default()), count).await.map_err(drop)?;
+    copy(Bytes::new(), (from, to), &worker.pipes, (moved, &Cell::default()), count)
+        .await
+        .map_err(drop)?;
     has_half_closed.notify_one();
     to.shutdown().await.map_err(drop)
 }

@@ -2,9 +2,13 @@
 //! name selects the certificate and decides whether the client is asked for its own, or is passed through.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, Waker};
 
 use rustls::ServerConfig;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
@@ -17,6 +21,7 @@ use crate::exchange::client_chain::ClientChain;
 use crate::exchange::worker::Worker;
 use crate::listener::hello::{Hello, server_name};
 use crate::routes::sites::Routes;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS, server_config};
 
 type Stream = StallGuard<TcpStream>;
@@ -46,6 +51,8 @@ pub(super) enum Handshake {
     PlainHttp(Stream),
     /// By a client that lacks the PROXY header, which only nodes may omit.
     MissingProxyHeader,
+    /// While too many other handshakes were waiting.
+    Shed,
 }
 
 /// A client with which this node has completed the handshake.
@@ -133,7 +140,9 @@ async fn with_client(
     };
     let Terms { config, asks, is_tcp } =
         terms(&worker.routes.load(), port.name, &identity).map_err(io::Error::other)?;
-    let stream = hello.into_stream(config).await;
+    let sign = || (!has_left(&hello.io.inner)).then(|| hello.into_stream(config));
+    let Some(signed) = worker.handshakes.run(sign).await else { return Ok(Handshake::Shed) };
+    let stream = signed.ok_or(io::ErrorKind::UnexpectedEof)?.await;
     if let Some(name) = name.as_ref().filter(|_| has_certificate) {
         match (&stream, identity.suits(Some(name))) {
             (Ok(_), true) => outcomes.handshake(name, true),
@@ -147,6 +156,22 @@ async fn with_client(
     let chain =
         asks.then(|| ClientChain::new(stream.get_ref().1.peer_certificates().unwrap_or_default()));
     Ok(Handshake::Secured(Secured { stream, identity, chain, is_tcp }))
+}
+
+/// It takes no system call, because the runtime has seen the end of the connection.
+fn has_left(socket: &TcpStream) -> bool {
+    let state =
+        pin!(socket.ready(Interest::READABLE)).poll(&mut Context::from_waker(Waker::noop()));
+    matches!(state, Poll::Ready(Ok(state)) if state.is_read_closed())
+}
+
+/// Counts a connection that is closed for lack of capacity.
+pub(super) fn note_refusal(worker: &Worker, reason: Cut) {
+    if reason == Cut::MaxConnections {
+        worker.metrics.refused_connections.fetch_add(1, Relaxed);
+    }
+    worker.metrics.connection_outcomes.refused();
+    cuts::note(reason);
 }
 
 /// Whether a port that routes connections by their server name has nothing for this one. The connection is

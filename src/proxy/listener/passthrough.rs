@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
@@ -15,24 +15,25 @@ use crate::listener::hello::{HELLO_MAX, handshake_length};
 use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::proxy_header;
+use crate::transport::tunnel_copy::TunnelEnd;
 
 type Socket = StallGuard<TcpStream>;
 
 /// Carries TLS to a target until either side ends it, or closes the connection at once.
 pub(super) async fn serve_tls(
     mut stream: Socket,
-    plain: &Client,
-    name: &str,
+    plain: Rc<Client>,
+    name: String,
     mut hello: Vec<u8>,
-    pipeline: &Pipeline,
+    pipeline: Rc<Pipeline>,
 ) {
-    let Some(header) = proxy_header(&stream.inner, plain) else { return };
+    let Some(header) = proxy_header(&stream.inner, &plain) else { return };
     // Several targets may get the hello, but early data (RFC 8446, section 2.3) must reach only one.
     let mut early = hello.split_off(handshake_length(&hello));
     let announced = move |settings: &Passthrough| [header(settings), hello].concat().into();
     let tunnel = tokio::select! {
         biased;
-        tunnel = pipeline.pass(passed(plain), Some(name), Carried::Tls, announced) => tunnel,
+        tunnel = Box::pin(pipeline.pass(passed(&plain), Some(&name), Carried::Tls, announced)) => tunnel,
         () = read_until_gone(&mut stream, &mut early) => None,
     };
     if let Some(tunnel) = tunnel
@@ -64,7 +65,7 @@ pub(super) async fn serve_terminated(
 
 /// Connects at once, because many servers speak first. Nothing is read from the client until a target has
 /// accepted the connection, so no byte is ever repeated.
-async fn forward<S: AsyncRead + AsyncWrite + Unpin>(
+async fn forward<S: TunnelEnd>(
     mut stream: S,
     socket: fn(&S) -> &TcpStream,
     client: Rc<Client>,

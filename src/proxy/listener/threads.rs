@@ -41,7 +41,7 @@ use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
 use crate::exchange::worker::Worker;
 use crate::listener::connection;
-use crate::listener::handshake::Port;
+use crate::listener::handshake::{Port, note_refusal};
 use crate::listener::quic::endpoint;
 use crate::listener::quic::endpoint::{EndpointSettings, ThreadSockets};
 use crate::listener::quic::sockets::{Http3Sockets, RunningSockets};
@@ -341,6 +341,7 @@ pub(crate) fn pipeline(
         readiness: config.routes.load().readiness.clone(),
         pool: pool(config, tally.clone()),
         pipes: Pipes::new(config.bounds.pipes, config.metrics.clone()),
+        handshakes: Rc::default(),
         write_batch: WriteBatch::default(),
         rng: RefCell::new(SmallRng::from_rng(&mut rand::rng())),
         clock: config.clock,
@@ -405,9 +406,7 @@ async fn accept(
                 // hang.
                 let permit = connections.clone().try_acquire_owned().ok();
                 let Some(permit) = permit.filter(|_| has_descriptor) else {
-                    pipeline.worker.metrics.refused_connections.fetch_add(1, Relaxed);
-                    pipeline.worker.metrics.connection_outcomes.refused();
-                    cuts::note(Cut::MaxConnections);
+                    note_refusal(&pipeline.worker, Cut::MaxConnections);
                     continue;
                 };
                 let (port, pipeline) = (acceptor.port.clone(), pipeline.clone());

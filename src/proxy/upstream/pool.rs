@@ -41,7 +41,7 @@ use crate::upstream::http1::upload::Upload;
 use crate::upstream::http2::connection::{Exchange, Multiplexed};
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
-use crate::upstream::stream::Stream;
+use crate::upstream::silence::Watched;
 
 /// The connections of a traffic thread to its targets.
 pub(crate) struct Pool {
@@ -520,7 +520,7 @@ impl Lease {
     }
 
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
-    pub(crate) fn into_stream(mut self) -> Option<(Box<dyn Stream>, Bytes)> {
+    pub(crate) fn into_stream(mut self) -> Option<(Box<Watched>, Bytes)> {
         match self.take() {
             Carrier::Http1(connection) => Some(connection.into_parts()),
             _ => None,

@@ -10,10 +10,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::transport::cuts::{self, Cut};
 use crate::transport::reused_timer::Timer;
+use crate::transport::tunnel_copy::TunnelEnd;
 use crate::upstream::path::{LOST_AFTER_MISSES, Path};
 use crate::upstream::remote::Remote;
 use crate::upstream::stream::Stream;
@@ -126,6 +128,27 @@ impl Watched {
     }
 }
 
+impl TunnelEnd for Watched {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        self.inner.socket().filter(|_| !self.is_dead)
+    }
+
+    fn note_read(&mut self) {
+        self.has_read = true;
+        self.waits_for_relay = false;
+        self.remote.path.confirm();
+    }
+
+    fn check_splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        self.before_write(cx)?;
+        sent
+    }
+}
+
 impl Stream for Watched {
     fn reset_on_drop(&mut self) {
         self.inner.reset_on_drop();
@@ -153,9 +176,7 @@ impl AsyncRead for Watched {
     ) -> Poll<io::Result<()>> {
         let polled = self.checked(cx)?.poll_read(cx, buffer)?;
         if polled.is_ready() {
-            self.has_read = true;
-            self.waits_for_relay = false;
-            self.remote.path.confirm();
+            self.note_read();
         }
         polled.map(Ok)
     }

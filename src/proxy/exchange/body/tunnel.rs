@@ -3,15 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, pending, poll_fn};
-use std::io::{self, ErrorKind};
-use std::pin::pin;
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 use tradewind_model::reports::outcome::RequestOutcome;
@@ -25,13 +23,15 @@ use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::reused_timer::Timer;
+use crate::transport::tunnel_copy::{Failed, SharedEnd, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
+use crate::upstream::silence::Watched;
 
 /// The target's side of a tunnel, waiting for the client's side.
 pub(crate) struct Tunnel {
     /// The connection to the target, and what was read of it behind the head of the response.
-    target: (Box<dyn Stream>, Bytes),
+    target: (Box<Watched>, Bytes),
     timeouts: BodyTimeouts,
     /// Present for a connection that is passed through, whose resets are passed on.
     pub(crate) carried: Option<Carried>,
@@ -63,7 +63,7 @@ struct Direction {
 
 impl Tunnel {
     pub(crate) fn new(
-        target: (Box<dyn Stream>, Bytes),
+        target: (Box<Watched>, Bytes),
         timeouts: BodyTimeouts,
         open: OpenBody,
         recorder: Rc<RequestRecorder>,
@@ -80,10 +80,11 @@ impl Tunnel {
 
     /// Carries bytes until the end; `early` was read behind the client's request already. Returns whether
     /// both sides closed in order.
-    pub(crate) async fn carry<C>(mut self, client: C, early: impl Into<Bytes>) -> bool
-    where
-        C: AsyncRead + AsyncWrite,
-    {
+    pub(crate) async fn carry(
+        mut self,
+        client: &mut dyn TunnelEnd,
+        early: impl Into<Bytes>,
+    ) -> bool {
         let is_in_order = self.run(client, early.into(), pending()).await;
         if !is_in_order && self.carried.is_some() {
             self.open.give_up_on_answer();
@@ -95,20 +96,23 @@ impl Tunnel {
     /// Carries bytes over a stream, until the client resets it at the latest. Where one side breaks
     /// off, the other one is reset and not closed in order (RFC 9113, section 8.5; RFC 8441, section
     /// 5).
-    pub(crate) async fn carry_stream<C>(mut self, client: C, reset: impl Future<Output = ()>)
-    where
-        C: AsyncRead + AsyncWrite,
-    {
-        if !self.run(client, Bytes::new(), reset).await {
+    pub(crate) async fn carry_stream(
+        mut self,
+        mut client: impl TunnelEnd,
+        reset: impl Future<Output = ()>,
+    ) {
+        if !self.run(&mut client, Bytes::new(), reset).await {
             self.reset_on_drop();
         }
     }
 
     /// Returns whether both sides closed in order.
-    async fn run<C>(&mut self, client: C, early: Bytes, reset: impl Future<Output = ()>) -> bool
-    where
-        C: AsyncRead + AsyncWrite,
-    {
+    async fn run(
+        &mut self,
+        client: &mut dyn TunnelEnd,
+        early: Bytes,
+        reset: impl Future<Output = ()>,
+    ) -> bool {
         let behind_head = std::mem::take(&mut self.target.1);
         let running = Running {
             carried: self.carried,
@@ -122,12 +126,11 @@ impl Tunnel {
             down: Direction::default(),
             is_broken: Cell::new(false),
         };
-        let (from_client, to_client) = tokio::io::split(client);
-        let (from_target, to_target) = tokio::io::split(&mut self.target.0);
+        let (client, target) = (SharedEnd::new(client), SharedEnd::new(&mut *self.target.0));
         let both = async {
             tokio::try_join!(
-                running.upload(early, from_client, to_target),
-                running.download(behind_head, from_target, to_client)
+                running.upload(early, &client, &target),
+                running.download(behind_head, &target, &client)
             )
         };
         let Running { up, down, stall, moved, .. } = &running;
@@ -159,19 +162,25 @@ impl Running<'_> {
     async fn upload(
         &self,
         early: Bytes,
-        client: impl AsyncRead + Unpin,
-        mut target: impl AsyncWrite + Unpin,
+        client: &SharedEnd<'_>,
+        target: &SharedEnd<'_>,
     ) -> Result<(), ()> {
         let received = |bytes| {
             self.stall.clear();
             self.recorder.received(bytes);
             self.recorder.count_bytes(self.counted.as_deref());
-            if self.expects_hello && bytes > 0 {
+            if self.expects_hello {
                 self.open.borrow_mut().expect_answer();
             }
         };
-        let copied =
-            copy(early, client, &mut target, (&self.moved, &self.up.is_writing), received).await;
+        let copied = copy(
+            early,
+            (client, target),
+            &self.recorder.worker.pipes,
+            (&self.moved, &self.up.is_writing),
+            received,
+        )
+        .await;
         if let Err(Failed::Writing) = copied {
             // What the target has sent before may still arrive.
             self.is_broken.set(true);
@@ -187,12 +196,12 @@ impl Running<'_> {
     async fn download(
         &self,
         behind_head: Bytes,
-        mut target: impl AsyncRead + Unpin,
-        mut client: impl AsyncWrite + Unpin,
+        target: &SharedEnd<'_>,
+        client: &SharedEnd<'_>,
     ) -> Result<(), ()> {
         let mut first = Ok(behind_head);
         if self.expects_hello {
-            first = read(&mut target, MIN_READ_BYTES).await.map(Bytes::from);
+            first = target.read().await;
         }
         self.judge(first.as_ref().ok().and_then(|bytes| bytes.first().copied()));
         let sent = |bytes| {
@@ -201,7 +210,14 @@ impl Running<'_> {
         };
         let copied = match first {
             Ok(first) => {
-                copy(first, target, &mut client, (&self.moved, &self.down.is_writing), sent).await
+                copy(
+                    first,
+                    (target, client),
+                    &self.recorder.worker.pipes,
+                    (&self.moved, &self.down.is_writing),
+                    sent,
+                )
+                .await
             }
             Err(error) => Err(Failed::Reading(error)),
         };
@@ -239,12 +255,6 @@ impl Running<'_> {
     }
 }
 
-/// Why one direction ended early.
-pub(crate) enum Failed {
-    Reading(io::Error),
-    Writing,
-}
-
 /// Whether a direction has ended in order.
 fn is_orderly_end(copied: Result<(), Failed>, may_omit_close_notify: bool) -> bool {
     match copied {
@@ -255,53 +265,6 @@ fn is_orderly_end(copied: Result<(), Failed>, may_omit_close_notify: bool) -> bo
         Err(Failed::Writing) => false,
         Ok(()) => true,
     }
-}
-
-/// Copies one direction to its end, beginning with what was read before; the other direction may go
-/// on. `carried` is told how many bytes were written.
-pub(crate) async fn copy<R, W>(
-    early: Bytes,
-    mut from: R,
-    mut to: W,
-    (moved, is_writing): (&Cell<Instant>, &Cell<bool>),
-    carried: impl Fn(usize),
-) -> Result<(), Failed>
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin,
-{
-    write(&early, &mut to).await?;
-    carried(early.len());
-    drop(early);
-    let mut size = MIN_READ_BYTES;
-    loop {
-        let bytes = read(&mut from, size).await.map_err(Failed::Reading)?;
-        size = (2 * bytes.len()).clamp(MIN_READ_BYTES, MAX_READ_BYTES);
-        moved.set(Instant::now());
-        if bytes.is_empty() {
-            return Ok(());
-        }
-        is_writing.set(true);
-        write(&bytes, &mut to).await?;
-        is_writing.set(false);
-        carried(bytes.len());
-        moved.set(Instant::now());
-    }
-}
-
-async fn write<W: AsyncWrite + Unpin>(bytes: &[u8], to: &mut W) -> Result<(), Failed> {
-    to.write_all(bytes).await.map_err(|_| Failed::Writing)?;
-    to.flush().await.map_err(|_| Failed::Writing)
-}
-
-/// Reads what there is, up to `size` bytes. It holds no memory while it waits.
-async fn read<R: AsyncRead + Unpin>(from: &mut R, size: usize) -> io::Result<Vec<u8>> {
-    poll_fn(|cx| {
-        let mut bytes = Vec::with_capacity(size);
-        ready!(pin!(from.read_buf(&mut bytes)).poll(cx))?;
-        Poll::Ready(Ok(bytes))
-    })
-    .await
 }
 
 /// Returns when nothing has moved for too long, or when all of it has taken too long.
@@ -317,6 +280,3 @@ async fn silence(moved: &Cell<Instant>, waits_for_client: &Cell<bool>, timeouts:
 
 /// A peer that has closed its socket looks like one that has only stopped sending.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
-/// The room for a read is twice the length of the last one, within these bounds.
-const MIN_READ_BYTES: usize = 8 << 10;
-const MAX_READ_BYTES: usize = 64 << 10;

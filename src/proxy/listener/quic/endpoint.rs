@@ -26,8 +26,9 @@ use crate::downstream::drain::{AcceptGrace, Phase};
 use crate::downstream::http3::connection;
 use crate::downstream::http3::response_stream::WINDOW;
 use crate::exchange::bounds::Bounds;
+use crate::listener::handshake::note_refusal;
 use crate::pipeline::Pipeline;
-use crate::transport::cuts::{self, Cut};
+use crate::transport::cuts::Cut;
 use crate::transport::http3::codes;
 
 /// What the endpoints of all threads have in common.
@@ -111,9 +112,7 @@ impl EndpointSettings {
                 continue;
             }
             let Ok(permit) = connections.clone().try_acquire_owned() else {
-                pipeline.worker.metrics.refused_connections.fetch_add(1, Relaxed);
-                pipeline.worker.metrics.connection_outcomes.refused();
-                cuts::note(Cut::MaxConnections);
+                note_refusal(&pipeline.worker, Cut::MaxConnections);
                 incoming.refuse();
                 continue;
             };
@@ -138,7 +137,11 @@ impl EndpointSettings {
         pipeline: Rc<Pipeline>,
         phase: watch::Receiver<Phase>,
     ) {
-        let connecting = async { incoming.accept()?.await };
+        // A connection that is dropped is refused.
+        let Some(accepted) = pipeline.worker.handshakes.run(|| incoming.accept()).await else {
+            return note_refusal(&pipeline.worker, Cut::HandshakeQueue);
+        };
+        let connecting = async { accepted?.await };
         let Ok(Ok(connection)) = timeout(pipeline.worker.bounds.handshake, connecting).await else {
             pipeline.worker.metrics.failed_handshakes.fetch_add(1, Relaxed);
             return;

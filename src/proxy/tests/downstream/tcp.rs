@@ -3,6 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
@@ -116,6 +117,30 @@ fn a_server_may_speak_first_and_a_fin_and_a_reset_are_passed_on() {
             shown.contains("protocol=\"tcp\"} 3") && shown.contains("target=\"tcp://127."),
             "{shown}"
         );
+    }
+}
+
+#[test]
+fn large_amounts_are_spliced_if_there_is_a_pipe_and_a_reset_after_them_is_no_orderly_end() {
+    let data: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_be_bytes).collect();
+    for pipes in [0, 1] {
+        let node = Node::start(false, |_, setup| setup.bounds.pipes = pipes);
+        let (one, other) = (node.establish(), node.establish());
+        for (mut sender, mut receiver) in [(one.0, one.1), (other.1, other.0)] {
+            let (before, mut received) =
+                (node.bed.metrics.spliced_bytes.load(Relaxed), vec![0; data.len()]);
+            std::thread::scope(|scope| {
+                scope.spawn(|| sender.write_all(&data).unwrap());
+                receiver.read_exact(&mut received).unwrap();
+            });
+            assert!(received == data);
+            reset(sender);
+            assert_eq!(receiver.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+            let record = node.record();
+            assert_eq!(record.received + record.sent, 4_000_008);
+            let is_spliced = node.bed.metrics.spliced_bytes.load(Relaxed) > before;
+            assert_eq!(is_spliced, pipes > 0 && cfg!(target_os = "linux"));
+        }
     }
 }
 

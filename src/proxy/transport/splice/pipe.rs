@@ -34,7 +34,7 @@ pub(crate) struct Pipes {
 }
 
 /// A pipe that one body uses until it drops it.
-pub(super) struct Pipe {
+pub(crate) struct Pipe {
     /// `None` only during the drop.
     ends: Option<Ends>,
     bytes: usize,
@@ -54,7 +54,7 @@ impl Pipes {
     }
 
     /// An empty pipe, unless all are in use.
-    pub(super) fn take(self: &Rc<Self>) -> Option<Pipe> {
+    pub(crate) fn take(self: &Rc<Self>) -> Option<Pipe> {
         let ends = self.empty.borrow_mut().pop().or_else(|| self.open())?;
         Some(Pipe { ends: Some(ends), bytes: 0, pipes: self.clone() })
     }
@@ -80,7 +80,7 @@ impl Pipes {
 
 impl Pipe {
     /// The bytes that are in it.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -89,18 +89,42 @@ impl Pipe {
     /// After 0 the caller has to read the socket as usual, which waits for it or reports its end.
     /// splice(2) cannot tell those cases from a full pipe, or from urgent data in its way.
     pub(super) fn fill(&mut self, from: &TcpStream, limit: u64, cx: &mut Context<'_>) -> usize {
+        self.try_fill(from, limit, cx).unwrap_or(0)
+    }
+
+    /// The same for bytes of unknown length. A socket reports a reset only once, and then seems to have
+    /// ended in order.
+    pub(crate) fn try_fill(
+        &mut self,
+        from: &TcpStream,
+        limit: u64,
+        cx: &mut Context<'_>,
+    ) -> io::Result<usize> {
+        use ErrorKind::{InvalidInput, PermissionDenied, Unsupported, WouldBlock};
+
         let room = PIPE_BYTES - self.bytes;
         let limit = usize::try_from(limit).map_or(room, |limit| limit.min(room));
         if !matches!(from.poll_read_ready(cx), Poll::Ready(Ok(()))) {
-            return 0;
+            return Ok(0);
         }
-        let moved = system::splice(from.as_fd(), self.ends().write.as_fd(), limit).unwrap_or(0);
+        let moved = match system::splice(from.as_fd(), self.ends().write.as_fd(), limit) {
+            // A sandbox may lack or forbid the system call.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    WouldBlock | InvalidInput | PermissionDenied | Unsupported
+                ) =>
+            {
+                0
+            }
+            moved => moved?,
+        };
         self.bytes += moved;
-        moved
+        Ok(moved)
     }
 
     /// Sends up to `limit` of its bytes, and returns their number.
-    pub(super) fn poll_send(
+    pub(crate) fn poll_send(
         &mut self,
         to: &TcpStream,
         limit: usize,

@@ -391,7 +391,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     }
 
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
-    pub(crate) fn into_parts(self) -> (Box<dyn Stream>, Bytes) {
+    pub(crate) fn into_parts(self) -> (Box<Watched>, Bytes) {
         (Box::new(Watched::new(self.stream, self.remote)), self.unread)
     }
 }
