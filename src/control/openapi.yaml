@@ -3503,6 +3503,17 @@ components:
       - began
       - author
       type: object
+    RuleAbort:
+      additionalProperties: false
+      description: Requests that fail on purpose.
+      properties:
+        percent:
+          description: Their share of all requests.
+          pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
+          type: string
+      required:
+      - percent
+      type: object
     RuleAccess:
       additionalProperties: false
       anyOf:
@@ -4251,9 +4262,15 @@ components:
       - required:
         - rewrite
       - required:
+        - abort
+      - required:
         - clientHeaders
       - required:
         - requestHeaders
+      - required:
+        - groupHeaders
+      - required:
+        - mirror
       - required:
         - cache
       - required:
@@ -4271,6 +4288,10 @@ components:
       - required:
         - accessLog
       properties:
+        abort:
+          allOf:
+          - $ref: "#/components/schemas/RuleAbort"
+          description: Fails a share of the requests with a 500.
         access:
           allOf:
           - $ref: "#/components/schemas/RuleAccess"
@@ -4315,10 +4336,20 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleForwardAuth"
           description: "Forward authentication: an auth service decides about each request."
+        groupHeaders:
+          allOf:
+          - $ref: "#/components/schemas/RuleGroupHeaders"
+          description: Edits the headers that the targets of one group or pool receive.
         jwt:
           allOf:
           - $ref: "#/components/schemas/RuleJwt"
           description: "Requires a signed token (JWT) in `Authorization: Bearer`."
+        mirror:
+          allOf:
+          - $ref: "#/components/schemas/RuleMirror"
+          description: >-
+            Also sends a copy of requests to the targets of another rule, and drops the
+            response.
         passthrough:
           allOf:
           - $ref: "#/components/schemas/RulePassthrough"
@@ -4429,6 +4460,40 @@ components:
       required:
       - rule
       - path
+      type: object
+    RuleGroupHeaders:
+      additionalProperties: false
+      description: Edits of request headers for some of a rule's targets.
+      oneOf:
+      - required:
+        - group
+      - required:
+        - pool
+      properties:
+        add:
+          description: Headers that are added to the values of their name.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleHeader"
+          type: array
+        group:
+          description: The `group` of these targets.
+          type: string
+        pool:
+          description: "In place of group: the pool that they come from."
+          pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
+          type: string
+        remove:
+          description: Names of headers whose values are all removed.
+          items:
+            type: string
+          type: array
+        set:
+          description: Headers that replace all values of their name.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleHeader"
+          type: array
       type: object
     RuleGrpcHealth:
       additionalProperties: false
@@ -4616,6 +4681,28 @@ components:
             type: string
           type: array
       type: object
+    RuleMirror:
+      additionalProperties: false
+      description: Where copies of requests are sent.
+      properties:
+        maxBody:
+          description: A request with a larger body is not copied; absent means 1MiB.
+          pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
+          type: string
+        omitBody:
+          description: Sends the copies without a body.
+          type: boolean
+        percent:
+          description: The share of the requests that is copied; absent means 100%.
+          pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
+          type: string
+        rule:
+          description: The id of the rule whose targets get them.
+          pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
+          type: string
+      required:
+      - rule
+      type: object
     RuleNodeSelector:
       additionalProperties: false
       description: Where a rule is in force; empty means everywhere.
@@ -4788,6 +4875,10 @@ components:
         hostTemplate:
           description: "In place of host: text with {host}, and with parts that the conditions of the rule capture: {subdomain} for what \"*.\" stands for, and named groups of regex and hostRegex."
           type: string
+        keepPort:
+          const: true
+          description: "In place of port: keeps the port of the request, even if the scheme or the host changes."
+          type: boolean
         path:
           description: "Replaces the path. Keeps the query of the request, unless it has its own: \"/new?\" drops it."
           pattern: ^/

@@ -57,6 +57,11 @@ const EXAMPLES: &[(u32, &str)] = &[
          [9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08] } }]",
     ),
     (16, "TARGETS, filters: [{ forwardAuth: { rule: a, path: /, signInUrl: /start } }]"),
+    (18, "TARGETS, filters: [{ abort: { percent: 10% } }]"),
+    (18, "TARGETS, filters: [{ mirror: { rule: b } }]"),
+    (18, "targets: [{ URL, group: a }], filters: [{ groupHeaders: { group: a, remove: [b] } }]"),
+    (18, "redirect: { host: a.example, keepPort: true }"),
+    (18, "TARGETS, filters: [{ redirect: { host: a.example, keepPort: true } }]"),
 ];
 
 fn parsed(data: &str) -> ParsedRule {
