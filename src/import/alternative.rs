@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Value};
 
-use super::expression::literal_start;
+use super::syntax::expression::literal_start;
 
 /// The conditions of one alternative.
 pub(super) type Alternative = Map<String, Value>;

@@ -14,11 +14,11 @@ use super::compose::{projects, services};
 use super::docker::containers::Container;
 use super::docker::instance::Instance;
 use super::docker::setup::Setup;
-use super::fields::Fields;
 use super::host::{Host, Variables, is_blank};
 use super::kubernetes::api::object::{AnyObject, Object};
 use super::kubernetes::{self, Cluster};
 use super::missing::Note;
+use super::syntax::fields::Fields;
 use super::template;
 use super::translation::Translation;
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tradewind_model::limits::REGEX_BYTES;
 
 use super::draft::Draft;
-use super::expression::literal;
+use super::syntax::expression::literal;
 
 /// Stands for a rule without hosts.
 pub(super) const ANY_HOST: &str = "";

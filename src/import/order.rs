@@ -15,9 +15,9 @@ use tradewind_model::limits::CONDITIONS;
 
 use super::alternative::{Alternative, Path, condition_rank, negations, overlap, unmet};
 use super::draft::Draft;
-use super::expression::literal;
 use super::host_patterns;
 use super::missing::Note;
+use super::syntax::expression::literal;
 
 /// The position of a route in the order of its proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]

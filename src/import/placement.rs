@@ -52,7 +52,9 @@ impl Placement {
             return;
         }
         draft.sets.iter_mut().for_each(|set| self.locate(set));
-        draft.write_targets();
+        if !draft.sets.is_empty() {
+            draft.write_targets();
+        }
         if self.region.is_none() {
             return note_missing_region(draft);
         }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fields::text_of;
+use crate::syntax::fields::text_of;
 
 const RESET: &str = "!reset";
 const OVERRIDE: &str = "!override";

@@ -11,9 +11,9 @@ use super::projects::Project;
 use super::variables::read_env;
 use crate::docker::containers::{Container, PROJECT_LABEL, SERVICE_LABEL, labels_of};
 use crate::docker::instance::{Instance, is_traefik, words};
-use crate::fields::text_of;
 use crate::host::Host;
 use crate::missing::Note;
+use crate::syntax::fields::text_of;
 use crate::unset;
 
 /// The longest chain of `network_mode: service:` that is followed.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::provider::DockerProvider;
-use crate::fields::{Fields, boolean, text_of};
 use crate::missing::Note;
+use crate::syntax::fields::{Fields, boolean, text_of};
 use crate::traefik::{Configuration, tcp};
 use crate::translation::Translation;
-use crate::{labels, template, unset};
+use crate::{syntax::labels, template, unset};
 
 pub(crate) const SERVICE_LABEL: &str = "com.docker.compose.service";
 pub(crate) const PROJECT_LABEL: &str = "com.docker.compose.project";

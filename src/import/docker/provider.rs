@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::fields::{Fields, boolean, text_of};
 use crate::missing::Note;
+use crate::syntax::fields::{Fields, boolean, text_of};
 use crate::traefik::constraints::Constraints;
 use crate::unset;
 

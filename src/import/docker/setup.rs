@@ -11,12 +11,12 @@ use serde_json::Value;
 use super::containers::{self, Container};
 use super::instance::Instance;
 use super::provider::{DockerProvider, Providers};
-use crate::fields::Fields;
 use crate::host::{Host, is_blank};
 use crate::missing::Note;
+use crate::syntax::fields::Fields;
 use crate::traefik::Configuration;
 use crate::translation::Translation;
-use crate::{labels, traefik, unset};
+use crate::{syntax::labels, traefik, unset};
 
 /// Parts of the names of static settings whose values do not decide who reaches a target.
 const HARMLESS_IF_UNSET: [&str; 12] = [

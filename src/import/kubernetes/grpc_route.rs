@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::api::checked::Checked;
 use super::api::route::{GrpcMatch, MatchType};
 use super::http_route::{Match, add_text_conditions};
-use crate::expression::literal;
+use crate::syntax::expression::literal;
 
 pub(super) fn read_match(written: &Value) -> Match {
     let written = Checked::<GrpcMatch>::read(written.clone());

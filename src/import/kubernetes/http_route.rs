@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 
 use super::api::checked::Checked;
 use super::api::route::{HttpMatch, MatchType, TextMatch};
-use crate::expression::{literal, literal_start};
 use crate::missing::Note;
+use crate::syntax::expression::{literal, literal_start};
 
 /// One entry of `matches`. A condition that cannot be translated is left out, with a closing note.
 #[derive(Clone, Debug, Default)]

@@ -4,8 +4,8 @@
 use serde_json::Value;
 
 use super::api::object::Object;
-use crate::fields::text_of;
 use crate::missing::Note;
+use crate::syntax::fields::text_of;
 
 /// Parts of the prefixes that controllers use for their annotations.
 const CONTROLLERS: &str = "ingress nginx.org nginx.com haproxy konghq.com projectcontour.io \

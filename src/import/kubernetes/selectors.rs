@@ -6,7 +6,7 @@ use super::api::checked::Checked;
 use super::api::gateway::{FromNamespaces, RouteNamespaces};
 use super::api::references::{Requirement, Selector};
 use super::cluster::Cluster;
-use crate::fields::text_of;
+use crate::syntax::fields::text_of;
 
 /// The label in which the API server repeats the name of each namespace.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";

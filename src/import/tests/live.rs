@@ -27,6 +27,7 @@ pub(super) fn assert_alike(manifests: &[Value]) {
 
 fn essence(mut draft: Draft) -> String {
     draft.data.remove("targets");
+    draft.sets.iter_mut().for_each(|set| set.origin = None);
     draft.sets.iter_mut().for_each(|set| set.targets.clear());
     draft.notes.iter_mut().for_each(|note| note.instead.clear());
     format!("{draft:?}")

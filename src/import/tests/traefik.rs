@@ -9,7 +9,7 @@ use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use crate::choices::Choices;
-use crate::fields::Fields;
+use crate::syntax::fields::Fields;
 use crate::traefik::{Configuration, translate};
 use crate::translation::{Import, Translation};
 

@@ -8,9 +8,9 @@ use tradewind_rules::schema::quantity::parse_duration;
 use super::rules::Route;
 use super::services::{duration, split_url};
 use super::settings::Settings;
-use crate::fields::text_of;
 use crate::left_out;
 use crate::missing::{Missing, Note};
+use crate::syntax::fields::text_of;
 
 /// `rateLimit`: so many requests per `period`, of each client.
 pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Route) {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::rule_syntax::{Matcher, conjunctions, hosts_and_paths};
-use crate::expression::{branches, literal, literal_start, whole};
+use crate::syntax::expression::{branches, literal, literal_start, whole};
 
 /// One alternative as a document.
 pub(super) type Alternative = Map<String, Value>;

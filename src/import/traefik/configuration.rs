@@ -9,8 +9,8 @@ use serde_json::{Map, Value};
 use super::settings::Settings;
 use super::static_settings::StaticSettings;
 use super::tcp;
-use crate::fields::Fields;
 use crate::missing::{Missing, Note};
+use crate::syntax::fields::Fields;
 use crate::translation::Translation;
 
 pub(super) const FILE_PROVIDER: &str = "file";

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::rules::Route;
 use super::settings::Settings;
-use crate::expression::literal;
 use crate::filters::HeaderEdit;
 use crate::missing::Note;
+use crate::syntax::expression::literal;
 
 /// Adds what the middleware does to a route.
 pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {

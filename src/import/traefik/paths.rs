@@ -6,7 +6,9 @@
 use serde_json::{Value, json};
 
 use super::conditions::{Alternative, encoded, starts_with, text_prefix};
-use crate::expression::{branches, literal, literal_start, template, whole, with_named_groups};
+use crate::syntax::expression::{
+    branches, literal, literal_start, template, whole, with_named_groups,
+};
 
 /// What a middleware does.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::conditions::{Alternative, Conditions, path_start, text_prefix};
 use super::paths::without;
 use super::settings::Settings;
-use crate::expression::{literal, literal_start, template, whole, with_named_groups};
+use crate::syntax::expression::{literal, literal_start, template, whole, with_named_groups};
 
 /// A redirect for those URLs that match.
 #[derive(Clone, Debug, PartialEq)]

@@ -8,8 +8,8 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use crate::fields::{boolean, text_of};
 use crate::missing::Note;
+use crate::syntax::fields::{boolean, text_of};
 
 /// The keys that nobody has taken yet.
 #[derive(Clone, Debug, Default)]

@@ -13,8 +13,8 @@ use serde_json::{Map, Value};
 use super::checked::Checked;
 use super::status::Status;
 use super::{gateway, ingress, policy, route, service, traefik};
-use crate::fields::text_of;
 use crate::passthrough::HostClaim;
+use crate::syntax::fields::text_of;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 

@@ -4,7 +4,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::references::{ObjectReference, Selector};
-use crate::fields::text_of;
+use crate::syntax::fields::text_of;
 
 /// The kinds of targets through which a policy can affect a route.
 const TARGET_KINDS: [&str; 9] = [

@@ -4,11 +4,11 @@ use serde_json::{Map, Value, json};
 
 use super::spec::Entry;
 use crate::draft::Draft;
-use crate::expression::{literal, literal_start, template, whole, with_named_groups};
 use crate::kubernetes::api::ingress::PathKind;
 use crate::kubernetes::nginx::Annotations;
 use crate::missing::Note;
 use crate::sticky::allows_path;
+use crate::syntax::expression::{literal, literal_start, template, whole, with_named_groups};
 
 /// Characters that show that a path is meant as a regular expression.
 const OPERATORS: [char; 10] = ['(', '[', '{', '*', '+', '?', '|', '^', '$', '\\'];

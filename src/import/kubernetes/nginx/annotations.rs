@@ -9,13 +9,13 @@ use super::{
 };
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
-use crate::fields::boolean;
 use crate::kubernetes::api::object::{Ingress, Key};
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::other_controllers::{Effect, effect};
 use crate::kubernetes::own_filters::OwnFilters;
 use crate::kubernetes::{regions, secrets};
 use crate::missing::Note;
+use crate::syntax::fields::boolean;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::settings::Settings;
-use crate::expression::literal;
+use crate::syntax::expression::literal;
 
 /// The first condition that a request meets decides. The other requests are shared by weight.
 pub(crate) struct Canary {

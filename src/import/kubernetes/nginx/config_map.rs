@@ -10,13 +10,13 @@ use super::external_auth::is_implied;
 use super::settings::{Settings, is_listed, is_off};
 use super::untranslated::ignored;
 use crate::draft::Draft;
-use crate::fields::boolean;
 use crate::kubernetes::api::object::{ConfigMap, Ingress, Object};
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::own_filters::{self, OwnFilters};
 use crate::kubernetes::secrets;
 use crate::left_out;
 use crate::missing::{Missing, Note};
+use crate::syntax::fields::boolean;
 use crate::translation::Translation;
 
 /// Keys that are the default of the annotation with the same name.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::fields::{boolean, text_of};
 use crate::missing::Note;
+use crate::syntax::fields::{boolean, text_of};
 
 /// The settings that have not been taken yet, and closing notes about invalid values.
 #[derive(Clone, Debug, Default)]

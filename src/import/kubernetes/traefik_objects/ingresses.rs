@@ -4,14 +4,14 @@ use serde_json::{Value, json};
 
 use super::dynamic::LOWEST_PRIORITY;
 use super::services::Services;
-use crate::expression::literal;
-use crate::fields::{boolean, text_of};
 use crate::kubernetes::api::ingress::PathKind;
 use crate::kubernetes::api::object::{Ingress, Object};
 use crate::kubernetes::api::traefik::Backend;
 use crate::kubernetes::ingress::spec::{Entry, entries};
 use crate::kubernetes::other_controllers::{Effect, effect};
 use crate::missing::Note;
+use crate::syntax::expression::literal;
+use crate::syntax::fields::{boolean, text_of};
 use crate::translation::Translation;
 
 const PREFIX: &str = "traefik.ingress.kubernetes.io/";

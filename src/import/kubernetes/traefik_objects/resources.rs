@@ -7,7 +7,6 @@ use super::dynamic::{
 };
 use super::ingresses;
 use super::services::Services;
-use crate::fields::Fields;
 use crate::kubernetes::api::object::{
     IngressRoute, Middleware, ServersTransport, TLSOption, TraefikService,
 };
@@ -16,6 +15,7 @@ use crate::kubernetes::cluster::{Cluster, TRAEFIK_KINDS};
 use crate::kubernetes::ingress::classes::{Admission, Classes};
 use crate::kubernetes::secrets;
 use crate::missing::Note;
+use crate::syntax::fields::Fields;
 use crate::traefik::Configuration;
 use crate::translation::Translation;
 

@@ -9,11 +9,11 @@ use serde_json::{Map, Value};
 
 /// The keys that nobody has taken yet.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fields(Map<String, Value>);
+pub(crate) struct Fields(Map<String, Value>);
 
 impl Fields {
     /// Of a mapping. Labels write `tls=true` for an empty one.
-    pub(super) fn of(value: Value) -> Fields {
+    pub(crate) fn of(value: Value) -> Fields {
         match value {
             Value::Object(entries) => Fields(entries),
             _ => Fields::default(),
@@ -21,29 +21,29 @@ impl Fields {
     }
 
     /// Takes a value out, if it says anything.
-    pub(super) fn take(&mut self, name: &str) -> Option<Value> {
+    pub(crate) fn take(&mut self, name: &str) -> Option<Value> {
         let key = self.0.keys().find(|key| key.eq_ignore_ascii_case(name))?.clone();
         self.0.remove(&key).filter(|value| !value.is_null())
     }
 
     /// A text; numbers and flags are texts without quotes.
-    pub(super) fn text(&mut self, name: &str) -> Option<String> {
+    pub(crate) fn text(&mut self, name: &str) -> Option<String> {
         self.take(name).and_then(|value| text_of(&value))
     }
 
-    pub(super) fn flag(&mut self, name: &str) -> bool {
+    pub(crate) fn flag(&mut self, name: &str) -> bool {
         self.text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
     /// A mapping; also an empty one that is only switched on.
-    pub(super) fn section(&mut self, name: &str) -> Option<Fields> {
+    pub(crate) fn section(&mut self, name: &str) -> Option<Fields> {
         let value = self.take(name)?;
         let is_off = text_of(&value).is_some_and(|text| text.eq_ignore_ascii_case("false"));
         (!is_off).then(|| Fields::of(value))
     }
 
     /// The entries of a mapping by their names.
-    pub(super) fn entries(&mut self, name: &str) -> BTreeMap<String, Value> {
+    pub(crate) fn entries(&mut self, name: &str) -> BTreeMap<String, Value> {
         match self.take(name) {
             Some(Value::Object(entries)) => entries.into_iter().collect(),
             _ => BTreeMap::new(),
@@ -51,14 +51,14 @@ impl Fields {
     }
 
     /// Takes keys that say nothing here.
-    pub(super) fn ignore(&mut self, names: &[&str]) {
+    pub(crate) fn ignore(&mut self, names: &[&str]) {
         for name in names {
             self.take(name);
         }
     }
 
     /// What is left and would have an effect: keys that are off or empty have none.
-    pub(super) fn rest(self) -> Vec<(String, Value)> {
+    pub(crate) fn rest(self) -> Vec<(String, Value)> {
         let has_effect = |value: &Value| match value {
             Value::Null | Value::Bool(false) => false,
             Value::String(text) => !text.is_empty() && !text.eq_ignore_ascii_case("false"),
@@ -70,13 +70,13 @@ impl Fields {
     }
 
     /// The keys that are left, whatever their values are.
-    pub(super) fn into_keys(self) -> impl Iterator<Item = String> {
+    pub(crate) fn into_keys(self) -> impl Iterator<Item = String> {
         self.0.into_iter().map(|(key, _)| key)
     }
 }
 
 /// A boolean in one of the spellings of Go's `strconv.ParseBool`.
-pub(super) fn boolean(text: &str) -> Option<bool> {
+pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
         "false" | "f" | "0" => Some(false),
@@ -85,7 +85,7 @@ pub(super) fn boolean(text: &str) -> Option<bool> {
 }
 
 /// A scalar as text.
-pub(super) fn text_of(value: &Value) -> Option<String> {
+pub(crate) fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),

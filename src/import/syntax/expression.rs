@@ -2,7 +2,7 @@
 //! match all of it.
 
 /// The same for the whole text. Each branch has its own ends.
-pub(super) fn whole(expression: &str) -> String {
+pub(crate) fn whole(expression: &str) -> String {
     let (flags, expression) = flags(expression);
     let branches = branches(expression).into_iter().map(|branch| {
         let (has_start, branch) = match branch.strip_prefix('^') {
@@ -20,7 +20,7 @@ pub(super) fn whole(expression: &str) -> String {
 }
 
 /// An expression that matches this text only.
-pub(super) fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {
         if ".+*?()|[]{}^$\\".contains(c) {
@@ -32,7 +32,7 @@ pub(super) fn literal(text: &str) -> String {
 }
 
 /// The text that an expression begins with, and the rest of the expression.
-pub(super) fn literal_start(expression: &str) -> (String, &str) {
+pub(crate) fn literal_start(expression: &str) -> (String, &str) {
     if branches(expression).len() > 1 {
         return (String::new(), expression);
     }
@@ -58,7 +58,7 @@ pub(super) fn literal_start(expression: &str) -> (String, &str) {
 }
 
 /// The same with names for its groups: `part1`, `part2` …
-pub(super) fn with_named_groups(expression: &str) -> String {
+pub(crate) fn with_named_groups(expression: &str) -> String {
     let mut named = String::new();
     let mut count = 0;
     let mut in_class = false;
@@ -80,7 +80,7 @@ pub(super) fn with_named_groups(expression: &str) -> String {
 }
 
 /// `$1` and `${1}` as places of a template. None where it names something else.
-pub(super) fn template(replacement: &str) -> Option<String> {
+pub(crate) fn template(replacement: &str) -> Option<String> {
     let mut template = String::new();
     let mut rest = replacement;
     while let Some(at) = rest.find('$') {
@@ -113,7 +113,7 @@ fn flags(expression: &str) -> (&str, &str) {
 }
 
 /// The parts between `|` that stand in no group.
-pub(super) fn branches(expression: &str) -> Vec<&str> {
+pub(crate) fn branches(expression: &str) -> Vec<&str> {
     let (mut depth, mut in_class, mut escaped, mut start) = (0usize, false, false, 0);
     let mut found = Vec::new();
     for (at, c) in expression.char_indices() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 /// The mapping that these names and values stand for. `a[0].b` is the first entry of a list.
-pub(super) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Value {
+pub(crate) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Value {
     let mut root = Value::Object(Map::new());
     // The first spelling of each part, by the path up to it in lower case.
     let mut spellings: BTreeMap<String, String> = BTreeMap::new();
