@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
 use crate::transport::activity::Activity;
-use crate::transport::tunnel_copy::TunnelEnd;
+use crate::transport::splice::tunnel::TunnelEnd;
 
 /// A connection to which bytes can be returned after they were read.
 pub(crate) struct ClientStream<T> {

@@ -36,7 +36,7 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
 use crate::transport::reused_timer::Timer;
-use crate::transport::tunnel_copy::TunnelEnd;
+use crate::transport::splice::tunnel::TunnelEnd;
 
 /// Serves requests until the connection ends; a connection that speaks HTTP/2 is served as such.
 pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch::Receiver<Phase>)

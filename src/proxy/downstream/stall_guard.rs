@@ -13,8 +13,8 @@ use super::pause_watch::PauseWatch;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
+use crate::transport::splice::tunnel::TunnelEnd;
 use crate::transport::stall::Stall;
-use crate::transport::tunnel_copy::TunnelEnd;
 
 /// What a client reads from.
 pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {

@@ -7,6 +7,7 @@ pub(crate) mod client_chain;
 pub(super) mod error_page;
 pub(super) mod forwarded;
 pub(super) mod grpc;
+pub(crate) mod lag;
 pub(crate) mod observation;
 pub(crate) mod outcome;
 pub(super) mod parent;

@@ -16,6 +16,7 @@ use tradewind_platform::telemetry::request_metrics::{RequestMetrics, Tally};
 use tradewind_platform::telemetry::tracer::Tracer;
 
 use crate::exchange::bounds::Bounds;
+use crate::exchange::lag::Lag;
 use crate::exchange::shedding::Shedding;
 use crate::routes::readiness_state::Readiness;
 use crate::routes::sites::Routes;
@@ -38,6 +39,7 @@ pub(crate) struct Worker {
     pub(crate) pool: Rc<Pool>,
     pub(crate) pipes: Rc<Pipes>,
     pub(crate) handshakes: Rc<HandshakeQueue>,
+    pub(crate) lag: Lag,
     pub(crate) write_batch: WriteBatch,
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,

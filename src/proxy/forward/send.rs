@@ -54,7 +54,7 @@ impl TargetAttempt<'_> {
                     Ok(connected) => connected,
                     Err(failure) => {
                         self.cut_short = retries.faster_replica.is_none()
-                            && since.elapsed() < connect.min(self.allowed(exchange));
+                            && self.had_less_than(connect, since, exchange);
                         return Err(FailedAttempt::new(failure, Some(body)));
                     }
                 };
@@ -71,7 +71,8 @@ impl TargetAttempt<'_> {
             self.begin_exchange(&mut lease, exchange, body);
             // The wait for other requests does not count as latency of the target.
             if !lease.is_http2() && self.worker.write_batch.join().await {
-                begun = Instant::now();
+                let queued = std::mem::replace(&mut begun, Instant::now());
+                self.worker.lag.note(queued, begun);
             }
             let sent = self.worker.clock.at(begun.into_std());
             self.sent(sent);
@@ -101,8 +102,8 @@ impl TargetAttempt<'_> {
                     body = self.after_break(&mut resent, &broken, &mut lease, retries)?;
                 }
                 None => {
-                    let had = ended.saturating_duration_since(since.max(progress.moved()));
-                    self.cut_short = had < per_try.min(self.allowed(exchange));
+                    self.cut_short =
+                        self.had_less_than(per_try, since.max(progress.moved()), exchange);
                     retries.take_body(&mut lease);
                     return Err(self.time_out(&mut lease, exchange));
                 }
@@ -123,6 +124,18 @@ impl TargetAttempt<'_> {
         } else {
             lease.belongs_to(exchange.client.bound_connections());
         }
+    }
+
+    /// Whether the target had less time than this limit of its rule, because the request or this thread has
+    /// used up the rest. The thread's delay is taken off the target's time.
+    fn had_less_than(&mut self, limit: Duration, since: Instant, exchange: &Exchange) -> bool {
+        let limit = limit.min(self.allowed(exchange));
+        let is_own_delay = self.worker.lag.explains(since, limit);
+        if is_own_delay {
+            self.sent(self.worker.clock.now());
+            self.wait_for_node();
+        }
+        is_own_delay || since.elapsed() < limit
     }
 
     /// How long the rule lets such a request wait for a response, whatever its caller asks for.
@@ -195,6 +208,7 @@ impl TargetAttempt<'_> {
         };
         let ended = Instant::now();
         *waited += ended - begun;
+        self.worker.lag.note(until.max(begun), ended);
         let (mut lease, rtt) = opened.map_err(|_| Failure::ConnectTimeout)??;
         if authenticates {
             self.keep_for_client(&mut lease, exchange);

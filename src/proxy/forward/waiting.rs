@@ -67,6 +67,7 @@ impl TargetAttempt<'_> {
             loop {
                 let end = deadlines.next().min(check_at);
                 ready!(timer.poll(end, cx));
+                self.worker.lag.note(end, Instant::now());
                 // The client may have sent more meanwhile, or be about to.
                 if deadlines.next() <= end {
                     return Poll::Ready(None);

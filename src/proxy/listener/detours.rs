@@ -22,7 +22,7 @@ use crate::downstream::drain::Phase;
 use crate::exchange::worker::Worker;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
-use crate::transport::tunnel_copy::{SharedEnd, TunnelEnd, copy};
+use crate::transport::splice::tunnel::{SharedEnd, TunnelEnd, copy};
 use crate::upstream::remote::Remote;
 use crate::upstream::silence::Watched;
 use crate::upstream::stream::Stream;

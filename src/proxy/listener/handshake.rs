@@ -2,13 +2,10 @@
 //! name selects the certificate and decides whether the client is asked for its own, or is passed through.
 
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, Waker};
 
 use rustls::ServerConfig;
-use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
@@ -140,9 +137,13 @@ async fn with_client(
     };
     let Terms { config, asks, is_tcp } =
         terms(&worker.routes.load(), port.name, &identity).map_err(io::Error::other)?;
-    let sign = || (!has_left(&hello.io.inner)).then(|| hello.into_stream(config));
-    let Some(signed) = worker.handshakes.run(sign).await else { return Ok(Handshake::Shed) };
-    let stream = signed.ok_or(io::ErrorKind::UnexpectedEof)?.await;
+    let turn = tokio::select! {
+        biased;
+        turn = worker.handshakes.turn() => turn,
+        () = hang_up(&hello.io.inner) => return Err(io::ErrorKind::UnexpectedEof.into()),
+    };
+    let Some(turn) = turn else { return Ok(Handshake::Shed) };
+    let stream = turn.run(|| hello.into_stream(config)).await;
     if let Some(name) = name.as_ref().filter(|_| has_certificate) {
         match (&stream, identity.suits(Some(name))) {
             (Ok(_), true) => outcomes.handshake(name, true),
@@ -158,11 +159,11 @@ async fn with_client(
     Ok(Handshake::Secured(Secured { stream, identity, chain, is_tcp }))
 }
 
-/// It takes no system call, because the runtime has seen the end of the connection.
-fn has_left(socket: &TcpStream) -> bool {
-    let state =
-        pin!(socket.ready(Interest::READABLE)).poll(&mut Context::from_waker(Waker::noop()));
-    matches!(state, Poll::Ready(Ok(state)) if state.is_read_closed())
+/// Returns if the client closes its connection without another byte.
+async fn hang_up(socket: &TcpStream) {
+    if matches!(socket.peek(&mut [0]).await, Ok(1..)) {
+        std::future::pending().await
+    }
 }
 
 /// Counts a connection that is closed for lack of capacity.

@@ -15,7 +15,7 @@ use crate::listener::hello::{HELLO_MAX, handshake_length};
 use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::proxy_header;
-use crate::transport::tunnel_copy::TunnelEnd;
+use crate::transport::splice::tunnel::TunnelEnd;
 
 type Socket = StallGuard<TcpStream>;
 

@@ -38,6 +38,7 @@ use crate::downstream::drain::AcceptGrace;
 pub use crate::downstream::drain::DrainCause;
 pub(crate) use crate::downstream::drain::Phase;
 use crate::exchange::bounds::Bounds;
+use crate::exchange::lag::Lag;
 use crate::exchange::shedding::Shedding;
 use crate::exchange::worker::Worker;
 use crate::listener::connection;
@@ -342,6 +343,7 @@ pub(crate) fn pipeline(
         pool: pool(config, tally.clone()),
         pipes: Pipes::new(config.bounds.pipes, config.metrics.clone()),
         handshakes: Rc::default(),
+        lag: Lag::default(),
         write_batch: WriteBatch::default(),
         rng: RefCell::new(SmallRng::from_rng(&mut rand::rng())),
         clock: config.clock,

@@ -121,10 +121,11 @@ async fn follow_names(routes: Arc<Mutex<RoutesState>>, resolver: Resolver) {
         routes.locked().follow_names(Instant::now());
         let watched = routes.locked().watched_names();
         resolver.refresh(&watched);
+        let pause = if watched.is_empty() { IDLE_PAUSE } else { SWEEP_INTERVAL };
         drop(watched);
         let earliest = sleep(NAMES_PAUSE);
         tokio::select! {
-            () = ticks::sleep(SWEEP_INTERVAL) => {}
+            () = ticks::sleep(pause) => {}
             () = changes.notify.notified() => earliest.await,
         }
     }
@@ -209,6 +210,8 @@ const MAX_START_DELAY: Duration = Duration::from_secs(1);
 const FIRST_NAMES: Duration = Duration::from_secs(1);
 /// Changes of names within this time are applied together.
 const NAMES_PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause while no name is watched.
+const IDLE_PAUSE: Duration = Duration::from_secs(30);
 /// Time between two sweeps of a relay's routes, and of the watched names.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between measurements of targets without traffic.

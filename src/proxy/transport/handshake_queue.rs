@@ -1,8 +1,8 @@
 //! Shares a traffic thread between TLS handshakes and its open connections, which take precedence.
 //!
 //! A signature takes up to several milliseconds. After a slice of such work, the thread serves all other
-//! sockets, and further handshakes wait. As with CoDel, a burst may queue, but a queue that never empties
-//! is kept short. Without that, the thread would sign only for clients that have already left.
+//! sockets, and further handshakes wait. As with CoDel, a burst may queue, but a queue that keeps growing
+//! is cut short. Without that, the thread would sign only for clients that have already left.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,51 +16,70 @@ use tokio::time::Instant;
 const SLICE: Duration = Duration::from_millis(2);
 /// On a busy thread, open connections get this many times as much time as handshakes.
 const PRECEDENCE: u32 = 3;
-/// A queue that has not been empty for this long is no burst.
-const INTERVAL: Duration = Duration::from_secs(2);
+/// How often the arrivals are compared with the handshakes that were served.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A queue that has grown in so many intervals is no burst.
+const BURST_INTERVALS: u32 = 5;
 /// The wait to which it is then limited.
 const TARGET_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(crate) struct HandshakeQueue {
-    /// None while no task hands out turns.
     backlog: RefCell<Option<Backlog<oneshot::Sender<()>>>>,
+    /// Whether a task hands out turns.
+    is_queueing: Cell<bool>,
     /// The work since other tasks have had their turn.
     spent: Cell<Duration>,
     /// The moving average of one handshake's work.
     cost: Cell<Duration>,
 }
 
-/// The handshakes that wait, since the queue was last empty.
+/// The handshakes that wait, and how their number has developed.
 struct Backlog<T> {
     waiting: VecDeque<T>,
     limit: usize,
-    /// When the present interval began, and how many have had their turn in it.
+    /// The intervals in which it has grown, less those in which it has not.
+    growths: u32,
+    /// When the present interval began, and its counts.
     since: Instant,
+    arrived: usize,
     served: usize,
 }
 
-impl HandshakeQueue {
-    /// Does the expensive part of a handshake in its turn. Returns none at once if it is shed.
-    pub(crate) async fn run<T>(self: &Rc<Self>, work: impl FnOnce() -> T) -> Option<T> {
-        if self.spent.get() >= SLICE || self.backlog.borrow().is_some() {
-            self.enqueue().await.ok()?;
-        }
+/// The permission to do the expensive part of a handshake now.
+pub(crate) struct Turn<'q>(&'q HandshakeQueue);
+
+impl Turn<'_> {
+    pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> T {
         let begun = Instant::now();
         let result = work();
         let took = begun.elapsed();
-        self.spent.update(|spent| spent + took);
-        self.cost.update(|cost| (7 * cost + took) / 8);
-        Some(result)
+        self.0.spent.update(|spent| spent + took);
+        self.0.cost.update(|cost| (7 * cost + took) / 8);
+        result
+    }
+}
+
+impl HandshakeQueue {
+    /// Waits for a turn. Returns none at once if the handshake is shed.
+    pub(crate) async fn turn(self: &Rc<Self>) -> Option<Turn<'_>> {
+        if self.spent.get() >= SLICE || self.is_queueing.get() {
+            self.enqueue().await.ok()?;
+        }
+        Some(Turn(self))
     }
 
     fn enqueue(self: &Rc<Self>) -> oneshot::Receiver<()> {
         let (sender, turn) = oneshot::channel();
-        let start = || {
+        let mut backlog = self.backlog.borrow_mut();
+        if !self.is_queueing.replace(true) {
+            // Even under overload, the queue is empty for a moment when its clients give up together.
+            backlog.take_if(|it| {
+                it.growths < BURST_INTERVALS || it.since.elapsed() > INTERVAL * 3 / 2
+            });
             tokio::task::spawn_local(self.clone().hand_out_turns());
-            Backlog::new(Instant::now())
-        };
-        self.backlog.borrow_mut().get_or_insert_with(start).push(sender);
+        }
+        backlog.get_or_insert_with(|| Backlog::new(Instant::now())).push(sender);
         turn
     }
 
@@ -72,37 +91,48 @@ impl HandshakeQueue {
             let of_others = begun.elapsed().saturating_sub(self.spent.take());
             let turns = SLICE.max(of_others / PRECEDENCE).div_duration_f64(self.cost.get());
             let mut backlog = self.backlog.borrow_mut();
-            backlog.take_if(|backlog| backlog.waiting.is_empty());
-            let Some(backlog) = &mut *backlog else { return };
-            for turn in backlog.take(turns.ceil() as usize, Instant::now()) {
-                // The handshake may have timed out.
-                let _ = turn.send(());
-            }
+            let Some(backlog) = backlog.as_mut().filter(|it| !it.waiting.is_empty()) else {
+                return self.is_queueing.set(false);
+            };
+            backlog.serve(turns.ceil() as usize, Instant::now(), |turn| turn.send(()).is_ok());
         }
     }
 }
 
 impl<T> Backlog<T> {
     fn new(now: Instant) -> Backlog<T> {
-        Backlog { waiting: VecDeque::new(), limit: usize::MAX, since: now, served: 0 }
+        Backlog {
+            waiting: VecDeque::new(),
+            limit: usize::MAX,
+            growths: 0,
+            since: now,
+            arrived: 0,
+            served: 0,
+        }
     }
 
     /// Drops the handshake if the queue is full.
     fn push(&mut self, handshake: T) {
+        self.arrived += 1;
         if self.waiting.len() <= self.limit {
             self.waiting.push_back(handshake);
         }
     }
 
-    fn take(&mut self, count: usize, now: Instant) -> impl Iterator<Item = T> {
-        let count = count.min(self.waiting.len());
-        self.served += count;
-        if now - self.since >= INTERVAL {
-            self.limit =
-                (self.served as f64 * TARGET_WAIT.div_duration_f64(now - self.since)) as usize;
-            (self.since, self.served) = (now, 0);
+    /// Starts so many handshakes. `start` returns false for one whose client has left.
+    fn serve(&mut self, count: usize, now: Instant, start: impl FnMut(T) -> bool) {
+        let oldest_first = std::iter::from_fn(|| self.waiting.pop_front());
+        self.served +=
+            oldest_first.map(start).filter(|has_started| *has_started).take(count).count();
+        if now - self.since < INTERVAL {
+            return;
         }
-        self.waiting.drain(..count)
+        let change = if self.arrived > self.served { 1 } else { -1 };
+        self.growths = self.growths.saturating_add_signed(change).min(BURST_INTERVALS);
+        let within_target = self.served as f64 * TARGET_WAIT.div_duration_f64(now - self.since);
+        self.limit =
+            if self.growths == BURST_INTERVALS { within_target as usize } else { usize::MAX };
+        (self.since, self.arrived, self.served) = (now, 0, 0);
     }
 }
 
@@ -111,28 +141,32 @@ mod tests {
     use super::*;
 
     /// How many milliseconds each served handshake has waited, if one takes a millisecond.
-    fn waits(arrivals: impl Fn(u64) -> usize) -> Vec<u64> {
+    fn waits(patience: u64, arrivals: impl Fn(u64) -> usize) -> Vec<u64> {
         let start = Instant::now();
         let (mut backlog, mut waits) = (Backlog::new(start), Vec::new());
         for now in 0..30_000 {
             (0..arrivals(now)).for_each(|_| backlog.push(now));
-            waits
-                .extend(backlog.take(1, start + Duration::from_millis(now)).map(|came| now - came));
+            backlog.serve(1, start + Duration::from_millis(now), |came| {
+                let is_waiting = now - came < patience;
+                waits.extend(is_waiting.then_some(now - came));
+                is_waiting
+            });
         }
         waits
     }
 
     #[test]
-    fn a_burst_is_served_completely() {
-        assert_eq!(waits(|now| if now < 1_000 { 5 } else { 0 }).len(), 5_000);
+    fn a_burst_is_served_completely_and_so_are_the_visitors_behind_it() {
+        let arrivals = |now| if now < 1_000 { 9 } else { usize::from(now % 10 == 0) };
+        assert_eq!(waits(10_000, arrivals).len(), 9_000 + 2_900);
     }
 
     #[test]
     fn lasting_overload_uses_the_whole_capacity_with_short_waits() {
-        for factor in [2, 10] {
-            let waits = waits(|_| factor);
-            assert_eq!(waits.len(), 30_000);
-            assert!(waits[25_000..].iter().all(|wait| *wait <= 501), "{factor}");
+        for (factor, patience) in [(2, 3_000), (2, 10_000), (12, 3_000), (12, 10_000)] {
+            let waits = waits(patience, |_| factor);
+            assert!(waits.len() > 29_990, "{factor} {patience}");
+            assert!(waits[16_000..].iter().all(|wait| *wait <= 501), "{factor} {patience}");
         }
     }
 
@@ -145,12 +179,12 @@ mod tests {
         for name in ['a', 'b', 'c'] {
             let (queue, order) = (queue.clone(), order.clone());
             tasks.spawn_local(async move {
-                queue.run(|| order.borrow_mut().push(name)).await;
+                queue.turn().await.unwrap().run(|| order.borrow_mut().push(name));
                 tokio::task::spawn_local(async move { order.borrow_mut().push('-') });
             });
         }
         tasks.await;
         assert_eq!(*order.borrow(), "a-b-c-");
-        assert!(queue.backlog.borrow().is_none());
+        assert!(!queue.is_queueing.get());
     }
 }

@@ -267,7 +267,7 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     }
     let mut whole =
         Vec::with_capacity(crumbs.iter().map(|crumb| crumb.len() + 2).sum::<usize>() - 2);
-    for (index, crumb) in crumbs.iter().enumerate() {
+    for (index, crumb) in crumbs.iter().filter(|crumb| !crumb.is_empty()).enumerate() {
         if index > 0 {
             whole.extend_from_slice(b"; ");
         }
@@ -478,6 +478,16 @@ pub(crate) const MOST_FIELDS: usize = 6_000;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cookies_are_joined_without_empty_ones_unless_one_is_malformed() {
+        for (last, joined) in [("b=2", "a=1; b=2"), ("", "a=1"), (" b=2", "a=1")] {
+            let mut fields = map(&[("cookie", "a=1"), ("cookie", last)]);
+            join_cookies(&mut fields);
+            assert_eq!(fields[COOKIE], joined);
+            assert_eq!(have_surrounding_whitespace(&fields), last.starts_with(' '));
+        }
+    }
 
     fn map(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let mut map = HeaderMap::new();

@@ -28,7 +28,6 @@ pub(crate) mod splice;
 pub(crate) mod stall;
 mod stall_limit;
 pub mod stalls;
-pub(crate) mod tunnel_copy;
 pub(crate) mod unused_body;
 pub(crate) mod upload_stall;
 pub(crate) mod write_batch;

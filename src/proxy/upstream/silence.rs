@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::transport::cuts::{self, Cut};
 use crate::transport::reused_timer::Timer;
-use crate::transport::tunnel_copy::TunnelEnd;
+use crate::transport::splice::tunnel::TunnelEnd;
 use crate::upstream::path::{LOST_AFTER_MISSES, Path};
 use crate::upstream::remote::Remote;
 use crate::upstream::stream::Stream;

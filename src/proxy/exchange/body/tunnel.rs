@@ -23,7 +23,7 @@ use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::reused_timer::Timer;
-use crate::transport::tunnel_copy::{Failed, SharedEnd, TunnelEnd, copy};
+use crate::transport::splice::tunnel::{Failed, SharedEnd, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
 use crate::upstream::silence::Watched;

@@ -138,10 +138,10 @@ impl EndpointSettings {
         phase: watch::Receiver<Phase>,
     ) {
         // A connection that is dropped is refused.
-        let Some(accepted) = pipeline.worker.handshakes.run(|| incoming.accept()).await else {
+        let Some(turn) = pipeline.worker.handshakes.turn().await else {
             return note_refusal(&pipeline.worker, Cut::HandshakeQueue);
         };
-        let connecting = async { accepted?.await };
+        let connecting = async { turn.run(|| incoming.accept())?.await };
         let Ok(Ok(connection)) = timeout(pipeline.worker.bounds.handshake, connecting).await else {
             pipeline.worker.metrics.failed_handshakes.fetch_add(1, Relaxed);
             return;

@@ -10,6 +10,7 @@
 pub(crate) mod connection;
 pub(crate) mod download;
 pub(crate) mod pipe;
+pub(crate) mod tunnel;
 pub(crate) mod upload;
 
 #[cfg(test)]

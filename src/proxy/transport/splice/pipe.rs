@@ -34,7 +34,7 @@ pub(crate) struct Pipes {
 }
 
 /// A pipe that one body uses until it drops it.
-pub(crate) struct Pipe {
+pub(super) struct Pipe {
     /// `None` only during the drop.
     ends: Option<Ends>,
     bytes: usize,
@@ -54,7 +54,7 @@ impl Pipes {
     }
 
     /// An empty pipe, unless all are in use.
-    pub(crate) fn take(self: &Rc<Self>) -> Option<Pipe> {
+    pub(super) fn take(self: &Rc<Self>) -> Option<Pipe> {
         let ends = self.empty.borrow_mut().pop().or_else(|| self.open())?;
         Some(Pipe { ends: Some(ends), bytes: 0, pipes: self.clone() })
     }
@@ -80,7 +80,7 @@ impl Pipes {
 
 impl Pipe {
     /// The bytes that are in it.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -94,7 +94,7 @@ impl Pipe {
 
     /// The same for bytes of unknown length. A socket reports a reset only once, and then seems to have
     /// ended in order.
-    pub(crate) fn try_fill(
+    pub(super) fn try_fill(
         &mut self,
         from: &TcpStream,
         limit: u64,
@@ -124,7 +124,7 @@ impl Pipe {
     }
 
     /// Sends up to `limit` of its bytes, and returns their number.
-    pub(crate) fn poll_send(
+    pub(super) fn poll_send(
         &mut self,
         to: &TcpStream,
         limit: usize,

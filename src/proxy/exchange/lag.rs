@@ -1,0 +1,55 @@
+//! How far a traffic thread is behind with its tasks. A timeout that this explains is no fault of a target.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Shorter delays occur on any busy machine.
+const MIN_DELAY: Duration = Duration::from_millis(400);
+/// A request waits for its thread up to so many times before it has a response.
+const TURNS: u32 = 8;
+
+/// When a task last ran late, and by how much.
+#[derive(Default)]
+pub(crate) struct Lag(Cell<Option<(Instant, Duration)>>);
+
+impl Lag {
+    /// A task that was `due` has its turn.
+    #[inline]
+    pub(crate) fn note(&self, due: Instant, now: Instant) {
+        let delay = now.saturating_duration_since(due);
+        if delay >= MIN_DELAY {
+            self.0.set(Some((now, delay)));
+        }
+    }
+
+    /// Whether the thread may have used up a timeout that began at this time.
+    pub(crate) fn explains(&self, begun: Instant, timeout: Duration) -> bool {
+        self.0.get().is_some_and(|(at, delay)| at > begun && delay * TURNS >= timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_delay_during_the_request_explains_its_timeout() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        for (delay, begun, timeout, is_explained) in [
+            (2_000, 0, 3_000, true),
+            (2_000, 0, 30_000, false),
+            (2_000, 2_001, 3_000, false),
+            (100, 0, 100, false),
+        ] {
+            let lag = Lag::default();
+            lag.note(start, start + ms(delay));
+            assert_eq!(
+                lag.explains(start + ms(begun), ms(timeout)),
+                is_explained,
+                "{delay} {begun} {timeout}"
+            );
+        }
+    }
+}
