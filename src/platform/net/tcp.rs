@@ -83,6 +83,11 @@ pub(crate) fn limit_unsent(socket: impl AsFd) {
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES);
 }
 
+/// Undoes `limit_unsent`, which makes a spliced download take half as much CPU time again.
+pub fn unlimit_unsent(socket: &TcpStream) {
+    let _ = SockRef::from(socket).set_tcp_notsent_lowat(0);
+}
+
 const UNSENT_BYTES: u32 = 128 << 10;
 /// Half of three minutes, because a write at the end of such a silence begins it anew.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(90);

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -15,6 +16,9 @@ use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::transport::stall::Stall;
+
+/// Within this time, even a client that reads 2 kB a second makes room in a whole send buffer.
+const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 /// What a client reads from.
 pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {
@@ -39,6 +43,7 @@ pub(crate) struct StallGuard<T: ClientIo> {
     stall: Option<Box<Stall>>,
     pause: PauseWatch,
     has_failed: bool,
+    has_spliced: bool,
 }
 
 impl<T: ClientIo> StallGuard<T> {
@@ -50,6 +55,7 @@ impl<T: ClientIo> StallGuard<T> {
             is_shared: false,
             pause: PauseWatch::default(),
             has_failed: false,
+            has_spliced: false,
         }
     }
 
@@ -109,6 +115,12 @@ impl<T: ClientIo> TunnelEnd for StallGuard<T> {
         cx: &mut Context<'_>,
         sent: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
+        if !std::mem::replace(&mut self.has_spliced, true)
+            && self.activity.allowed_pause() >= LONG_PAUSE
+            && let Some(socket) = self.inner.socket()
+        {
+            tcp::unlimit_unsent(socket);
+        }
         self.check_write(cx, sent)
     }
 }
@@ -176,5 +188,29 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let ended = Pin::new(&mut self.inner).poll_shutdown(cx);
         self.check(cx, ended)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use socket2::SockRef;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_spliced_tunnel_fills_the_send_buffer_only_if_its_client_may_pause_for_long() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (seconds, limit) in [(3_600, 0), (300, 4_096)] {
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            SockRef::from(&socket).set_tcp_notsent_lowat(4_096).unwrap();
+            let mut guard = StallGuard::new(socket, Rc::new(Activity::new()));
+            guard.activity.allow_pause(Duration::from_secs(seconds));
+            let mut cx = Context::from_waker(Waker::noop());
+            assert!(guard.check_splice(&mut cx, Poll::Ready(Ok(1))).is_ready());
+            assert_eq!(SockRef::from(&guard.inner).tcp_notsent_lowat().unwrap(), limit);
+        }
     }
 }
