@@ -57,7 +57,8 @@ impl TargetAttempt<'_> {
             }
             Ok(false) => Failure::BadResponse,
             Err(_) => {
-                self.cut_short = !retries.tried().is_empty() && begun.elapsed() < connect;
+                self.cut_short = self.excuse_own_delay(begun, until - begun)
+                    || !retries.tried().is_empty() && begun.elapsed() < connect;
                 self.timeout_failure(&lease)
             }
         };

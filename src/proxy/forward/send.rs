@@ -127,15 +127,20 @@ impl TargetAttempt<'_> {
     }
 
     /// Whether the target had less time than this limit of its rule, because the request or this thread has
-    /// used up the rest. The thread's delay is taken off the target's time.
+    /// used up the rest.
     fn had_less_than(&mut self, limit: Duration, since: Instant, exchange: &Exchange) -> bool {
         let limit = limit.min(self.allowed(exchange));
+        self.excuse_own_delay(since, limit) || since.elapsed() < limit
+    }
+
+    /// Whether this thread's delay explains a timeout. If so, it is taken off the target's time.
+    pub(super) fn excuse_own_delay(&mut self, since: Instant, limit: Duration) -> bool {
         let is_own_delay = self.worker.lag.explains(since, limit);
         if is_own_delay {
             self.sent(self.worker.clock.now());
             self.wait_for_node();
         }
-        is_own_delay || since.elapsed() < limit
+        is_own_delay
     }
 
     /// How long the rule lets such a request wait for a response, whatever its caller asks for.
