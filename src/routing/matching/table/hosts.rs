@@ -75,8 +75,7 @@ impl<T> Hosts<T> {
             add(branch);
         }
         if !self.suffix.is_empty() {
-            let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
-            ends.filter_map(|suffix| self.suffix.find(seed, suffix)).for_each(&mut add);
+            suffixes(host).filter_map(|suffix| self.suffix.find(seed, suffix)).for_each(&mut add);
         }
         add(&self.any);
         found
@@ -84,8 +83,7 @@ impl<T> Hosts<T> {
 
     /// Any rule of the most specific pattern that has this host.
     pub(super) fn naming(&self, seed: Seed, host: &str) -> Option<&Arc<Route<T>>> {
-        let mut ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
-        let of_suffix = || ends.find_map(|suffix| self.suffix.find(seed, suffix));
+        let of_suffix = || suffixes(host).find_map(|suffix| self.suffix.find(seed, suffix));
         self.exact.find(seed, host).or_else(of_suffix)?.any_route()
     }
 
@@ -94,8 +92,8 @@ impl<T> Hosts<T> {
         if self.exact.find(seed, host).is_some_and(Branch::serves_https) {
             return host.len();
         }
-        let mut ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
-        ends.find(|suffix| self.suffix.find(seed, suffix).is_some_and(Branch::serves_https))
+        suffixes(host)
+            .find(|suffix| self.suffix.find(seed, suffix).is_some_and(Branch::serves_https))
             .map_or(0, str::len)
     }
 
@@ -158,3 +156,8 @@ fn find_at_home<'t, T>(
 
 impl_default!(Hosts { exact, suffix, any, at_home, count });
 impl_clone!(Hosts { exact, suffix, any, at_home, count });
+
+/// What follows each dot of a host, the longest first.
+fn suffixes(host: &str) -> impl Iterator<Item = &str> {
+    host.match_indices('.').map(|(at, _)| &host[at + 1..])
+}
