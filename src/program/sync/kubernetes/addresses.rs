@@ -87,6 +87,7 @@ pub(super) fn patches(
         served.ingresses.iter().map(|it| &it.key).chain(gateways).collect();
     let for_ingresses: Vec<Value> = addresses.iter().map(Address::for_ingress).collect();
     let for_gateways: Vec<Value> = addresses.iter().map(Address::for_gateway).collect();
+    let hides_entrances = cluster.hides_entrances();
     let mut patches = Vec::new();
     for object in cluster.of_kind("Ingress").chain(cluster.of_kind("Gateway")) {
         let is_ingress = object.key.0 == "Ingress";
@@ -96,10 +97,7 @@ pub(super) fn patches(
         let ours = if is_ingress { &for_ingresses } else { &for_gateways };
         let is_served = served.contains(&object.key);
         let is_held_back = closed.contains(object.source().as_str()) && !is_written_by_sync(object);
-        if is_held_back
-            || served_elsewhere.contains(&object.key)
-            || !is_served && cluster.hides_entrances()
-        {
+        if is_held_back || served_elsewhere.contains(&object.key) || !is_served && hides_entrances {
             continue;
         }
         let new = if is_served && !ours.is_empty() {

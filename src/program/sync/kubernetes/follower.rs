@@ -155,11 +155,12 @@ impl Follower {
     }
 
     /// Whether the object has exactly the status that is being written to it. That of a Gateway is an input
-    /// as well.
+    /// as well, and an EndpointSlice has none.
     fn has_wanted_status(&self, object: &Object) -> bool {
         let lists =
             [&self.statuses, &self.optional_statuses, &self.duties.patches].map(Sender::borrow);
-        object.key.0 != "Gateway" && are_applied(lists.iter().flat_map(|list| list.iter()), object)
+        !matches!(&*object.key.0, "Gateway" | "EndpointSlice")
+            && are_applied(lists.iter().flat_map(|list| list.iter()), object)
     }
 
     /// Writes the rules whose endpoints have changed. Returns whether nothing else remains to be done.
