@@ -452,6 +452,54 @@ paths:
           content:
             application/json: { schema: { $ref: "#/components/schemas/Commits" } }
         default: { $ref: "#/components/responses/Problem" }
+  /v1/ended-problems:
+    get:
+      operationId: listEndedProblems
+      tags: [orchestrator]
+      summary: List the errors and warnings that have ended
+      responses:
+        "200":
+          description: Up to 200 problems as they were at their worst, the last to end first.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/EndedProblems" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/silences:
+    post:
+      operationId: setSilence
+      tags: [orchestrator]
+      summary: Begin, replace or end a silence
+      parameters:
+        - { name: scope, in: query, required: true, schema: { type: string, enum: [problem, rule, node] } }
+        - { name: name, in: query, required: true, schema: { type: string } }
+        - { name: durationMs, in: query, required: true, schema: { type: integer, minimum: 0 },
+            description: "Up to 30 days. 0 ends the silence." }
+        - { name: reason, in: query, schema: { type: string }, description: "Required for a new silence." }
+      responses:
+        "200":
+          description: The silence as it was recorded.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Silence" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/nodes/{node}/requests:
+    get:
+      operationId: watchRequestsOfNode
+      tags: [orchestrator]
+      summary: Watch a node's requests through the orchestrator
+      description: |
+        The parameters are those of `/v1/requests`. The orchestrator has to reach the node's peer port.
+      parameters:
+        - { name: node, in: path, required: true, schema: { type: string } }
+        - { name: rule, in: query, schema: { type: string } }
+        - { name: host, in: query, schema: { type: string } }
+        - { name: client, in: query, schema: { type: string } }
+        - { name: status, in: query, schema: { type: string } }
+        - { name: rate, in: query, schema: { type: integer, minimum: 0 } }
+      responses:
+        "200":
+          description: Server-sent events, each a line of the access log.
+          content:
+            text/event-stream: {}
+        default: { $ref: "#/components/responses/Problem" }
   /v1/rules/{rule}/rollback:
     post:
       operationId: rollBackRule
@@ -1116,6 +1164,11 @@ components:
       properties:
         changes: { type: array, items: { $ref: "#/components/schemas/Commit" } }
         next: { type: [integer, "null"] }
+    EndedProblems:
+      type: object
+      required: [problems]
+      properties:
+        problems: { type: array, items: { $ref: "#/components/schemas/ProblemEntry" } }
     Committed:
       type: object
       required: [version]
@@ -2852,6 +2905,50 @@ components:
       - nodes
       - cause
       type: object
+    Origin:
+      description: The requests of a rule that arrive in one region, or at one node of it.
+      properties:
+        abandonedShare:
+          type:
+          - number
+          - "null"
+        failedShare:
+          type:
+          - number
+          - "null"
+        node:
+          type:
+          - string
+          - "null"
+        p50Ms:
+          type:
+          - number
+          - "null"
+        p99Ms:
+          type:
+          - number
+          - "null"
+        refusedShare:
+          type:
+          - number
+          - "null"
+        region:
+          type: string
+        rejectedShare:
+          description: Only for a rule.
+          type:
+          - number
+          - "null"
+        requestsPerSecond:
+          type:
+          - number
+          - "null"
+        trafficUnknown:
+          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          type: boolean
+      required:
+      - region
+      type: object
     OtherRule:
       description: A rule that does not take the request.
       properties:
@@ -3026,6 +3123,11 @@ components:
         id:
           description: "`KIND:SUBJECT`, which stays the same while it lasts."
           type: string
+        includes:
+          description: The ids of earlier problems with the same cause, which it includes.
+          items:
+            type: string
+          type: array
         kind:
           type:
           - string
@@ -3042,6 +3144,11 @@ components:
           items:
             type: string
           type: array
+        path:
+          description: Such as `POST /checkout`, if only these requests go wrong.
+          type:
+          - string
+          - "null"
         recurrences:
           description: How often it has come back since `firstSeen`.
           minimum: 0
@@ -3065,6 +3172,13 @@ components:
           type: array
         severity:
           type: string
+        share:
+          description: >-
+            The share of its rules' requests that go wrong, at `node` or in `region` if it
+            has one.
+          type:
+          - number
+          - "null"
         silence:
           anyOf:
           - $ref: "#/components/schemas/Silence"
@@ -4100,6 +4214,11 @@ components:
           items:
             $ref: "#/components/schemas/Label"
           type: array
+        origins:
+          description: Its regions and its worst nodes, if this rule alone was asked for.
+          items:
+            $ref: "#/components/schemas/Origin"
+          type: array
         p50Ms:
           type:
           - number
@@ -4107,6 +4226,11 @@ components:
         p99Ms:
           type:
           - number
+          - "null"
+        passes:
+          description: "`tls` or `tcp` if the rule passes connections through. Its figures then count connections."
+          type:
+          - string
           - "null"
         paths:
           items:
@@ -4171,6 +4295,11 @@ components:
         trafficUnknown:
           description: True if none of the nodes reports its traffic, so that a 0 means nothing.
           type: boolean
+        traits:
+          description: What its bad requests have in common, if this rule alone was asked for.
+          items:
+            $ref: "#/components/schemas/Trait"
+          type: array
         version:
           minimum: 0
           type: integer
@@ -5735,7 +5864,9 @@ components:
         region:
           type: string
         replicas:
-          description: Only in the list of targets, for a name with several addresses.
+          description: >-
+            For a name with several addresses, in the list of targets or beside a single
+            rule.
           items:
             $ref: "#/components/schemas/ReplicaEntry"
           type: array
@@ -5812,6 +5943,21 @@ components:
           type: string
       required:
       - state
+      type: object
+    Trait:
+      description: A value that most requests with one outcome have at some node.
+      properties:
+        dimension:
+          description: "`status`, `path`, `target`, `replica`, `filter` or `network`."
+          type: string
+        outcome:
+          type: string
+        value:
+          type: string
+      required:
+      - outcome
+      - dimension
+      - value
       type: object
     Unstored:
       description: The most frequent reason why responses are not stored.

@@ -1,12 +1,16 @@
-//! Connections to etcd and to other orchestrators.
+//! Connections to etcd, to other orchestrators and to nodes.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tradewind_model::network::without_brackets;
 use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::identity::stream;
+use tradewind_platform::identity::tls::ControlTls;
 
 /// As tonic takes it from a connector.
 pub(crate) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;
@@ -18,4 +22,17 @@ pub(crate) async fn dial(uri: &Uri) -> io::Result<(String, TcpStream)> {
     let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap_or(80))).await?;
     stream.set_nodelay(true)?;
     Ok((host, stream))
+}
+
+/// Connects to another orchestrator or a node, with this orchestrator's certificate if it has one.
+pub(crate) async fn to_control_port(
+    tls: Option<Arc<ControlTls>>,
+    uri: Uri,
+    timeout: Duration,
+) -> Connected {
+    let (_, line) = tokio::time::timeout(timeout, dial(&uri)).await??;
+    Ok(TokioIo::new(match tls {
+        Some(tls) => Box::new(stream::connect(line, &tls).await?.0),
+        None => Box::new(line),
+    }))
 }

@@ -319,6 +319,9 @@ const PAGE_READS: &[&str] = &[
     "/v1/fleet/events",
     "/v1/history",
     "/v1/changes",
+    "/v1/ended-problems",
+    "/v1/requests",
+    "/v1/nodes/{}/requests",
     "/v1/explain",
     "/v1/configuration/{}",
 ];
@@ -329,6 +332,7 @@ const PAGE_WRITES: &[&str] = &[
     "/v1/rules/{}/rollback",
     "/v1/revisions/{}/rollback",
     "/v1/purge",
+    "/v1/silences",
 ];
 
 /// Whether a node forwarded this request, as its Via says: a rule must not lead clients to a control

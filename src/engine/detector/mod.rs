@@ -453,13 +453,19 @@ impl Incident {
     /// The bad requests a second of several incidents, and their share as in `40 % of the` or `all`.
     pub(crate) fn together(all: &[Incident]) -> (f64, String) {
         let rate: f64 = all.iter().map(|it| it.rate).sum();
-        let percent = 100.0 * rate / all.iter().map(|it| it.rate / it.share).sum::<f64>();
+        let percent = 100.0 * Incident::common_share(all);
         let part = match percent {
             99.5.. => "all".to_owned(),
             ..1.0 => "under 1 % of the".to_owned(),
             _ => format!("{percent:.0} % of the"),
         };
         (rate, part)
+    }
+
+    /// The share of bad requests in all of these together.
+    pub(crate) fn common_share(all: &[Incident]) -> f64 {
+        let requests: f64 = all.iter().map(|it| it.rate / it.share).sum();
+        all.iter().map(|it| it.rate).sum::<f64>() / requests
     }
 
     /// The seconds in which a change may have caused it, if requests go wrong only after `delay`.

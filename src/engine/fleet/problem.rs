@@ -37,6 +37,10 @@ pub struct Finding {
     pub command: Option<String>,
     /// The requests a second that go wrong because of it.
     pub affected: f64,
+    /// The share of its rules' requests that go wrong, at `node` or in `region` if it has one.
+    pub share: Option<f64>,
+    /// Such as `POST /checkout`, if only these requests go wrong.
+    pub path: Option<String>,
     /// All rules and nodes that it is about, where `rule` and `node` cannot name them.
     pub(crate) rules: Vec<RuleId>,
     pub(crate) nodes: Vec<NodeId>,
@@ -68,6 +72,8 @@ impl Finding {
             next,
             command,
             affected: 0.0,
+            share: None,
+            path: None,
             rules: Vec::new(),
             nodes: Vec::new(),
             subjects: Vec::new(),
@@ -109,8 +115,10 @@ impl Finding {
         self
     }
 
-    /// Sets the node or the region that alone is affected.
-    pub(crate) fn located(self, location: &Location<'_>) -> Finding {
+    /// Sets the node, the region or the path that alone is affected.
+    pub(crate) fn located(mut self, location: &Location<'_>) -> Finding {
+        self.share = location.share.or(self.share);
+        self.path = location.value(Dimension::Path).map(str::to_owned);
         self.with_node(location.value(Dimension::Node).and_then(NodeId::parse))
             .with_region(location.value(Dimension::Region).map(str::to_owned))
     }

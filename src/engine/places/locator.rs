@@ -39,7 +39,11 @@ pub(crate) struct Locator {
 
 /// What is known about the requests with one symptom.
 #[derive(Debug, Default)]
-pub(crate) struct Location<'a>(BTreeMap<Dimension, &'a str>);
+pub(crate) struct Location<'a> {
+    values: BTreeMap<Dimension, &'a str>,
+    /// Their share of the requests at the node or region, if one stands out.
+    pub(crate) share: Option<f64>,
+}
 
 /// The recent requests, and those of them with one symptom.
 #[derive(Clone, Debug, Default)]
@@ -103,13 +107,15 @@ impl Locator {
             self.reported(symptom, second).filter(|it| it.dimension == Dimension::Status).count();
         let agreed =
             votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
-        let mut location = BTreeMap::from_iter(agreed);
+        let mut location = Location { values: agreed.collect(), share: None };
         // A path may only be requested at one node, which is not to blame then.
-        if !location.contains_key(&Dimension::Path) {
-            let origin = self.splits.get(&symptom).and_then(Split::origin);
-            location.extend(origin.map(|(dimension, name, _)| (dimension, name)));
+        if location.value(Dimension::Path).is_none()
+            && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
+        {
+            location.values.insert(dimension, name);
+            location.share = Some(part.counts.share());
         }
-        Location(location)
+        location
     }
 
     /// The lasting failures of one node, region or path, even if they are few for the whole rule.
@@ -147,8 +153,13 @@ impl Locator {
     }
 
     fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &Place> {
+        self.places(second).filter(move |place| place.symptom == symptom)
+    }
+
+    /// What each witness has found.
+    pub(crate) fn places(&self, second: u64) -> impl Iterator<Item = &Place> {
         let current = self.witnesses.values().filter(move |(heard, _)| is_current(*heard, second));
-        current.flat_map(|(_, places)| places).filter(move |place| place.symptom == symptom)
+        current.flat_map(|(_, places)| places)
     }
 }
 
@@ -158,7 +169,7 @@ fn is_current(heard: u64, second: u64) -> bool {
 
 impl<'a> Location<'a> {
     pub(crate) fn value(&self, dimension: Dimension) -> Option<&'a str> {
-        self.0.get(&dimension).copied()
+        self.values.get(&dimension).copied()
     }
 
     /// Such as `node iad1` or `region iad`.

@@ -186,7 +186,7 @@ fn judge_limit<'a>(ongoing: &Ongoing, loss: Option<Verdict<'a>>) -> Option<Verdi
 fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Finding {
     let first = group[0];
     let Judged { subject, cause, .. } = *first;
-    let requests = requests_text(group);
+    let (share, requests) = refused_requests(group);
     let (mut text, next) = match &first.verdict {
         Verdict::Rise(rise) => {
             let mut text = rise_text(subject, cause, &requests, rise);
@@ -226,7 +226,8 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         | Verdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
         _ => None,
     };
-    let mut found = Finding::new(first.severity(), first.kind(), text, next).located(&location);
+    let mut found = Finding::new(first.severity(), first.kind(), text, next);
+    found.share = Some(share);
     (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
     // The others are probably intended.
     if first.severity() == Severity::Error
@@ -235,11 +236,11 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         found.affected =
             group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
     }
-    found.about([subject]).with_rules(group.iter().map(|it| it.rule))
+    found.located(&location).about([subject]).with_rules(group.iter().map(|it| it.rule))
 }
 
-/// Such as `40 % of the requests for shop`, or `all of its requests` if a rule refuses its own.
-fn requests_text(group: &[&Judged<'_>]) -> String {
+/// Their share, and a text such as `40 % of the requests for shop` or `all of its requests`.
+fn refused_requests(group: &[&Judged<'_>]) -> (f64, String) {
     let refused: f64 = group.iter().map(|it| it.ongoing.refused).sum();
     let requests: BTreeMap<&str, f64> =
         group.iter().map(|it| (it.rule.as_str(), it.ongoing.requests)).collect();
@@ -247,12 +248,13 @@ fn requests_text(group: &[&Judged<'_>]) -> String {
     let Judged { rule, subject, cause, .. } = *group[0];
     let is_own = requests.len() == 1 && rule == subject && cause != RefusalCause::NoRule;
     let rules = named(&requests.into_keys().collect::<Vec<_>>(), "rules");
-    match (is_own, share > 0.995) {
+    let text = match (is_own, share > 0.995) {
         (true, true) => "all of its requests".to_owned(),
         (true, false) => format!("{:.0} % of its requests", share * 100.0),
         (false, true) => format!("all requests for {rules}"),
         (false, false) => format!("{:.0} % of the requests for {rules}", share * 100.0),
-    }
+    };
+    (share, text)
 }
 
 fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<'_>) -> String {

@@ -244,8 +244,8 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     // Not by their rates: rules with similar traffic would take turns in the text.
     group.sort_by_key(|it| (it.severity, it.id));
     let first = &group[0];
-    let (affected, part) =
-        Incident::together(&group.iter().map(|it| it.incident).collect::<Vec<_>>());
+    let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
+    let (affected, part) = Incident::together(&incidents);
     let mut ids: Vec<&str> = group.iter().map(|it| it.id.as_str()).collect();
     ids.sort_unstable();
     let mut since = String::new();
@@ -286,9 +286,13 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     found.revision = first.change.map(|change| change.after.revision);
     found.since = group.iter().map(|it| it.incident.began()).min();
     found.cut_off.clone_from(&first.causes.cut_off);
+    found.share = Some(Incident::common_share(&incidents));
     if has_one_origin {
         found = found.located(&first.location);
     }
+    found
+        .path
+        .take_if(|path| group.iter().any(|it| it.location.value(Dimension::Path) != Some(path)));
     found.with_rules(group.iter().map(|it| it.id))
 }
 

@@ -16,7 +16,8 @@ use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSize};
 use tradewind_model::reports::expiry::{Expiry, FileCertificates};
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::OutcomeSummary;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes};
+use tradewind_model::reports::places::Place;
 use tradewind_model::reports::relay_problem::RelayProblem;
 use tradewind_model::reports::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
@@ -26,6 +27,7 @@ use tradewind_model::reports::tunnels::Tunnels;
 
 use super::cache_figures::{CacheFigures, CacheSums};
 use super::cookie_figures::CookieFigures;
+use super::origins::Origins;
 use super::outcomes::{FleetOutcomes, Unanswered};
 use super::replicas::ReplicaRows;
 pub use super::timelines::STEP;
@@ -45,6 +47,7 @@ pub struct FleetTraffic {
     hour: VecDeque<(u64, Step)>,
     step_details: BTreeMap<u64, StepDetails>,
     timelines: Timelines,
+    origins: Origins,
     pub(crate) outcomes: FleetOutcomes,
     // The last word on each target.
     evidence: BTreeMap<TargetPlace, Evidence>,
@@ -219,6 +222,7 @@ impl FleetTraffic {
             }
         }
         self.outcomes.add((node, region), summary, outcomes, second);
+        self.origins.add(node, outcomes.map_or(&[], |it| &it.rules), second);
         self.note_evidence(node, summary, now);
         let before = self.nodes.get(node);
         let mut troubled = BTreeMap::new();
@@ -354,6 +358,7 @@ impl FleetTraffic {
             self.hour.pop_front();
         }
         self.refusals.forget_before(second.saturating_sub(WINDOW.as_secs()), first);
+        self.origins.forget_before(second.saturating_sub(WINDOW.as_secs()));
         self.cache.forget_before(second.saturating_sub(WINDOW.as_secs()));
         if self.nodes.len() >= tradewind_model::limits::FOLLOWERS {
             self.nodes.retain(|_, node| now.since(node.heard) < WINDOW);
@@ -440,6 +445,23 @@ impl FleetTraffic {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
         self.outcomes.hedges(rule, seconds(now))
+    }
+
+    /// The outcomes of a rule at each node, in the time that `recent` covers.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn recent_origins(&self, rule: &RuleId, now: Moment) -> BTreeMap<&NodeId, Outcomes> {
+        let second = seconds(now);
+        self.origins.of(rule, second.saturating_sub(WINDOW.as_secs())..second)
+    }
+
+    /// What nodes have found that the bad requests of a rule have in common.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &Place> {
+        self.outcomes
+            .rules
+            .get(rule)
+            .into_iter()
+            .flat_map(move |it| it.locator.places(seconds(now)))
     }
 
     /// The requests without a response in the time that `recent` covers.

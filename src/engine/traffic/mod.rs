@@ -6,6 +6,7 @@ mod cookie_figures;
 mod disputes;
 mod downtimes;
 pub mod fleet_traffic;
+mod origins;
 pub mod outcomes;
 pub mod overview;
 pub mod replicas;

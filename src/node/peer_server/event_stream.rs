@@ -16,5 +16,7 @@ pub(super) fn event_stream(events: impl Stream<Item = Bytes> + Send + 'static) -
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // nginx would otherwise hold the events back.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }

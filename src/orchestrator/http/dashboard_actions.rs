@@ -1,5 +1,5 @@
 //! What the dashboard does besides showing the fleet: versions of rules, commits, rollbacks, draining nodes,
-//! and the writes of `incident`.
+//! and the endpoints of `incident`, `problems` and `tap`.
 //!
 //! These endpoints have no body: the URL says everything. `control/port/access.rs` accepts the
 //! cookie of the dashboard for them.
@@ -25,7 +25,7 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of, without_rollout};
 use tradewind_rules::wire::secrets::hide_json;
 
-use super::incident;
+use super::{incident, problems, tap};
 use crate::fleet_document;
 use crate::records::Records;
 use crate::service::fleet;
@@ -39,6 +39,9 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> R
     Router::new()
         .route("/v1/history", get(history))
         .route("/v1/changes", get(changes))
+        .route("/v1/ended-problems", get(problems::ended))
+        .route("/v1/silences", post(problems::silence))
+        .route("/v1/nodes/{node}/requests", get(tap::requests))
         .route("/v1/nodes/{node}/drain", post(|shared, node| set_draining(shared, node, true)))
         .route("/v1/nodes/{node}/undrain", post(|shared, node| set_draining(shared, node, false)))
         .route("/v1/regions/{region}/drain", post(incident::drain))

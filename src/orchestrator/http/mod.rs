@@ -5,5 +5,7 @@ mod discovery;
 mod explain;
 mod incident;
 mod metrics;
+mod problems;
 mod purges;
 pub(super) mod router;
+mod tap;

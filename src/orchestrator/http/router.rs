@@ -14,7 +14,7 @@ use axum::{Extension, Router};
 use http_body::Body as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use tradewind_control::port::access::{Access, refused};
+use tradewind_control::port::access::{Access, head_of, refused};
 use tradewind_control::port::caller::{Caller, Port};
 use tradewind_control::port::{exposition, openapi, page, problem};
 use tradewind_control::wire::fleet::messages::NodePage;
@@ -87,7 +87,7 @@ async fn require_token(State(site): State<Site>, mut request: Request, next: Nex
     match site.access.require_token(&request) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
-            next.run(request).await
+            site.access.end_with_credential(head_of(&request), next.run(request).await)
         }
         Err(problem) => refused(&problem),
     }

@@ -130,8 +130,9 @@ impl OnCall {
             let entries = Vec::from_iter(
                 BTreeSet::from_iter(entries).into_iter().map(|at| &journal.entries[*at]),
             );
-            if let Some(newest) = entries.last() {
+            if let Some((newest, earlier)) = entries.split_last() {
                 *problem = newest.with_history(std::mem::take(problem));
+                problem.includes = earlier.iter().map(|it| it.problem.id.clone()).collect();
             }
             let of_entries: Option<Vec<_>> =
                 entries.iter().map(|it| self.silence_of(it, now)).collect();

@@ -23,8 +23,6 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
-use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::ControlTls;
 use tradewind_proto::convert::Field;
 use tradewind_proto::field;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -36,7 +34,7 @@ use tradewind_proto::v1::{
 use super::session::receiving::take_report;
 use super::status;
 use crate::command::Command;
-use crate::connecting::{Connected, dial};
+use crate::connecting::to_control_port;
 use crate::fleet::others::Others;
 use crate::identity::ClusterIdentity;
 use crate::shared::Shared;
@@ -262,19 +260,11 @@ pub(super) async fn order(
 
 fn channel(cluster: &ClusterIdentity, url: &str) -> Option<Channel> {
     let tls = cluster.tls.clone();
-    let connector = service_fn(move |uri| connect(tls.clone(), uri));
+    let connector = service_fn(move |uri| to_control_port(tls.clone(), uri, RESPONSE_TIMEOUT));
     let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
     let endpoint =
         endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(RESPONSE_TIMEOUT);
     Some(endpoint.connect_with_connector_lazy(connector))
-}
-
-async fn connect(tls: Option<Arc<ControlTls>>, uri: http::Uri) -> Connected {
-    let (_, line) = timeout(RESPONSE_TIMEOUT, dial(&uri)).await??;
-    Ok(hyper_util::rt::TokioIo::new(match tls {
-        Some(tls) => Box::new(stream::connect(line, &tls).await?.0),
-        None => Box::new(line),
-    }))
 }
 
 /// A request to another orchestrator; with a certificate it needs no token.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serde::Deserialize;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::wire::fleet::document::problems::Silence;
@@ -26,6 +27,17 @@ pub(super) struct Problems {
     pub(super) shared: Arc<Shared>,
 }
 
+/// A `SetSilenceRequest`, or the query of `POST /v1/silences`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct SilenceChange {
+    scope: String,
+    name: String,
+    duration_ms: u64,
+    #[serde(default)]
+    reason: String,
+}
+
 #[tonic::async_trait]
 impl ProblemService for Problems {
     async fn list_problems(
@@ -39,27 +51,9 @@ impl ProblemService for Problems {
 
     async fn set_silence(&self, request: Request<SetSilenceRequest>) -> Reply<SetSilenceResponse> {
         let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted);
-        self.check_subject(request.get_ref(), &caller)?;
         let SetSilenceRequest { scope, name, duration_ms, reason, author } = request.into_inner();
-        let author = caller.sign(CommitNote::new(&author, "")).author().to_owned();
-        let since = self.shared.clock.wall().0;
-        let silence = Silence {
-            scope,
-            name,
-            since,
-            until: since.saturating_add(duration_ms),
-            reason,
-            author,
-        };
-        self.shared.on_call.set_silence(silence.clone()).map_err(|error| match error {
-            SilenceError::NotFound => Status::not_found(error.to_string()),
-            SilenceError::TooMany => Status::resource_exhausted(error.to_string()),
-            SilenceError::TooLong | SilenceError::BadText => {
-                Status::invalid_argument(error.to_string())
-            }
-        })?;
-        let Silence { scope, name, reason, author, .. } = &silence;
-        tracing::info!(scope, name, duration_ms, reason, author, "changed a silence");
+        let change = SilenceChange { scope, name, duration_ms, reason };
+        let silence = set_silence(&self.shared, change, &author, &caller)?;
         Ok(Response::new(SetSilenceResponse { silence: Some(silence.to_wire()) }))
     }
 
@@ -83,32 +77,55 @@ impl ProblemService for Problems {
     }
 }
 
-impl Problems {
-    /// A limited operator silences only its own rules. A new silence needs a rule or a node that exists.
-    fn check_subject(&self, request: &SetSilenceRequest, caller: &Caller) -> Result<(), Status> {
-        let is_new = request.duration_ms > 0;
-        match SilenceScope::parse(&request.scope) {
-            None => return Err(Status::invalid_argument("the scope is problem, rule or node")),
-            Some(SilenceScope::Rule) => {
-                let (id, view) = (read_id(&request.name)?, self.shared.records.view());
-                Rights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
-                if is_new && view.ledger.record(&id).is_none() {
-                    return Err(status::no_rule(&id));
-                }
-            }
-            Some(_) if !caller.has(Right::Operate) => {
-                return Err(Status::permission_denied(format!(
-                    "{caller} may only silence its own rules, with --rule"
-                )));
-            }
-            Some(SilenceScope::Node) => {
-                let node = read_node(&request.name)?;
-                if is_new && self.shared.fleet.followers().get(&node).is_none() {
-                    return Err(status::no_node(&node));
-                }
-            }
-            Some(SilenceScope::Problem) => {}
+/// Begins, replaces or ends a silence, if the caller may.
+pub(crate) fn set_silence(
+    shared: &Shared,
+    request: SilenceChange,
+    author: &str,
+    caller: &Caller,
+) -> Result<Silence, Status> {
+    check_subject(shared, &request, caller)?;
+    let SilenceChange { scope, name, duration_ms, reason } = request;
+    let author = caller.sign(CommitNote::new(author, "")).author().to_owned();
+    let since = shared.clock.wall().0;
+    let silence =
+        Silence { scope, name, since, until: since.saturating_add(duration_ms), reason, author };
+    shared.on_call.set_silence(silence.clone()).map_err(|error| match error {
+        SilenceError::NotFound => Status::not_found(error.to_string()),
+        SilenceError::TooMany => Status::resource_exhausted(error.to_string()),
+        SilenceError::TooLong | SilenceError::BadText => {
+            Status::invalid_argument(error.to_string())
         }
-        Ok(())
+    })?;
+    let Silence { scope, name, reason, author, .. } = &silence;
+    tracing::info!(scope, name, duration_ms, reason, author, "changed a silence");
+    Ok(silence)
+}
+
+/// A limited operator silences only its own rules. A new silence needs a rule or a node that exists.
+fn check_subject(shared: &Shared, request: &SilenceChange, caller: &Caller) -> Result<(), Status> {
+    let is_new = request.duration_ms > 0;
+    match SilenceScope::parse(&request.scope) {
+        None => return Err(Status::invalid_argument("the scope is problem, rule or node")),
+        Some(SilenceScope::Rule) => {
+            let (id, view) = (read_id(&request.name)?, shared.records.view());
+            Rights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
+            if is_new && view.ledger.record(&id).is_none() {
+                return Err(status::no_rule(&id));
+            }
+        }
+        Some(_) if !caller.has(Right::Operate) => {
+            return Err(Status::permission_denied(format!(
+                "{caller} may only silence its own rules, with --rule"
+            )));
+        }
+        Some(SilenceScope::Node) => {
+            let node = read_node(&request.name)?;
+            if is_new && shared.fleet.followers().get(&node).is_none() {
+                return Err(status::no_node(&node));
+            }
+        }
+        Some(SilenceScope::Problem) => {}
     }
+    Ok(())
 }

@@ -223,7 +223,9 @@ fn a_fleet_with_certificates_responds_as_described_at_the_urls_that_it_lists() {
 
     orchestrator.call_common();
     orchestrator.succeed(&["get /v1/rules", "get /v1/history?rule=b", "get /v1/changes"]);
-    orchestrator.succeed(&["get /v1/scrape-targets"]);
+    orchestrator.succeed(&["get /v1/scrape-targets", "get /v1/ended-problems"]);
+    orchestrator.succeed(&["get /v1/nodes/n1/requests"]);
+    orchestrator.succeed(&["post /v1/silences?scope=rule&name=b&durationMs=1000&reason=test"]);
     orchestrator.succeed(&["get /v1/propagation", "post /v1/rules/b/rollback?to=1"]);
     orchestrator.succeed(&["post /v1/nodes/n1/drain", "post /v1/nodes/n1/undrain"]);
     orchestrator.succeed(&["post /v1/regions/sin/drain", "post /v1/maintenance/b.example/on"]);

@@ -1,6 +1,7 @@
 //! What the pages of the dashboard read and write. `tests/system/clients` shows them in a browser.
 
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 
 use serde_json::{Value, json};
 
@@ -245,4 +246,75 @@ fn a_login_names_its_holder_can_be_ended_and_is_refused_to_a_purger() {
     assert!(
         http(cluster.http, "POST", "/login", Some(&form)).unwrap().body.contains("can only purge")
     );
+}
+
+#[test]
+fn a_silence_needs_the_rights_of_its_command() {
+    let cluster = Cluster::start();
+    let rules = "[{ id: bank, data: { respond: {} } }, { id: shop, data: { respond: {} } }]";
+    cluster.ok(&["apply", "-f", &cluster.file("rules.yaml", rules)]);
+    let shop = Browser::log_in(&cluster, "team", &["operator", "--prefix", "shop"]);
+    let silence = |scope, name, ms| {
+        format!("silences?scope={scope}&name={name}&durationMs={ms}&reason=known")
+    };
+    Browser::log_in(&cluster, "rita", &["reader"]).post(&silence("rule", "shop", 600_000), 403);
+    shop.post(&silence("rule", "bank", 600_000), 403);
+    shop.post(&silence("problem", "rule_fails", 600_000), 403);
+    shop.post("silences?scope=rule&name=shop&durationMs=600000", 400);
+    assert_eq!(shop.post(&silence("rule", "shop", 600_000), 200).json()["author"], "team");
+    assert!(cluster.ok(&["silence", "list"]).contains("known"));
+    shop.post(&silence("rule", "shop", 0), 200);
+    shop.post(&silence("rule", "shop", 0), 404);
+}
+
+#[test]
+fn a_rule_has_the_outcomes_of_each_node_and_the_traits_of_its_bad_requests() {
+    let fleet = Fleet::start(2);
+    apply(
+        &fleet,
+        "
+id: wiki
+data:
+  match: { any: [{ path: { prefix: /wiki } }] }
+  filters: [{ access: { deny: [{ path: { prefix: /wiki/admin } }] } }]
+  respond: {}",
+    );
+    let rule = eventually(DEADLINE, "both nodes have reported", || {
+        http(fleet.nodes[0].traffic, "GET", "/wiki", None)?;
+        http(fleet.nodes[1].traffic, "GET", "/wiki/admin", None)?;
+        let rule = list(fleet.http, "list=rules&name=wiki")["rules"][0].take();
+        (rule["origins"].as_array()?.len() == 3 && rule["traits"].is_array()).then_some(rule)
+    });
+    let row = |at: usize| json!([rule["origins"][at]["node"], rule["origins"][at]["refusedShare"]]);
+    assert_eq!([row(1), row(2)], [json!(["n2", 1.0]), json!(["n1", 0.0])]);
+    assert!((0.001..0.999).contains(&row(0)[1].as_f64().unwrap()), "{rule}");
+    assert!(all(&rule["traits"], "value").contains(&"403"), "{rule}");
+    assert_eq!(list(fleet.http, "list=rules&search=wiki")["rules"][0]["origins"], Value::Null);
+}
+
+#[test]
+fn the_requests_of_a_node_reach_a_reader_until_it_is_revoked() {
+    let cluster = Cluster::start();
+    let _node = cluster.node("fra", &cluster.ok(&["join-token", "--id", "fra"]));
+    eventually(DEADLINE, "the node follows", || cluster.live("fra").then_some(()));
+    let Browser { at, cookie, .. } = Browser::log_in(&cluster, "rita", &["reader"]);
+    let get = |path| http_with(at, "GET", path, &[("cookie", &cookie)], None).unwrap();
+    assert_eq!(http(at, "GET", "/v1/nodes/fra/requests", None).unwrap().status, 401);
+    assert_eq!(get("/v1/nodes/sin/requests").status, 404);
+    assert_eq!(get("/v1/nodes/fra/requests?status=bad").status, 400);
+
+    let mut stream = TcpStream::connect(at).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    write!(stream, "GET /v1/nodes/fra/requests HTTP/1.0\r\nhost: {at}\r\ncookie: {cookie}\r\n\r\n")
+        .unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("200"));
+    let nodes = get("/v1/fleet?list=nodes&name=fra").json();
+    let traffic: SocketAddr =
+        nodes["nodes"][0]["addresses"]["traffic"][0].as_str().unwrap().parse().unwrap();
+    http(SocketAddr::new(at.ip(), traffic.port()), "GET", "/seen?secret", None).unwrap();
+    let event = lines.find(|line| line.starts_with("data: ")).unwrap();
+    assert!(event.contains("/seen") && !event.contains("secret"), "{event}");
+    cluster.ok(&["revoke", "rita"]);
+    assert!(lines.all(|line| line.is_empty()));
 }

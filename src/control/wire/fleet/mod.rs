@@ -18,6 +18,7 @@ mod figures;
 mod history;
 pub mod inventory;
 mod nodes;
+mod places;
 mod pools;
 pub mod protection;
 pub mod readiness;

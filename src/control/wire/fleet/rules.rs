@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::outcomes::Unanswered;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
@@ -11,6 +13,7 @@ use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
 };
@@ -22,7 +25,7 @@ use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::figures::{connections, figures, rounded};
 use super::targets::Targets;
-use super::{balance, cache, pools, refusals};
+use super::{balance, cache, places, pools, refusals};
 
 /// Hosts, paths and targets of one rule.
 const NAMES: usize = 20;
@@ -41,13 +44,18 @@ pub(super) fn rules(
     let connections = connections(facts, |tunnels| &tunnels.rule);
     let never: BTreeMap<&RuleId, &RuleId> =
         facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
-    let failing: BTreeSet<&RuleId> =
-        facts.problems.iter().filter_map(|problem| problem.rule.as_ref()).collect();
+    let failing: BTreeSet<&RuleId> = facts
+        .problems
+        .iter()
+        .filter(|it| it.severity != Severity::Notice)
+        .flat_map(Finding::rules)
+        .collect();
     let mut rows: Vec<(&RuleId, &(Version, std::sync::Arc<Rule>))> = facts.rules.iter().collect();
     rows.sort_by_key(|(id, _)| {
         let answered = sums.get(id).map_or(0, |sums| sums.requests.answered);
         let answered = refusals.sites.get(id).map_or(answered, |site| site.answered);
-        (!failing.contains(id), Reverse(answered), *id)
+        let failed = sums.get(id).map_or(0, |sums| sums.requests.failed);
+        (!failing.contains(id), Reverse((failed, answered)), *id)
     });
     // Summaries name the busiest rules only: silence says nothing where others are left out.
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
@@ -84,27 +92,47 @@ pub(super) fn rules(
         labels.extend(canary(id, rule, facts.overview, targets));
         labels.extend(balance::labels(id, rule, facts.overview));
         labels.extend(cache::label(rule));
-        let used = rule.targets().iter();
-        let used = used.filter_map(|target| targets.indexes.get(&target.address).copied());
-        let mut row = RuleEntry {
-            id: id.to_string(),
+        let connections = connections.get(id).copied();
+        RuleEntry {
             version: version.get(),
-            hosts: rule.hosts.iter().take(NAMES).map(HostPattern::text).collect(),
-            ports: RuleExtensions::of(rule).ports.clone(),
-            paths: rule.alternatives.iter().filter_map(path).take(NAMES).collect(),
-            action: action(rule).to_owned(),
-            targets: used.take(NAMES).collect(),
             labels,
             figures,
-            redirect: redirect(rule),
-            hedges: hedges(id, rule, facts),
-            connections: connections.get(id).copied(),
-            ..RuleEntry::default()
-        };
-        pools::add_to_row(&mut row, rule);
-        row
+            connections,
+            ..described(id, rule, facts, targets, seconds)
+        }
     });
     facts.selection.first_rules(listed)
+}
+
+/// What a rule matches and does, and its details if it alone was asked for.
+fn described(
+    id: &RuleId,
+    rule: &Rule,
+    facts: &FleetFacts<'_>,
+    targets: &Targets<'_>,
+    seconds: f64,
+) -> RuleEntry {
+    let used = rule.targets().iter();
+    let used = used.filter_map(|target| targets.indexes.get(&target.address).copied());
+    let passes = |it: &Passthrough| if it.carried == Carried::Tls { "tls" } else { "tcp" };
+    let mut row = RuleEntry {
+        id: id.to_string(),
+        hosts: rule.hosts.iter().take(NAMES).map(HostPattern::text).collect(),
+        ports: RuleExtensions::of(rule).ports.clone(),
+        paths: rule.alternatives.iter().filter_map(path).take(NAMES).collect(),
+        action: action(rule).to_owned(),
+        passes: Passthrough::of(rule).map(passes).map(str::to_owned),
+        targets: used.take(NAMES).collect(),
+        redirect: redirect(rule),
+        hedges: hedges(id, rule, facts),
+        ..RuleEntry::default()
+    };
+    pools::add_to_row(&mut row, rule);
+    if facts.selection.is_of_rules() && facts.selection.is_detailed() {
+        row.origins = places::origins(id, facts, seconds);
+        row.traits = places::traits(id, facts);
+    }
+    row
 }
 
 /// What a search finds a rule by, in lower case. It has nothing that a reader may not see.

@@ -22,7 +22,7 @@ pub const MAX_LISTED: usize = 200;
 pub const MAX_LIMIT: u32 = 50_000;
 /// The words of `TargetState`.
 pub const TARGET_STATES: [&str; 5] = ["ok", "draining", "slow", "ejected", "unreachable"];
-const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "p99"];
+const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "rejected", "p99"];
 const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "failed", "p99"];
 const TARGET_ORDERS: &[&str] = &["name", "region", "state", "requests", "failed", "p99"];
 /// The periods of a history, in steps of ten seconds.
@@ -202,6 +202,7 @@ impl Selection {
         self.first(all, |rule| match self.order() {
             "requests" => SortKey::Number(rule.figures.requests_per_second),
             "failed" => SortKey::Number(rule.figures.failed_share),
+            "rejected" => SortKey::Number(rule.figures.rejected_share),
             "refused" => SortKey::Number(rule.figures.refused_share),
             "p99" => SortKey::Number(rule.figures.p99_ms),
             _ => SortKey::Text(&rule.id),

@@ -60,6 +60,11 @@ impl<'a> Targets<'a> {
             listed = selection.first_targets(listed.into_iter());
             add_details(&mut listed, facts, seconds);
         }
+        if selection.is_of_targets() || selection.is_detailed() {
+            for (_, entry) in &mut listed {
+                entry.replicas = replicas(&entry.url, facts);
+            }
+        }
         let indexes = listed.iter().enumerate().map(|(at, (address, _))| (*address, at)).collect();
         Targets { entries: listed.into_iter().map(|(_, entry)| entry).collect(), total, indexes }
     }
@@ -155,14 +160,18 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
             failing: troubled.contains(*id).then_some(true),
         };
         entry.used_by = Some(rules.into_iter().map(user).collect());
-        let replicas = facts.traffic.replicas(&entry.url, facts.now).into_iter();
-        entry.replicas.extend(replicas.map(|(address, nodes)| ReplicaEntry {
-            address: address.to_string(),
-            state: nodes.first().map_or("ok", |(_, fault)| fault.as_str()).to_owned(),
-            unused_at: nodes.iter().map(|(node, _)| node.to_string()).collect(),
-        }));
         entry.estimates_ms = is_detailed.then(|| estimates(&entry.url, facts));
     }
+}
+
+fn replicas(url: &str, facts: &FleetFacts<'_>) -> Vec<ReplicaEntry> {
+    let rows = facts.traffic.replicas(url, facts.now).into_iter();
+    let entries = rows.map(|(address, nodes)| ReplicaEntry {
+        address: address.to_string(),
+        state: nodes.first().map_or("ok", |(_, fault)| fault.as_str()).to_owned(),
+        unused_at: nodes.iter().map(|(node, _)| node.to_string()).collect(),
+    });
+    entries.collect()
 }
 
 /// For each region, the median of what its nodes expect of a target. They know it without requests too.

@@ -47,7 +47,8 @@ fn question(method: &str, path: &str) -> Question {
         )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
         | ("GET", "/v1/purges" | "/v1/changes" | "/v1/scrape-targets" | "/openapi.json")
-        | ("POST", "/v1/purge" | "/logout")
+        | ("POST", "/v1/purge" | "/logout" | "/v1/silences")
+        | ("GET", "/v1/ended-problems")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),
@@ -82,6 +83,8 @@ fn question(method: &str, path: &str) -> Question {
             Question::Urls(&["absent"])
         }
         ("GET", "/v1/fleet/events") => Question::Stream("the limit 1/h"),
+        // It passes on `/v1/requests` unchanged.
+        ("GET", "/v1/nodes/{}/requests") => Question::Urls(&["absent"]),
         ("GET", "/v1/requests") => Question::Stream("wiki.wiki.example"),
         ("GET", "/v1/events") => Question::Stream("revision"),
         _ => panic!("say here how {method} {path} is asked, so that it shows what it has"),

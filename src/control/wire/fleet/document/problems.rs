@@ -36,12 +36,21 @@ pub struct ProblemEntry {
     pub since: Option<u64>,
     /// `KIND:SUBJECT`, which stays the same while it lasts.
     pub id: String,
+    /// The ids of earlier problems with the same cause, which it includes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub includes: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
     /// The requests a second that go wrong because of it.
     pub affected: f64,
+    /// The share of its rules' requests that go wrong, at `node` or in `region` if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<f64>,
+    /// Such as `POST /checkout`, if only these requests go wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
     /// How often it has come back since `firstSeen`.
     pub recurrences: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,6 +89,9 @@ message!(ProblemEntry as proto::Problem {
     rules = AsIs,
     nodes = AsIs,
     affected = AsIs,
+    share = IfGiven,
+    path = IfGiven,
+    includes = AsIs,
     recurrences = AsIs,
     first_seen: first_seen_ms = IfGiven,
     ended: ended_ms = IfGiven,
@@ -122,6 +134,11 @@ impl ProblemEntry {
             rules: found.rules().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
             nodes: found.nodes().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
             affected: (found.affected.max(0.0) * 1e3).ceil() / 1e3,
+            share: found
+                .share
+                .filter(|it| it.is_finite())
+                .map(|it| (it.min(1.0) * 1e3).ceil() / 1e3),
+            path: found.path.clone(),
             ..ProblemEntry::default()
         }
     }

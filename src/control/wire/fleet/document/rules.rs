@@ -45,6 +45,36 @@ pub struct RuleEntry {
     /// Only while connections are passed through.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<PassedConnections>,
+    /// `tls` or `tcp` if the rule passes connections through. Its figures then count connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passes: Option<String>,
+    /// Its regions and its worst nodes, if this rule alone was asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub origins: Vec<Origin>,
+    /// What its bad requests have in common, if this rule alone was asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub traits: Vec<Trait>,
+}
+
+/// The requests of a rule that arrive in one region, or at one node of it.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Origin {
+    pub region: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    #[serde(flatten)]
+    pub figures: Figures,
+}
+
+/// A value that most requests with one outcome have at some node.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Trait {
+    pub outcome: String,
+    /// `status`, `path`, `target`, `replica`, `filter` or `network`.
+    pub dimension: String,
+    pub value: String,
 }
 
 /// The late requests of the last minute, by what became of their copy.

@@ -54,7 +54,7 @@ pub struct TargetEntry {
     /// The latency that the nodes of each region expect, if this target alone was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimates_ms: Option<BTreeMap<String, f64>>,
-    /// Only in the list of targets, for a name with several addresses.
+    /// For a name with several addresses, in the list of targets or beside a single rule.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaEntry>,
     /// Only while connections are passed through.

@@ -1,0 +1,49 @@
+//! The problem journal and silences, for the dashboard. `ProblemService` offers the same to commands.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::response::Response;
+use http::StatusCode;
+use serde_json::json;
+use tonic::Code;
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::problem;
+use tradewind_control::wire::fleet::selection::MAX_LISTED;
+
+use crate::service::problems::{SilenceChange, set_silence};
+use crate::shared::Shared;
+
+/// `GET /v1/ended-problems`: the errors and warnings that have ended last.
+pub(super) async fn ended(State(shared): State<Arc<Shared>>) -> Response {
+    let mut problems = shared.on_call.history(u64::MAX, shared.clock.wall().0);
+    problems.retain(|it| it.ended.is_some() && it.severity != "notice");
+    problems.sort_by_key(|it| Reverse(it.ended));
+    problems.truncate(MAX_LISTED);
+    problem::json(StatusCode::OK, &json!({ "problems": problems }))
+}
+
+/// `POST /v1/silences`.
+pub(super) async fn silence(
+    State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<SilenceChange>, QueryRejection>,
+) -> Response {
+    let Ok(Query(change)) = query else {
+        return problem::bad_query("the query takes scope, name, durationMs and reason");
+    };
+    let refusal = match set_silence(&shared, change, "page", &caller) {
+        Ok(silence) => return problem::json(StatusCode::OK, &json!(silence)),
+        Err(refusal) => refusal,
+    };
+    let (status, code) = match refusal.code() {
+        Code::InvalidArgument => (StatusCode::BAD_REQUEST, "bad_query"),
+        Code::PermissionDenied => (StatusCode::FORBIDDEN, "forbidden"),
+        Code::NotFound => (StatusCode::NOT_FOUND, "not_found"),
+        _ => (StatusCode::CONFLICT, "not_done"),
+    };
+    problem::response(status, code, refusal.message())
+}

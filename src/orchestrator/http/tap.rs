@@ -1,0 +1,81 @@
+//! `GET /v1/nodes/{node}/requests`: passes on `GET /v1/requests` of a node, because a browser has
+//! neither a route to the node's peer port nor a login there.
+//!
+//! Invariant: no header passes in either direction, so a node can neither learn a reader's credential
+//! nor have its answer taken for a page.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::BoxError;
+use axum::body::Body;
+use axum::extract::{Path, RawQuery, State};
+use axum::response::{IntoResponse, Response};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST};
+use http::{Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use tradewind_control::port::{background, problem};
+use tradewind_model::ids::NodeId;
+
+use crate::connecting::to_control_port;
+use crate::shared::Shared;
+
+/// For the connection and the response head together.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn requests(
+    State(shared): State<Arc<Shared>>,
+    Path(node): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let Some(address) = peer_port(&shared, &node) else {
+        let detail = format!("the node {node} is not connected; see `tradewind status`");
+        return problem::response(StatusCode::NOT_FOUND, "no_such_node", &detail);
+    };
+    let asked = ask(&shared, address, query.as_deref().unwrap_or_default());
+    let why = match tokio::time::timeout(TIMEOUT, asked).await {
+        Ok(Ok(answer)) if answer.status() == StatusCode::OK => {
+            let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")];
+            // nginx would otherwise hold the events back.
+            return (headers, [("x-accel-buffering", "no")], Body::new(answer.into_body()))
+                .into_response();
+        }
+        Ok(Ok(answer)) if answer.status() == StatusCode::BAD_REQUEST => {
+            return problem::bad_query("the query takes rule, host, client, status and rate");
+        }
+        Ok(Ok(answer)) => format!("it answers {}", answer.status()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "it does not answer".to_owned(),
+    };
+    let detail = format!(
+        "the orchestrator cannot read the peer port of {node} at {address}: {why}. Open that port to it, \
+         or run `tradewind tap` on a machine that reaches it"
+    );
+    problem::response(StatusCode::BAD_GATEWAY, "node_unreachable", &detail)
+}
+
+/// The address of a node that has left may belong to somebody else by now.
+fn peer_port(shared: &Shared, node: &str) -> Option<SocketAddr> {
+    let followers = shared.fleet.followers();
+    let follower = followers.get(&NodeId::parse(node)?).filter(|it| it.stream.is_some())?;
+    Some(follower.hello.peer_address?.0)
+}
+
+async fn ask(
+    shared: &Shared,
+    address: SocketAddr,
+    query: &str,
+) -> Result<Response<Incoming>, BoxError> {
+    let uri = format!("http://{address}").parse()?;
+    let stream = to_control_port(shared.cluster.tls.clone(), uri, TIMEOUT).await?;
+    let (mut sender, connection) = http1::handshake(stream).await?;
+    background::spawn(connection);
+    let mut request =
+        Request::get(format!("/v1/requests?{query}")).header(HOST, address.to_string());
+    if let (None, Some(token)) = (&shared.cluster.tls, &shared.others.token) {
+        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+    }
+    Ok(sender.send_request(request.body(Body::empty())?).await?)
+}
