@@ -55,7 +55,6 @@ expect "the demo ends normally" wait "$demo"
 
 echo TRADEWIND_ADVERTISE=127.0.0.1 >/etc/tradewind/orchestrator
 systemctl enable --quiet --now tradewind-orchestrator
-export TRADEWIND_DATA=/var/lib/tradewind-orchestrator
 tradewind join-token --group edge-fra --region fra >"$scratch/secret"
 echo '{ id: hello, data: { respond: { body: hello } } }' >"$scratch/rule.yaml"
 tradewind apply -f "$scratch/rule.yaml"

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use super::clusters::{self, variable};
 
 /// The first directory that has this file: that of `TRADEWIND_DATA`, the usual ones below the working
-/// directory, that of this user's last `tradewind serve`, and that of a service.
+/// directory, that of this user's last `tradewind serve`, and those of the systemd units.
 pub(crate) fn find(file: &str) -> Option<PathBuf> {
     let named = variable("TRADEWIND_DATA").into_iter().chain(NEARBY.map(PathBuf::from));
     let mut named = named.filter(|data| data.join(file).exists());
     // These may belong to another user, whose orchestrator the command is not meant for.
     let served = link().and_then(|link| fs::read_link(link).ok());
-    let known = served.into_iter().chain([PathBuf::from(OF_SERVICE)]);
+    let known = served.into_iter().chain([OF_SERVICE, OF_ORCHESTRATOR_UNIT].map(PathBuf::from));
     let mut known = known.filter(|data| File::open(data.join(file)).is_ok());
     named.next().or_else(|| known.next())
 }
@@ -53,5 +53,6 @@ fn link() -> Option<PathBuf> {
 
 /// Below the working directory; the first one is the default of `tradewind orchestrator`.
 const NEARBY: [&str; 2] = ["tradewind-orchestrator", "orchestrator"];
-/// The state directory of a systemd service.
+/// The state directories of the systemd units for `serve` and for an orchestrator.
 const OF_SERVICE: &str = "/var/lib/tradewind";
+const OF_ORCHESTRATOR_UNIT: &str = "/var/lib/tradewind-orchestrator";

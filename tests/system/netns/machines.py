@@ -63,7 +63,7 @@ def start_application(machine):
 
 
 def set_up(one, two, fra, iad):
-    """Steps 1 to 6, up to a healthy fleet. Returns the process of the application in `iad`."""
+    """Steps 1 to 7, up to a healthy fleet. Returns the process of the application in `iad`."""
     start_pebble(one)
     for machine in [one, two, fra, iad]:
         Path(machine.home, "tradewind").symlink_to(BINARY)
@@ -90,6 +90,11 @@ def set_up(one, two, fra, iad):
     for node, other in [("fra1", "iad1"), ("iad1", "fra1")]:
         eventually(one, f"tradewind neighbours {node}", other)
     eventually(one, documented("check"), "2 nodes, all well")
+    # What a browser does through the SSH tunnel of step 7.
+    one.does('curl -sf -c cookies --data-urlencode "token=$(tradewind token --show)" http://127.0.0.1:7401/login')
+    assert "iad1" in one.does("curl -sf -b cookies http://127.0.0.1:7401/v1/fleet")
+    for node in ["fra1", "iad1"]:
+        eventually(one, f"curl -sNm 1 -b cookies http://127.0.0.1:7401/v1/nodes/{node}/requests", ": events", fails=True)
     return application
 
 
