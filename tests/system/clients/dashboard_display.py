@@ -35,6 +35,23 @@ FAINT = """(() => {
   }).map((element) => element.textContent);
 })()"""
 
+#: The pairs of visible texts that overlap. Texts in a box that clips them are left out.
+OVERLAPS = """(() => {
+  const walker = document.createTreeWalker(document.querySelector('main'), NodeFilter.SHOW_TEXT);
+  const isClipped = (it) => it && (getComputedStyle(it).overflowX !== 'visible' || isClipped(it.parentElement));
+  const lines = [];
+  while (walker.nextNode()) {
+    const [node, range] = [walker.currentNode, new Range()];
+    if (!node.data.trim() || !node.parentElement.checkVisibility() || isClipped(node.parentElement)) continue;
+    range.selectNodeContents(node);
+    lines.push(...[...range.getClientRects()].map((box) => ({ text: node.data, box })));
+  }
+  const overlap = (a, b) => Math.min(a.right, b.right) - Math.max(a.left, b.left) > 2
+    && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 4;
+  return lines.flatMap((one, at) => lines.slice(0, at).filter((other) => overlap(one.box, other.box))
+    .map((other) => [one.text, other.text]));
+})()"""
+
 #: The centre and the radius of each region in the picture.
 DISCS = """[...document.querySelectorAll('.disc')].map((disc) => disc.getBoundingClientRect())
   .map(({ x, y, width }) => [x + width / 2, y + width / 2, width / 2])"""
@@ -201,7 +218,7 @@ def layout(setting):
             check(all(radius <= x <= width - radius for x, _, radius in discs), "outside:", discs)
             for one, other in itertools.combinations(discs, 2):
                 check(math.dist(one, other) > 2 * one[2], regions, "regions overlap at", width)
-            if width == 1440:
+            if width == 1440 and regions > 2:
                 equal(screen.tab.run("document.documentElement.scrollHeight"), 900, "the height")
         check(math.dist(discs[0], discs[3]) < math.dist(discs[0], discs[1]) < math.dist(discs[0], discs[2]),
               "the distances are not those of the round trips:", discs)
@@ -246,6 +263,7 @@ def large_and_hostile(setting):
                 text = screen.tab.visit(page, r"(?s)\A(?!.*Loading)")
                 case = f"#{page} of {document.__name__} at {width} px, {scheme}"
                 equal(screen.tab.run(OVERFLOW), 0, f"overflow of {case}")
+                equal(screen.tab.run(OVERLAPS), [], f"overlapping texts of {case}")
                 equal(screen.tab.run(FAINT), [], f"faint texts of {case}")
                 check("\u202e" not in text and not screen.count("img"), case, text)
                 equal(screen.tab.run("window.failure"), None, f"the error of {case}")

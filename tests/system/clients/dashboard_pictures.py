@@ -19,7 +19,7 @@ from fleet_page import until
 IMAGES = pathlib.Path(__file__).parents[3] / "docs" / "images"
 PAGES = ["", "problems", "traffic", "nodes", "nodes/sin3", "rules", "rules/demo", "rules/demo-site",
          "targets", "changes", "changes/3", "cache", "explain"]
-LOOKS = [(1440, "light"), (1440, "dark"), (390, "light")]
+LOOKS = [(1440, "light"), (1440, "dark"), (390, "light"), (390, "dark")]
 #: The seconds of traffic before the first picture, which fill the sparklines.
 WARM_UP = 90
 

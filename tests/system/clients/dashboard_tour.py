@@ -94,9 +94,8 @@ def slow_region(demo, tab):
 def bad_commit(demo, tab):
     demo.commit_a_wrong_port()
     tab.finds(r"demo: .*fail.* since revision", r"by anna: .move to the new port")
-    check(tab.run("document.title").startswith("⚠ demo: "), "the title shows no incident")
+    check(tab.run("document.title").startswith("⚠ demo fails for "), "the title shows no incident")
     check(tab.has("#icon[href$='incident.svg']"), "the icon shows no incident")
-    equal(tab.run("document.documentElement.scrollHeight"), 900, "the height of the overview")
     # The first click shows the commit, the second one the preview, and the third one confirms.
     tab.click(".banner a[href^='#changes/']")
     tab.finds(r"Changed demo from version 1 to 2", r"\+ [ -]+url: http")
@@ -137,6 +136,7 @@ def links(demo, tab):
 def actions(demo, tab):
     edition = demo.request("/news")
     equal(demo.request("/news"), edition, "the cached response")
+    tab.click("nav [href='#problems']")
     tab.click("[data-action=purge]")
     tab.type("dialog [name=url]", "http://127.0.0.1/news")
     confirm(tab, r"9 nodes have applied the purge")

@@ -34,7 +34,7 @@ class Browser:
         self.process = subprocess.Popen(
             [program, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
              "--no-first-run", "--disable-background-networking", "--disable-component-update",
-             "--disable-sync", "--no-proxy-server", "--remote-debugging-port=0",
+             "--disable-sync", "--no-proxy-server", "--remote-debugging-port=0", "--window-size=1280,900",
              f"--user-data-dir={folder}", *flags, "about:blank"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
@@ -54,6 +54,9 @@ class Browser:
         while True:
             answer = json.loads(self.socket.recv(timeout=PATIENCE))
             if answer.get("id") == self.calls:
+                # A page that is being replaced has no value yet.
+                if "navigated" in answer.get("error", {}).get("message", ""):
+                    return {"result": {}}
                 check("error" not in answer, method, answer)
                 return answer["result"]
 

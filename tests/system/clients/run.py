@@ -31,6 +31,7 @@ import fleet_page
 import dashboard_display
 import dashboard_commands
 import dashboard_fleet
+import dashboard_incidents
 import dashboard_targets
 import dashboard_tour
 import traces

@@ -9,7 +9,6 @@ import { drawPage, drawStatus } from "./frame.js";
 import { momentAfter, momentAt } from "./graphics/chart.js";
 import { drawnRegions } from "./graphics/picture.js";
 import { explain } from "./pages/explain.js";
-import { isSmall } from "./pages/overview.js";
 
 /** Between two documents without a stream. */
 const PAUSE = 2_000;
@@ -31,10 +30,12 @@ let isFollowingLink = false;
 
 function receive(document) {
   if (fleet && fleet.position?.revision !== document.position?.revision) ui.spread = Date.now();
+  const isFirst = !fleet;
   fleet = document;
   connection.receivedAt = Date.now();
   useCluster(fleet);
   draw();
+  if (isFirst) revealCurrentTab();
 }
 
 function draw() {
@@ -56,10 +57,15 @@ function measureChart() {
 /** Only a new size of the window places the regions again. A headline that grows just scales them. */
 function measurePicture() {
   const canvas = document.querySelector(".canvas");
-  const measuredFor = `${innerWidth} ${innerHeight} ${drawnRegions(fleet).length} ${isSmall(fleet)}`;
+  const measuredFor = `${innerWidth} ${innerHeight} ${drawnRegions(fleet).length}`;
   if (!canvas || ui.measuredFor === measuredFor) return false;
   Object.assign(ui, { measuredFor, pictureSize: { x: canvas.clientWidth, y: canvas.clientHeight } });
   return true;
+}
+
+/** On a phone, the navigation scrolls sideways. */
+function revealCurrentTab() {
+  at("tabs").scrollLeft = document.querySelector("nav [aria-current]")?.offsetLeft - at("tabs").clientWidth / 3;
 }
 
 const drawConnection = () => drawStatus(fleet, connection);
@@ -137,7 +143,7 @@ const clicks = {
 };
 
 document.addEventListener("click", (event) => {
-  const button = event.target.closest("[data-do]");
+  const button = event.target.closest("a, [data-do]");
   if (button && !button.disabled) clicks[button.dataset.do]?.(button.dataset, button);
   // The browser restores the position itself when it goes back.
   const opensHere = !event.ctrlKey && !event.metaKey && !event.shiftKey;
@@ -148,6 +154,7 @@ addEventListener("hashchange", () => {
   Object.assign(ui, { spread: null, chosen: null });
   at("dialog").close();
   draw();
+  revealCurrentTab();
   const search = document.querySelector("[name=search]");
   if (search) search.value = parameter("search");
   at("content").focus({ preventScroll: true });

@@ -23,12 +23,13 @@ const FILES: &[(&str, &str)] = files! {
     "base/actions.js" "base/commands.js" "base/conditions.js" "base/dialog.js" "base/diff.js"
     "base/dom.js" "base/fetched.js" "base/format.js" "base/requests.js" "base/rights.js"
     "base/routes.js" "base/shell.js" "base/stream.js" "base/tables.js" "base/targets.js"
-    "base/worker.js"
+    "base/headlines.js" "base/worker.js"
     "graphics/chart.js" "graphics/edges.js" "graphics/layout.js" "graphics/matrix.js"
     "graphics/order.js" "graphics/picture.js" "graphics/shelf.js" "graphics/tiles.js"
     "graphics/timeline.js"
     "pages/cache.js" "pages/certificates.js" "pages/changes.js" "pages/explain.js" "pages/health.js"
-    "pages/history.js" "pages/leaders.js"
+    "pages/history.js" "pages/journal.js" "pages/leaders.js" "pages/losses.js" "pages/places.js"
+    "pages/problems.js" "pages/remedy.js" "pages/sample.js"
     "pages/node.js" "pages/nodes.js" "pages/overview.js" "pages/refusals.js" "pages/regions.js"
     "pages/relays.js" "pages/rollouts.js" "pages/rule.js" "pages/rules.js" "pages/sources.js"
     "pages/steps.js" "pages/target.js" "pages/targets.js" "pages/traffic.js"
@@ -92,7 +93,7 @@ mod tests {
             assert!(is_page || served(name), "{name} is not served");
         }
         let size: usize = FILES.iter().map(|file| file.1.len()).sum();
-        assert!(size + INDEX.len() + LOGIN.len() < 250_000, "{size} bytes");
+        assert!(size + INDEX.len() + LOGIN.len() < 275_000, "{size} bytes");
         for (name, content) in FILES {
             for line in content.lines().filter(|line| line.contains("import ")) {
                 assert!(!line.contains("://"), "{name}: {line}");

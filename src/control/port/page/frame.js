@@ -3,12 +3,14 @@
 import { isOutage } from "./base/conditions.js";
 import { h, name, show } from "./base/dom.js";
 import { duration, exactTime, visible } from "./base/format.js";
+import { problemTone } from "./base/headlines.js";
 import { currentRoute } from "./base/routes.js";
 import { isTrouble } from "./base/tables.js";
 import { cachePage } from "./pages/cache.js";
 import { certificatesPage } from "./pages/certificates.js";
 import { changePage, changesPage } from "./pages/changes.js";
-import { fleetTone, headline, problemsPage, problemTone } from "./pages/health.js";
+import { fleetTone, headline } from "./pages/health.js";
+import { problemsPage } from "./pages/journal.js";
 import { nodePage } from "./pages/node.js";
 import { nodesPage } from "./pages/nodes.js";
 import { overview } from "./pages/overview.js";

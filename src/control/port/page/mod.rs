@@ -102,6 +102,7 @@ fn rights(reader: &Caller) -> String {
     let has_all_hosts = reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty());
     let rights = [
         ("data-operates ", reader.has(Right::Operate)),
+        ("data-silences ", reader.has(Right::OperateOwn)),
         ("data-purges ", reader.has(Right::Purge)),
         ("data-has-all-hosts ", has_all_hosts && reader.has(Right::Write)),
     ];

@@ -1,14 +1,14 @@
 // What the dashboard can do during an incident. `dialog.js` shows each action and sends its request.
 //
 // The functions of an action get the values of its button and of its `fields`. `request` gives nothing
-// while a value is missing, and `command` does the same as the request.
+// while a value is missing, and `command` does the same as the request. Both can be lists.
 
 import { conditionOf, conditionsIn } from "./conditions.js";
 import { difference } from "./diff.js";
 import { h } from "./dom.js";
 import { changeOf, contentOf, detailOf, rulesWith, versionsOf } from "./fetched.js";
-import { count, percent, plural, sumOf, visible } from "./format.js";
-import { mayMaintain, mayOperate, mayPurge, mayRollBack } from "./rights.js";
+import { count, percent, plural, someOf, sumOf, visible } from "./format.js";
+import { mayMaintain, mayOperate, mayPurge, mayRollBack, maySilence } from "./rights.js";
 import { operand, option, quoted } from "./shell.js";
 
 const encoded = encodeURIComponent;
@@ -215,6 +215,36 @@ const purge = {
   },
 };
 
+const HOUR = 3_600_000;
+const silenceRequests = ({ scope, names, reason = "" }, durationMs) =>
+  names.map((name) => ({ path: `v1/silences?${new URLSearchParams({ scope, name, durationMs, reason })}` }));
+const silenceCommands = ({ scope, names }, verb) =>
+  names.map((name) => `tradewind silence ${verb} ${scope === "problem" ? operand(name) : option(`--${scope}`, name)}`);
+
+const silence = {
+  label: "Silence",
+  isAllowed: maySilence,
+  title: ({ scope, names }) => `Silence ${scope === "rule" ? "all problems of " : ""}${someOf(names, 3)}`,
+  fields: () => [{ key: "reason", label: "Reason (required)" },
+    { key: "hours", label: "For", options: [["1", "1 hour"], ["8", "8 hours"], ["24", "1 day"], ["168", "1 week"]] }],
+  preview: () => paragraph("It raises no alert and is not posted. It stays in the list."),
+  request: (values) => values.reason && silenceRequests(values, (values.hours ?? 1) * HOUR),
+  command: ({ hours = 1, reason, ...values }) =>
+    silenceCommands(values, `add --for ${hours}h ${option("--reason", reason)}`),
+  done: () => "It is silenced.",
+};
+
+const endSilence = {
+  label: "End silence",
+  isAllowed: maySilence,
+  title: ({ names }) => `End the silence of ${someOf(names, 3)}`,
+  preview: () => paragraph("Its errors raise alerts again."),
+  request: (values) => silenceRequests(values, 0),
+  command: (values) => silenceCommands(values, "remove"),
+  done: () => "The silence has ended.",
+};
+
 export const ACTIONS = {
   rollback, undo, drain, undrain, drainRegion, undrainRegion, beginMaintenance, endMaintenance, purge,
+  silence, endSilence,
 };

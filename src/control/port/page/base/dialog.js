@@ -18,7 +18,9 @@ export function actionButton(action, values, current) {
 }
 
 export const actionOrCommand = (action, values, current) =>
-  actionButton(action, values, current) || command(ACTIONS[action].command(values));
+  actionButton(action, values, current) || commands(ACTIONS[action], values);
+
+const commands = (action, values) => [action.command(values)].flat().map(command);
 
 export function openDialog(action, values) {
   open = { action: ACTIONS[action], values, stage: "asking" };
@@ -40,7 +42,7 @@ export function drawDialog(newest) {
     ] : [
       h("div", { class: "fields" }, action.fields?.(values, fleet).map((one) => field(one, values))),
       h("div", {}, action.preview(values, fleet)),
-      h("div", { class: "same" }, request && ["The same by hand:", command(action.command(values))]),
+      h("div", { class: "same" }, request && ["The same by hand:", commands(action, values)]),
       h("p", { class: "bad", role: "alert" }, failure && withCode(failure)),
     ],
     h("div", { class: "buttons", "data-key": "buttons" },
@@ -78,10 +80,11 @@ dialog.addEventListener("input", ({ target }) => {
 dialog.addEventListener("submit", async (event) => {
   event.preventDefault();
   const confirmed = Object.assign(open, { stage: "writing", failure: null });
-  const { path, body } = open.action.request(open.values, fleet);
+  const requests = [open.action.request(open.values, fleet)].flat();
   drawDialog(fleet);
   try {
-    Object.assign(confirmed, { answer: await post(path, body), stage: "done" });
+    for (const { path, body } of requests) confirmed.answer = await post(path, body);
+    confirmed.stage = "done";
   } catch (error) {
     Object.assign(confirmed, { failure: `Not done: ${error.message}`, stage: "asking" });
   }

@@ -8,6 +8,7 @@ import { quoted } from "./shell.js";
 
 const MAX_KEPT = 50;
 const RETRY_INTERVAL = 3_000;
+const JOURNAL_INTERVAL = 5_000;
 const entries = new Map();
 
 /**
@@ -82,6 +83,16 @@ export function changesBefore(revision, fleet) {
   const path = `v1/changes?before=${encodeURIComponent(revision)}`;
   const { value, failure } = fetched("changes", path);
   return value ?? { failure: failure ?? "Loading earlier changes …" };
+}
+
+/** The ended `{ problems }` of the journal, or the `failure` that says why there are none. */
+export function endedProblems(fleet) {
+  if (fleet.source?.standalone) return {};
+  if (fleet.source?.kind === "node") {
+    return { failure: ["The orchestrator has the ended problems: ", command("tradewind check --since 7d")] };
+  }
+  const { value, failure } = fetched("ended", "v1/ended-problems", Math.floor(fleet.at / JOURNAL_INTERVAL));
+  return value ?? { failure };
 }
 
 /** The commit with this revision, once it is known. */

@@ -109,11 +109,15 @@ export function size(bytes) {
   return `${count(bytes / 1024 ** power)}${SPACE}${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
-const CHARACTER_WIDTH = 7.5;
+const CHARACTER_WIDTH = 7.3;
 
-/** What fits into this many pixels of a picture. Names often differ only at their ends, so the middle goes. */
-export function abbreviated(text, width) {
+/** The pixels that a text takes in a picture. */
+export const widthOf = (text) => text.length * CHARACTER_WIDTH;
+
+/** What fits of each name into this many pixels. Their ends go, unless only those tell them apart. */
+export function abbreviated(names, width) {
   const room = Math.floor(width / CHARACTER_WIDTH);
-  const half = Math.floor((room - 1) / 2);
-  return text.length <= room + 1 ? text : `${text.slice(0, half)}…${text.slice(-half)}`;
+  const cut = (shorten) => names.map((text) => (text.length <= room ? text : shorten(text)));
+  const starts = cut((text) => `${text.slice(0, room - 1)}…`);
+  return new Set(starts).size === names.length ? starts : cut((text) => `…${text.slice(1 - room)}`);
 }

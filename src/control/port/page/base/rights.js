@@ -2,7 +2,10 @@
 
 import { versionsOf } from "./fetched.js";
 
-const { operates, purges, writes, hasAllHosts } = document.getElementById("content").dataset;
+/** The right to each rule can take a request. */
+const MAX_OWN_RULES = 10;
+
+const { operates, silences, purges, writes, hasAllHosts } = document.getElementById("content").dataset;
 const prefixes = (writes ?? "").split(" ").filter(Boolean);
 
 /** Writes other than purges go through the orchestrator's page only. */
@@ -12,6 +15,10 @@ export const mayOperate = (fleet) => isHere(fleet) && operates !== undefined;
 
 const mayWrite = (fleet, rule) => isHere(fleet) && writes !== undefined
   && (prefixes.length === 0 || prefixes.some((prefix) => rule.startsWith(prefix)));
+
+export const maySilence = (fleet, { scope, names }) => mayOperate(fleet)
+  || (silences !== undefined && scope === "rule" && names.length > 0 && names.length <= MAX_OWN_RULES
+    && names.every((rule) => mayRollBack(fleet, rule)));
 
 export const mayPurge = () => purges !== undefined;
 

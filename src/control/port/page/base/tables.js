@@ -12,16 +12,22 @@ export const FAILING_SHARE = 0.01;
 /**
  * A table that becomes a list of cards on a phone. A column is `{ title, kind, cell(item) }`, and is
  * left out if none of the items has anything in it. It can be sorted by if it has `sort`, its name in
- * the URL.
+ * the URL. With `details(item)`, a click on a row toggles its key in `ui.open`, and the details follow it.
  */
-export function table(kind, columns, items, { key }) {
+export function table(kind, columns, items, { key, details }) {
   const cells = items.map((item) => columns.map((column) => column.cell(item)));
   const isUsed = columns.map((_, at) => cells.some((row) => !isEmpty(row[at])));
   const used = columns.filter((_, at) => isUsed[at]);
-  const rows = items.map((item, index) => h("tr", { "data-key": key(item) },
-    columns.map(({ title, kind: own }, at) => isUsed[at]
-      && h(at === 0 ? "th" : "td", { scope: at === 0 && "row", class: own, "data-label": title },
-        cells[index][at]))));
+  const rows = items.map((item, index) => {
+    const more = details?.(item);
+    return [
+      h("tr", { "data-key": key(item), "data-do": details && "toggle", "data-open": details && key(item) },
+        columns.map(({ title, kind: own }, at) => isUsed[at]
+          && h(at === 0 ? "th" : "td", { scope: at === 0 && "row", class: own, "data-label": title },
+            cells[index][at]))),
+      more && h("tr", { class: "details", "data-key": `details ${key(item)}` }, h("td", { colspan: used.length }, more)),
+    ];
+  });
   return items.length === 0 ? null : h("table", { class: `list ${kind}`, "data-key": kind },
     h("thead", {}, h("tr", {}, used.map(heading))),
     h("tbody", {}, rows));
@@ -80,6 +86,10 @@ export function searchNote(listed, total = listed) {
   return total > listed
     && note(`These are ${count(listed)} of ${count(total)}. Search or sort to see the others.`);
 }
+
+/** A button that sets a parameter of the URL. */
+export const choice = (key, [value, text], chosen) => h("button", { "data-do": "choose", "data-parameter": key,
+  "data-value": value, "aria-pressed": String(value === chosen) }, text);
 
 export const note = (...text) => h("p", { class: "note" }, text);
 

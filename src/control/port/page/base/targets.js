@@ -17,12 +17,12 @@ export const TARGET_STATES = new Map([
 export const stateStyle = (word) => TARGET_STATES.get(word) ?? { text: words(word), tone: "warn" };
 
 /** The `text` and the `tone` of a target. One that nodes use can still have a fault. */
-export function targetStyle({ state: word = "ok", fault, failedShare, requestsPerSecond }) {
+export function targetStyle({ state: word = "ok", fault, failedShare, requestsPerSecond, connections }) {
   if (word !== "ok") return stateStyle(word);
   if (fault) return { text: "faulty", tone: "warn" };
-  if (failedShare >= FAILING_SHARE) return { text: "some requests fail", tone: "warn" };
+  if (failedShare >= FAILING_SHARE) return { text: "requests fail", tone: "warn" };
   // Without requests or a health check, nobody knows whether it is healthy.
-  return requestsPerSecond > 0 ? stateStyle(word) : { text: "no requests", tone: "off" };
+  return requestsPerSecond > 0 || connections ? stateStyle(word) : { text: "no requests", tone: "off" };
 }
 
 /** The reason for its state, or else the state. */

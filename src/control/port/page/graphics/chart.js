@@ -32,13 +32,13 @@ export function chartSpan(history) {
   return steps.length === 0 ? null : steps.at(-1).to - steps[0].from;
 }
 
-export function chart(history, changes, ui) {
+export function chart(history, changes, ui, counted = "Requests") {
   const steps = stepsOf(history);
   if (steps.length === 0) return null;
   const width = Math.max(280, ui.width);
   const [from, to] = [steps[0].from, steps.at(-1).to];
   const x = (at) => LEFT + ((Math.min(at, to) - from) / (to - from)) * (width - LEFT - RIGHT);
-  const view = { steps, x, width, layers: layersOf(history) };
+  const view = { steps, x, width, counted, layers: layersOf(history) };
   drawn = view;
   const markers = markerGroups(changes, view);
   const chosen = steps.find((step) => step.from <= ui.moment && ui.moment < step.to);
@@ -88,7 +88,7 @@ function requests(view) {
       used.map((layer, at) => svg("path", { "data-key": layer,
         class: `layer status-${isDivided ? layer : layers[0]}`, d: band(used.slice(0, at), layer, y, view) })),
     ],
-    legend: legend(REQUESTS, "Requests/s", isDivided ? used.map((layer) => [swatch(layer), layer]) : []),
+    legend: legend(REQUESTS, `${view.counted}/s`, isDivided ? used.map((layer) => [swatch(layer), layer]) : []),
   };
 }
 

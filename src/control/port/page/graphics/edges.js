@@ -14,10 +14,10 @@ const MAX_FLOWS = 10;
 const MAX_REGION_LINKS = 3;
 /** How far an arrow bends, as a part of its length. Those of both directions stay apart. */
 const BEND = 0.16;
-/** Among more regions, it would be unclear to which two a round trip belongs. */
-export const MAX_LABELLED_REGIONS = 6;
+/** The angle from the top of a region at which its innermost arc begins. */
+const MAX_TILT = 0.9;
 /** The room that a label needs. */
-const LABEL = { x: 72, y: 18 };
+const LABEL = { x: 52, y: 18 };
 
 /** The neighbour whose arrow leads to each fed node. Neighbours take turns, but the arrow stays. */
 let reporters = new Map();
@@ -25,20 +25,15 @@ let reporters = new Map();
 /** The links between neighbours are faint, except for those of the `chosen` one and during a `spread`. */
 export function edges(regions, fleet, { chosen, spread }) {
   const drawn = new Map(regions.flatMap((region) => region.drawn).map((node) => [node.name, node]));
-  const arrows = flowArrows(regions, fleet);
   const links = [...nodeLinks(drawn), ...regionLinks(regions)];
   const lines = (some) => some.map(({ from, to }) => `M${xy(from)}L${xy(to)}`).join("");
   return svg("g", { class: "edges" },
     svg("path", { class: spread ? "neighbours spreading" : "neighbours", "data-key": `links ${spread}`,
       d: lines(links) }),
     svg("path", { class: "neighbours chosen", d: lines(links.filter(({ ends }) => ends.includes(chosen))) }),
-    svg("g", {}, arrows.map((one) => one.drawing)),
-    svg("g", {}, feedArrows(drawn)),
-    svg("g", {}, apart([...arrows, ...roundTripLabels(regions, fleet)], regions)
-      .map(({ x, y, text, tone }) => [
-        svg("rect", { x: x - LABEL.x / 2, y: y - LABEL.y / 2, width: LABEL.x, height: LABEL.y, rx: 9 }),
-        svg("text", { class: tone, x, y: y + 4 }, text),
-      ])));
+    svg("g", {}, flowArrows(regions, fleet)),
+    svg("g", {}, feedArrows(drawn, regions)),
+    svg("g", {}, regions[0]?.arcs && roundTrips(regions, fleet)));
 }
 
 const xy = ({ x, y }) => `${x.toFixed(1)} ${y.toFixed(1)}`;
@@ -69,34 +64,53 @@ function regionLinks(regions) {
       ends: [`region ${from.name}`, `region ${to.name}`] })));
 }
 
-/** A bent arrow that keeps `gap` pixels from both points, and the place of its label. */
-function arrow(from, to, { gap, width, kind, title, bend = BEND }) {
-  const control = halfway(from, to, bend * distance(from, to));
-  const start = towards(from, control, gap);
-  const tip = towards(to, control, gap);
-  const base = (aside) => towards(tip, control, 7 + width, aside * (3 + width));
-  const drawing = svg("g", { class: kind, "data-key": `${from.name} to ${to.name}` },
+/** An arrow between two nodes, or between two of these regions. Each `lane` has its own curve. */
+function arrow(from, to, { regions, width, kind, title, lane = 0 }) {
+  const [start, first, second, tip] = from.arcs ? arc(from, to, lane, regions.length) : bend(from, to, lane);
+  const base = (aside) => towards(tip, second, 7 + width, aside * (3 + width));
+  return svg("g", { class: kind, "data-key": `${from.name} to ${to.name}` },
     svg("title", {}, title),
-    svg("path", { d: `M${xy(start)}Q${xy(control)} ${xy(base(0))}`, "stroke-width": width }),
+    svg("path", { d: `M${xy(start)}C${xy(first)} ${xy(second)} ${xy(base(0))}`, "stroke-width": width }),
     svg("path", { class: "tip", d: `M${xy(tip)}L${xy(base(1))}L${xy(base(-1))}Z` }));
-  return { drawing, ...halfway(halfway(start, tip), control) };
 }
 
-/** Two arrows that meet at the region in the middle. The label is on the second one. */
+/** The four points of a Bézier curve. */
+function bend(from, to, lane) {
+  const control = halfway(from, to, (1 + 2 * lane) * BEND * distance(from, to));
+  const [start, tip] = [from, to].map((end) => towards(end, control, (end.radius ?? 8) + 3));
+  return [start, halfway(start, control), halfway(control, tip), tip];
+}
+
+/** The same beside a line of regions. A longer arc begins further out and runs around the shorter ones. */
+function arc(from, to, lane, regions) {
+  const level = (2 * Math.abs(from.at - to.at) - (from.at < to.at ? 2 : 1) + lane) / (2 * regions - 2.5);
+  const room = Math.hypot(from.arcs.x, from.arcs.y);
+  const out = ({ x, y }, length) => ({ x: x + (length * from.arcs.x) / room, y: y + (length * from.arcs.y) / room });
+  const tilt = MAX_TILT * (1 - 1.4 * level);
+  const [along, height] = [Math.sin(tilt), Math.cos(tilt)].map((part) => part * (from.radius + 3));
+  const [start, tip] = [towards(from, to, along), towards(to, from, along)].map((end) => out(end, height));
+  const rise = 1.33 * (from.radius + (1.2 * level - 0.1) * room - height);
+  const reach = distance(start, tip) / 6;
+  return [start, out(towards(start, tip, reach), rise), out(towards(tip, start, reach), rise), tip];
+}
+
+/** Two arrows that meet at the region in the middle. */
 function detourArrow([from, through, to], style) {
   const title = `${style.title}, through ${regionName(through.name)}`;
-  const legs = [[from, through], [through, to]].map(([start, end]) =>
-    arrow(start, end, { ...style, title, kind: `${style.kind} detour`, bend: 2 * BEND }));
-  const key = `detour from ${from.name} to ${to.name}`;
-  return { ...legs[1], drawing: svg("g", { "data-key": key }, legs.map((leg) => leg.drawing)) };
+  return svg("g", { "data-key": `detour from ${from.name} to ${to.name}` }, [[from, through], [through, to]]
+    .map(([start, end]) => arrow(start, end, { ...style, title, kind: `${style.kind} detour`, lane: 0.5 })));
 }
 
-function feedArrows(drawn) {
+function feedArrows(drawn, regions) {
   const fed = [...drawn.values()].filter((node) => conditionOf(node) === "fed" && drawn.has(node.fedBy));
   const isLive = (node) => drawn.get(node)?.state === "live";
   reporters = new Map(fed.map((node) => [node.name, [reporters.get(node.name)].find(isLive) ?? node.fedBy]));
-  return [...reporters].map(([node, by]) => arrow(drawn.get(by), drawn.get(node),
-    { gap: 11, width: 2, kind: "feed", title: `${visible(by)} reports for ${visible(node)}` }).drawing);
+  return [...reporters].map(([node, by]) => {
+    const nodes = [drawn.get(by), drawn.get(node)];
+    const homes = nodes.map((one) => regions.find((region) => region.drawn.includes(one)));
+    return arrow(...(homes[0] === homes[1] ? nodes : homes),
+      { regions, width: 2, lane: 0.5, kind: "feed", title: `${visible(by)} reports for ${visible(node)}` });
+  });
 }
 
 /** The largest flows, with failing ones first. The width shows the share of the region's requests. */
@@ -111,35 +125,24 @@ function flowArrows(regions, fleet) {
   return flows.slice(0, MAX_FLOWS).map(({ from, to, share, fails, requestsPerSecond, failedShare }) => {
     const text = `${count(requestsPerSecond)} req/s`;
     const title = `${regionName(from)} to ${regionName(to)}: ${text}, ${percent(failedShare)} failed`;
-    const style = { gap: regions[0].radius + 3, width: 1.5 + 5 * share, title,
+    const style = { regions, width: 1.5 + 3.5 * share, title,
       kind: fails ? "traffic bad" : "traffic" };
     const detour = fleet.detours?.find((one) => one.from === from && one.to === to);
-    const drawn = byName.has(detour?.through)
+    return byName.has(detour?.through)
       ? detourArrow([from, detour.through, to].map((name) => byName.get(name)), style)
       : arrow(byName.get(from), byName.get(to), style);
-    return { ...drawn, text, tone: fails ? "bad" : "rate" };
   });
 }
 
-/** The round trips from each region to its two nearest ones. */
-function roundTripLabels(regions, fleet) {
-  if (regions.length > MAX_LABELLED_REGIONS) return [];
+/** The round trip between each two regions that stand side by side. */
+function roundTrips(regions, fleet) {
   const between = distancesOf(fleet);
-  return regions.flatMap((from) => regions
-    .filter((to) => to !== from && isKnown(between(from.name, to.name)))
-    .sort((one, other) => distance(from, one) - distance(from, other))
-    .slice(0, 2)
-    .map((to) => ({ ...halfway(from, to), text: duration(between(from.name, to.name)), tone: "off" })));
-}
-
-/** The labels that cover no region and no earlier label. */
-function apart(labels, regions) {
-  const taken = regions.flatMap((region) => region.areas);
-  return labels.filter(({ x, y }) => {
-    const covers = (other) => Math.abs(other.x - x) < (other.box.x + LABEL.x) / 2
-      && Math.abs(other.y - y) < (other.box.y + LABEL.y) / 2;
-    if (taken.some(covers)) return false;
-    taken.push({ x, y, box: LABEL });
-    return true;
+  return regions.slice(1).map((to, at) => {
+    const rtt = between(regions[at].name, to.name);
+    const { x, y } = halfway(regions[at], to);
+    return isKnown(rtt) && [
+      svg("rect", { x: x - LABEL.x / 2, y: y - LABEL.y / 2, width: LABEL.x, height: LABEL.y, rx: 9 }),
+      svg("text", { class: "off", x, y: y + 4 }, duration(rtt)),
+    ];
   });
 }

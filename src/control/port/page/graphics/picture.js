@@ -1,34 +1,40 @@
 // The picture of the fleet: regions with their nodes and targets, and the newest revision spreading.
 //
-// `layout.js` places the regions, `shelf.js` draws their targets, and `edges.js` what connects them. The
-// room of a region depends neither on its nodes nor on its targets, so autoscaling moves nothing.
+// A few regions stand in a line, with arrows on one side and texts on the other. `layout.js` places more
+// of them on a map. `shelf.js` draws their targets, and `edges.js` what connects them.
 
 import { conditionLabel, conditionOf, conditionsIn, glyph, isNotReady, styleOf }
   from "../base/conditions.js";
 import { h, svg } from "../base/dom.js";
-import { abbreviated, count, duration, isKnown, percent, plural, regionName, sumOf, visible }
+import { abbreviated, count, duration, isKnown, percent, plural, regionName, sumOf, visible, widthOf }
   from "../base/format.js";
 import { regionUrl, urlOf } from "../base/routes.js";
 import { FAILING_SHARE } from "../base/tables.js";
 import { regionHealth, regionTargetsUrl, targetsByRegion } from "../base/targets.js";
-import { edges, MAX_LABELLED_REGIONS } from "./edges.js";
+import { edges } from "./edges.js";
 import { placeRegions } from "./layout.js";
-import { distancesOf } from "./order.js";
-import { SHELF, shelf } from "./shelf.js";
+import { distancesOf, regionOrder } from "./order.js";
+import { BAR_HEIGHT, shelf } from "./shelf.js";
 
 /** A region with more nodes is drawn as one ring (`nodes.rs` has the same limit). */
 const MAX_DRAWN_NODES = 12;
+const MAX_REGIONS_IN_LINE = 5;
+/** In a line, regions get the first of these radii that has room for the names of their nodes. */
+const RADII = [32, 44, 52, 68];
 const MIN_RADIUS = 24;
-const MAX_RADIUS = 68;
-/** A shelf grows up to this width where there is room. */
-const MAX_SHELF_WIDTH = 220;
+/** A line stands upright if its shelves would be narrower than this. */
+const MIN_SHELF_WIDTH = 170;
+const MAX_SHELF_WIDTH = 300;
 /** The nodes of a region stand on a circle of this part of its radius. */
-const ORBIT = 0.56;
-/** The pixels of that circle that a node needs, without and with its name. */
+const ORBIT = 0.52;
+/** The pixels of that circle that a node needs. */
 const NODE_ROOM = 19;
-const NAMED_NODE_ROOM = 56;
-/** The two lines beside a region. */
+/** The two lines beside a region, whose bold name is wider than other texts by this factor. */
 const CAPTION = { x: 88, y: 42 };
+const BOLD = 1.2;
+/** The room for arrows beside a line, for each further region. */
+const ARC_ROOM = 26;
+const GAP = 12;
 /** A revision spreads too quickly to be seen, so it is shown this many times slower. */
 const SLOW_MOTION = 8;
 const MAX_DELAY_MS = 3_000;
@@ -36,15 +42,17 @@ const MAX_DELAY_MS = 3_000;
 export function picture(fleet, ui) {
   const regions = placed(fleet, ui.pictureSize);
   const width = ui.pictureSize.x;
-  const height = Math.max(ui.pictureSize.y, ...regions.map((it) => it.centre.y + it.box.y / 2));
+  const height = Math.max(isInLine(fleet) ? 0 : ui.pictureSize.y,
+    ...regions.flatMap((it) => [it.y + it.radius, it.caption.y + CAPTION.y + it.shelf.height]));
   const view = { fleet, spread: ui.spread };
   return [
-    h("div", { class: "canvas", vars: { regions: regions.length, drawn: `${Math.round(height)}px` } },
+    h("div", { class: isInLine(fleet) ? "canvas in-line" : "canvas",
+      vars: { regions: regions.length, drawn: `${Math.round(height)}px` } },
       svg("svg", { viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "The fleet" },
         svg("g", {}, regions.map((region) => regionDisc(region, view))),
         edges(regions, fleet, ui),
         svg("g", {}, regions.map(regionCaption)),
-        svg("g", {}, regions.map((region) => region.shelf.draw(region.x, region.captionY + CAPTION.y))),
+        svg("g", {}, regions.map((region) => region.shelf.draw(region.caption.x, region.caption.y + CAPTION.y))),
         svg("g", {}, regions.map((region) => region.drawn.map((node) => nodeMark(node, view)))))),
     pictureLegend(regions, fleet),
   ];
@@ -54,56 +62,75 @@ export function picture(fleet, ui) {
 export const drawnRegions = (fleet) => [...new Set([...(fleet.regions ?? []).map((it) => it.name),
   ...targetsByRegion(fleet).map((it) => it.region)])].sort();
 
-/** The regions, each with its place and the nodes that are `drawn`. */
+export const isInLine = (fleet) => drawnRegions(fleet).length <= MAX_REGIONS_IN_LINE;
+
+/** The regions, each with its centre, the place of its `caption`, its `shelf`, and the nodes that are `drawn`. */
 function placed(fleet, size) {
   const targets = new Map(targetsByRegion(fleet).map((some) => [some.region, some]));
-  const names = drawnRegions(fleet);
-  if (names.length === 0) return [];
-  const { radius, box, ...room } = sizes(names.length, size, targets.size > 0);
-  const centres = placeRegions(names, distancesOf(fleet), size, box);
   const totalRate = sumOf([...targets.values()], (some) => some.requestsPerSecond);
-  return names.map((regionId, at) => {
-    const known = fleet.regions?.find((one) => one.name === regionId) ?? { name: regionId, nodes: 0 };
-    const own = shelf(targets.get(regionId), fleet, { ...room, totalRate });
-    // The caption and the shelf are on the outer side, away from the lines to other regions.
-    const centre = centres[at];
-    const isAbove = room.isRoomy && centre.y < Math.max(...centres.map((it) => it.y)) - box.y / 3;
-    const y = centre.y + (isAbove ? 1 : -1) * (box.y / 2 - radius - 8);
-    const captionY = isAbove ? y - radius - own.height - CAPTION.y - 2 : y + radius;
-    const areas = [{ x: centre.x, y, box: { x: 2 * radius, y: 2 * radius } },
-      { x: centre.x, y: captionY + (CAPTION.y + own.height) / 2, box: { x: box.x, y: CAPTION.y + own.height } }];
-    const region = { ...known, radius, box, centre, x: centre.x, y, captionY, areas, shelf: own,
-      targets: targets.get(regionId) };
-    return { ...region, drawn: drawnNodes(region, fleet) };
+  const regions = drawnRegions(fleet).map((name) => ({
+    name, nodes: 0, ...fleet.regions?.find((one) => one.name === name), targets: targets.get(name),
+    listed: (fleet.nodes ?? []).filter((node) => (node.region ?? "") === name),
+    shelfOf: (width) => shelf(targets.get(name), fleet, { width, isRoomy: isInLine(fleet), totalRate }),
+  }));
+  return (isInLine(fleet) ? inLine : onMap)(regions, fleet, size)
+    .map((region) => ({ ...region, drawn: drawnNodes(region) }));
+}
+
+/** Near regions stand side by side. `arcs` leads from a region to the edge of the room for its arrows. */
+function inLine(regions, fleet, size) {
+  const order = regionOrder(fleet);
+  const step = Math.min(size.x / regions.length, MAX_SHELF_WIDTH + GAP);
+  const isUpright = step < MIN_SHELF_WIDTH + GAP;
+  const room = 4 + (regions.length - 1) * (isUpright ? ARC_ROOM / 2 : ARC_ROOM);
+  const radii = RADII.filter((it) => (isUpright ? room + 2 * it + GAP + MIN_SHELF_WIDTH <= size.x : 3.5 * it <= step));
+  const radius = radii.find((it) => regions.every((region) => hasNames(region, it))) ?? radii[1] ?? RADII[0];
+  const width = Math.min(MAX_SHELF_WIDTH, (isUpright ? size.x - room - 2 * radius : step) - GAP);
+  let top = 0;
+  return regions.toSorted((one, other) => order.indexOf(one.name) - order.indexOf(other.name)).map((region, at) => {
+    const own = { ...region, at, radius, shelf: region.shelfOf(width) };
+    if (!isUpright) {
+      const x = size.x / 2 + (at - (regions.length - 1) / 2) * step;
+      return { ...own, x, y: room + radius, arcs: { x: 0, y: -room }, caption: { x, y: room + 2 * radius + 4, width } };
+    }
+    const caption = { x: room + 2 * radius + GAP + width / 2, y: top, width };
+    top += Math.max(2 * radius + 3 * GAP, CAPTION.y + own.shelf.height + GAP);
+    return { ...own, x: room + radius, y: caption.y + radius, arcs: { x: -room, y: 0 }, caption };
   });
 }
 
-/** The `radius` of a region, its `box`, and the `width` of its shelf, which has rows if it `isRoomy`. */
-function sizes(regions, size, hasTargets) {
-  const isRoomy = regions <= MAX_LABELLED_REGIONS;
-  const fitting = Math.floor(Math.sqrt((size.x * size.y) / regions) / 4.2) - 8;
-  const shelfY = hasTargets ? (isRoomy ? SHELF.y : SHELF.crowdedY) : 0;
-  const highest = (size.y - CAPTION.y - shelfY - 8) / 2;
-  const radius = Math.max(MIN_RADIUS, Math.min(MAX_RADIUS, fitting, highest));
-  const width = isRoomy && hasTargets ? Math.max(SHELF.x, Math.min(MAX_SHELF_WIDTH, size.x / regions / 1.4))
-    : CAPTION.x - 12;
-  const box = { x: Math.max(CAPTION.x, 2.4 * radius, width + 6), y: 2 * radius + CAPTION.y + shelfY + 8 };
-  return { radius, box, width, isRoomy };
+/** The room of a region depends neither on its nodes nor on its targets, so autoscaling moves nothing. */
+function onMap(regions, fleet, size) {
+  const fitting = Math.floor(Math.sqrt((size.x * size.y) / regions.length) / 4.2) - 8;
+  const radius = Math.max(MIN_RADIUS, Math.min(RADII.at(-1), fitting));
+  const longest = Math.max(...regions.map((region) => BOLD * widthOf(regionName(region.name)) + 1));
+  const box = { x: Math.max(CAPTION.x, 2.4 * radius, Math.min(longest, MIN_SHELF_WIDTH)),
+    y: 2 * radius + CAPTION.y + (regions.some((region) => region.targets) ? BAR_HEIGHT : 0) + 8 };
+  return placeRegions(regions.map((region) => region.name), distancesOf(fleet), size, box).map(({ x, y: middle }, at) => {
+    const y = middle - box.y / 2 + radius + 8;
+    return { ...regions[at], radius, x, y, caption: { x, y: y + radius, width: box.x },
+      shelf: regions[at].shelfOf(CAPTION.x - GAP) };
+  });
 }
 
-function drawnNodes(region, fleet) {
-  const listed = (fleet.nodes ?? []).filter((node) => (node.region ?? "") === region.name);
-  const room = (2 * Math.PI * ORBIT * region.radius) / listed.length;
+/** Names are shown whole or not at all. */
+function hasNames({ listed }, radius) {
+  if (listed.length > 1 && radius < RADII[1]) return false;
+  const room = listed.length > 2 ? 2 * ORBIT * radius * Math.sin(Math.PI / listed.length) - 4 : 1.7 * radius;
+  return listed.every((node) => Math.max(2 * NODE_ROOM, widthOf(visible(node.name))) <= room);
+}
+
+function drawnNodes(region) {
+  const { listed, radius } = region;
+  const room = (2 * Math.PI * ORBIT * radius) / listed.length;
   if (listed.length !== region.nodes || listed.length > MAX_DRAWN_NODES || room < NODE_ROOM) return [];
-  listed.sort((one, other) => one.name.localeCompare(other.name));
-  const orbit = listed.length > 1 ? ORBIT * region.radius : 0;
-  const hasNames = room >= NAMED_NODE_ROOM && region.radius >= 2 * MIN_RADIUS;
-  return listed.map((node, at) => ({
-    ...node,
-    x: region.x + orbit * Math.sin((2 * Math.PI * at) / listed.length),
-    y: region.y - orbit * Math.cos((2 * Math.PI * at) / listed.length) - (hasNames ? 4 : 0),
-    label: hasNames && abbreviated(visible(node.name), Math.min(room * 0.8, 1.4 * region.radius)),
-  }));
+  const orbit = [0, 0, 0.3][listed.length] ?? ORBIT;
+  return listed.toSorted((one, other) => one.name.localeCompare(other.name)).map((node, at) => {
+    const angle = (2 * Math.PI * at) / listed.length;
+    // Names are on the outer side, away from the lines between the nodes.
+    return { ...node, x: region.x + orbit * radius * Math.sin(angle), y: region.y - orbit * radius * Math.cos(angle),
+      labelY: hasNames(region, radius) && (orbit > 0 && Math.cos(angle) > 0.1 ? -11 : 20) };
+  });
 }
 
 function regionDisc(region, view) {
@@ -134,13 +161,12 @@ function collapsed({ radius, nodes, current = nodes }, counts, { spread }) {
   ];
 }
 
-function regionCaption(region) {
+function regionCaption(region, at, all) {
   const [tone, text] = regionSummary(region);
-  const y = region.captionY;
+  const { x, y, width } = region.caption;
   return svg("g", { class: "caption" },
-    svg("text", { class: "strong", x: region.x, y: y + 16 },
-      abbreviated(regionName(region.name), region.box.x)),
-    svg("text", { class: tone, x: region.x, y: y + 32 }, text));
+    svg("text", { class: "strong", x, y: y + 16 }, abbreviated(all.map((it) => regionName(it.name)), width / BOLD)[at]),
+    svg("text", { class: tone, x, y: y + 32 }, text));
 }
 
 function regionSummary(region) {
@@ -168,7 +194,7 @@ function nodeMark(node, { fleet, spread }) {
   svg("g", { "data-key": `mark ${spread}`, class: arrives && "arrives", vars: { delay: `${delay}ms` } },
     glyph(condition),
     arrives && svg("circle", { class: node.arrival.byStream ? "ripple" : "ripple warn", r: 8 })),
-  node.label && svg("text", { y: 22 }, node.label));
+  node.labelY && svg("text", { y: node.labelY }, visible(node.name)));
 }
 
 const legendText = (condition, fleet) =>

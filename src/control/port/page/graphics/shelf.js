@@ -13,8 +13,8 @@ const BAR = 7;
 /** The room for the mark at the left of a row, and for the share at its right. */
 const MARK = 20;
 const SHARE = 44;
-/** The size of a shelf in a picture that has room for rows, and its height in a crowded one. */
-export const SHELF = { x: 156, y: MAX_ROWS * ROW, crowdedY: 26 };
+/** The height of a bar with its text. */
+export const BAR_HEIGHT = 26;
 const MARKS = {
   good: "M-4 0a4 4 0 1 0 8 0a4 4 0 1 0-8 0",
   off: "M-4-1.5h8v3h-8Z",
@@ -28,10 +28,11 @@ export function shelf(targets, fleet, { width, isRoomy, totalRate }) {
   const listed = (fleet.targets ?? []).filter((target) => (target.region ?? "") === targets.region);
   const hasRows = isRoomy && listed.length === regionHealth(targets).total && listed.length <= MAX_ROWS;
   const shareOf = (some) => some.requestsPerSecond / totalRate || 0;
-  const content = hasRows ? listed.map((target, at) => row(target, at, shareOf(target), width))
+  const labels = abbreviated(listed.map((target) => shortUrl(target.url)), width - MARK - SHARE);
+  const content = hasRows ? listed.map((target, at) => row({ ...target, label: labels[at] }, at, shareOf(target), width))
     : together(targets, shareOf(targets), width, isRoomy);
   return {
-    height: hasRows ? listed.length * ROW : SHELF.crowdedY + (isRoomy ? 16 : 0),
+    height: hasRows ? listed.length * ROW : BAR_HEIGHT + (isRoomy ? 16 : 0),
     draw: (x, y) => svg("g", { class: "shelf", "data-key": `targets ${targets.region}`,
       transform: `translate(${x - width / 2} ${y})` }, content),
   };
@@ -46,15 +47,8 @@ function row(target, at, share, width) {
   svg("rect", { class: "ground", width, height: ROW - 3, rx: 4 }),
   !isDown && svg("rect", { class: "share", width: width * share, height: ROW - 3, rx: 4 }),
   svg("path", { class: `glyph ${tone}`, d: MARKS[tone], transform: "translate(10 9.5)" }),
-  svg("text", { class: "start", x: MARK, y: 14 }, rowLabel(target.url, width - MARK - SHARE)),
+  svg("text", { class: "start", x: MARK, y: 14 }, target.label),
   svg("text", { class: isDown ? "end bad" : "end off", x: width - 6, y: 14 }, isDown ? text : wholePercent(share)));
-}
-
-/** Targets of one service differ in the first label of their name, so the others are left out first. */
-function rowLabel(url, width) {
-  const whole = shortUrl(url);
-  const fits = abbreviated(whole, width) === whole;
-  return abbreviated(fits ? whole : whole.replace(/^([^.:]*[a-z][^.:]*)\..*/, "$1"), width);
 }
 
 const wholePercent = (share) => percent(share > 0 ? Math.max(0.01, Math.round(share * 100) / 100) : 0);
@@ -70,7 +64,7 @@ function together(targets, share, width, isRoomy) {
   return svg("a", { class: "together", href: regionTargetsUrl(targets.region) },
     svg("title", {}, `Targets in ${regionName(targets.region)}: `
       + `${parts.map((part) => `${count(part.all)} ${part.text}`).join(", ")}; ${percent(share)} of the requests`),
-    svg("rect", { class: "clear", width, height: SHELF.crowdedY }),
+    svg("rect", { class: "clear", width, height: BAR_HEIGHT }),
     parts.map((part, at) => svg("rect", { class: `glyph ${part.tone}`, height: BAR, width: part.length * scale,
       x: sumOf(parts.slice(0, at), (it) => it.length) * scale })),
     svg("text", { class: worst?.tone ?? "off", x: width / 2, y: BAR + 14 }, trouble || size),

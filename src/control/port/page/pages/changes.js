@@ -9,7 +9,7 @@ import { count, duration, isKnown, plural, someOf, time, visible, zone } from ".
 import { parameter, urlOf } from "../base/routes.js";
 import { facts, filtered, note, ruleLink, searchHead, searchNote, sorted, table }
   from "../base/tables.js";
-import { problemList } from "./health.js";
+import { problemTable } from "./problems.js";
 import { rollouts } from "./rollouts.js";
 
 const DRAIN_PREFIX = "tradewind.drain.";
@@ -30,8 +30,10 @@ export function changesPage(fleet) {
   ];
 }
 
+export const changeLink = (change) => h("a", { href: urlOf("changes", change.revision) }, described(change));
+
 const columns = (fleet) => [
-  { title: "change", cell: (change) => h("a", { href: urlOf("changes", change.revision) }, described(change)) },
+  { title: "change", cell: changeLink },
   { title: "message", cell: (change) => change.message && name(visible(change.message)) },
   { title: "author", sort: "author", by: (change) => change.author,
     cell: (change) => name(visible(change.author)) },
@@ -75,7 +77,7 @@ export function reach({ at, rules = [], reached, nodes, afterMs, rejected }, fle
     rejected > 0 ? `, rejected by ${rejected}` : after);
 }
 
-export function changePage(revision, fleet) {
+export function changePage(revision, fleet, ui) {
   const change = /^\d+$/.test(revision) && changeOf(Number(revision), fleet);
   const title = h("h2", {}, `Revision ${visible(revision)}`);
   if (!change) {
@@ -88,7 +90,7 @@ export function changePage(revision, fleet) {
       rulesTotal > 1 && actionOrCommand("undo", { revision: change.revision }, fleet)),
     facts([["Time", `${time(change.at)} ${zone}`], ["Author", visible(change.author)],
       ["Message", visible(change.message)], ["Nodes", reach(change, fleet)]]),
-    problemList((fleet.problems ?? []).filter((problem) => problem.revision === change.revision), fleet),
+    problemTable((fleet.problems ?? []).filter((problem) => problem.revision === change.revision), fleet, ui),
     rules.map((rule, at) => ruleChange(rule, fleet, at < MAX_DIFFERENCES)),
     rulesTotal > rules.length && note(`These are ${rules.length} of ${count(rulesTotal)} rules.`),
   ];

@@ -3,16 +3,17 @@
 import { h } from "../base/dom.js";
 import { changesBefore, chosenPeriod, detailOf, PERIODS, versionsOf } from "../base/fetched.js";
 import { zone } from "../base/format.js";
-import { note } from "../base/tables.js";
+import { choice, note } from "../base/tables.js";
 import { chart } from "../graphics/chart.js";
 
 /** Its own versions, and the recent commits of its sites and of the rules that fill its pools. */
 export function ruleChart(id, title, fleet, ui) {
   const { rules, history } = detailOf("rules", id, fleet).value ?? {};
-  const { sites = [], pools = [] } = rules?.find((one) => one.id === id) ?? {};
+  const { sites = [], pools = [], passes } = rules?.find((one) => one.id === id) ?? {};
   const related = [id, ...sites, ...pools.flatMap((pool) => pool.sources ?? []).map((source) => source.rule)];
   const recent = (fleet.changes ?? []).filter((change) => change.rules?.some((rule) => related.includes(rule.id)));
-  return chartSection(title, history, [...recent, ...(versionsOf(id, fleet).versions ?? [])], ui);
+  const commits = [...recent, ...(versionsOf(id, fleet).versions ?? [])];
+  return chartSection(title, history, commits, ui, passes && "Connections");
 }
 
 export function nodeChart(node, fleet, ui) {
@@ -24,13 +25,11 @@ export function nodeChart(node, fleet, ui) {
 }
 
 /** Orchestrators up to 0.3.0 send no history. */
-function chartSection(title, history, commits, ui) {
+function chartSection(title, history, commits, ui, counted) {
   const distinct = [...new Map(commits.map((commit) => [commit.revision, commit])).values()];
-  const choice = ([value, text]) => h("button", { "data-do": "choose", "data-parameter": "period",
-    "data-value": value, "aria-pressed": String(value === chosenPeriod()) }, text);
   return history && h("section", { "data-key": "chart" },
     h("div", { class: "head" }, h("h3", {}, title),
       h("div", { class: "buttons periods", role: "group", "aria-label": "Period" },
-        h("small", {}, `times in ${zone}`), [...PERIODS].map(choice))),
-    chart(history, distinct, ui) ?? note("No requests have been reported for this period."));
+        h("small", {}, `times in ${zone}`), [...PERIODS].map((period) => choice("period", period, chosenPeriod())))),
+    chart(history, distinct, ui, counted) ?? note("No requests have been reported for this period."));
 }

@@ -9,7 +9,7 @@ import { count, duration, isKnown, regionName, relative, size, visible, words } 
 import { option } from "../base/shell.js";
 import { facts, failures, nodeLink, note, regionLink, section, sorted, table } from "../base/tables.js";
 import { targetLink } from "../base/targets.js";
-import { problemList } from "./health.js";
+import { problemTable } from "./problems.js";
 import { nodeChart } from "./history.js";
 import { nodeDetail } from "./nodes.js";
 
@@ -28,7 +28,7 @@ export function nodePage(id, fleet, ui) {
   if (!node) return [title, note(value ? "The fleet has no node with this name." : failure ?? "Loading …")];
   const condition = conditionOf(node);
   // The problems of its state are shown with that state.
-  const problems = (fleet.problems ?? []).filter((it) => it.node === id && it.next !== node.next);
+  const problems = (fleet.problems ?? []).filter((it) => (it.nodes ?? [it.node]).includes(id) && it.next !== node.next);
   const detail = nodeDetail(node, fleet);
   return [
     h("div", { class: "head" }, title, !isAbsent(condition)
@@ -45,7 +45,7 @@ export function nodePage(id, fleet, ui) {
     node.next ? h("div", { class: `card banner is-${styleOf(condition).tone}`, "data-key": "state" },
       h("p", {}, detail), h("div", { class: "remedy" }, h("div", { class: "advice" }, next(node.next))))
       : detail && note(detail),
-    problemList(problems, fleet),
+    problemTable(problems, fleet, ui),
     nodeChart(id, fleet, ui),
     section("Process", processFacts(node, value.at)),
     section("Feed", feed(node, fleet)),

@@ -2,6 +2,7 @@
 
 import { h } from "../base/dom.js";
 import { count, percent, words } from "../base/format.js";
+import { problemTone, REFUSING_KINDS } from "../base/headlines.js";
 import { ruleLink } from "../base/tables.js";
 
 /** Refusals that every public site has: the 401 before a sign-in, and scanners. */
@@ -10,8 +11,6 @@ const USUAL_CAUSES = new Set(["no_credentials", "no_rule", "bad_request"]);
 const WARNING_SHARE = 0.5;
 /** From this share of refusals of any cause on, traffic is not shown as healthy. */
 const NEARLY_ALL_SHARE = 0.95;
-/** The problems that are about refusals. */
-const BLAMING_KINDS = new Set(["refusals_rose", "credentials_refused", "limit_refuses_most"]);
 
 const CAUSES = new Map([
   ["access", "denied access"],
@@ -37,21 +36,17 @@ export function trafficTone({ traffic, refusals: all }) {
   return traffic.refusedShare >= NEARLY_ALL_SHARE ? "idle" : "good";
 }
 
-/** `bad` or `warn` if a problem blames one of these rules or sites for refusals, else null. */
-function blameOf(ids, fleet) {
-  const blaming = (fleet.problems ?? []).filter((problem) =>
-    BLAMING_KINDS.has(problem.kind) && ids.includes(problem.rule));
-  if (blaming.length === 0) return null;
-  return blaming.some((problem) => problem.severity === "error") ? "bad" : "warn";
+/** `bad` or `warn` if a problem blames this rule or site for refusals. */
+function blameOf(id, fleet) {
+  const problem = fleet.problems?.find((it) => REFUSING_KINDS.includes(it.kind) && it.rule === id);
+  return problem && problemTone(problem);
 }
 
-/** The tone of a rule's refused share, or null if it is no cause for concern. */
-export function ruleTone(rule, fleet) {
-  if (!(rule.refusedShare >= WARNING_SHARE)) return null;
+/** Whether most requests of a rule are refused, for other causes than the usual ones. */
+export function isMostlyRefused(rule, fleet) {
   const deciders = [rule.id, ...(rule.protection ?? []).map((filter) => filter.from)];
   const own = (fleet.refusals ?? []).filter((refusal) => deciders.includes(refusal.rule));
-  const isMostlyUnusual = rateOf(own.filter(isUsual)) < rateOf(own) / 2;
-  return blameOf(deciders, fleet) ?? (isMostlyUnusual ? "warn" : null);
+  return rule.refusedShare >= WARNING_SHARE && rateOf(own.filter(isUsual)) < rateOf(own) / 2;
 }
 
 /** Some refusals of the fleet, with their shares of all its requests; nothing if there are none. */
@@ -66,7 +61,7 @@ function item(refusal, fleet) {
   const isSite = fleet.rules?.some((one) => one.id === rule && one.action === "site");
   // A problem does not name its cause, so it is taken to be about the rule's most frequent one.
   const isMostFrequent = rule && fleet.refusals.find((one) => one.rule === rule) === refusal;
-  const blame = isMostFrequent ? blameOf([rule], fleet) : null;
+  const blame = isMostFrequent ? blameOf(rule, fleet) : null;
   const tone = blame ?? (!isUsual(refusal) && share >= WARNING_SHARE ? "warn" : null);
   return h("li", { "data-key": `${cause} ${rule}`, class: tone },
     h("b", {}, Number.isFinite(share) ? `${percent(share)} ` : "", CAUSES.get(cause) ?? words(cause)),

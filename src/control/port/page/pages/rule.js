@@ -1,56 +1,55 @@
-// The page of one rule: the way of its requests, its outcomes, chart and targets, its YAML and its history.
+// The page of one rule: its outcomes and their places, its chart, the way of its requests, its YAML and its history.
 
 import { block } from "../base/commands.js";
 import { actionButton, actionOrCommand } from "../base/dialog.js";
 import { difference, yaml } from "../base/diff.js";
 import { h, name, withCode } from "../base/dom.js";
 import { contentOf, detailOf, rulesWith, storedRule, versionsOf } from "../base/fetched.js";
-import { count, duration, percent, regionName, shortUrl, sumOf, time, visible } from "../base/format.js";
-import { facts, failures, isTrouble, note, regionLink, ruleLink, section, shortened, sorted, state,
-  table } from "../base/tables.js";
-import { targetLink, targetReason, targetStyle } from "../base/targets.js";
-import { matrix, mergedFlows } from "../graphics/matrix.js";
+import { count, duration, size, time, visible } from "../base/format.js";
+import { concernsRule } from "../base/headlines.js";
+import { facts, note, ruleLink, section } from "../base/tables.js";
 import { cacheResults } from "./cache.js";
 import { tlsOfRule } from "./certificates.js";
 import { reach } from "./changes.js";
-import { problemList } from "./health.js";
 import { ruleChart } from "./history.js";
-import { ruleTone } from "./refusals.js";
+import { outcomeColumns } from "./losses.js";
+import { originTable, poolSources, targetTable, traitTable } from "./places.js";
+import { problemTable } from "./problems.js";
 import { rollouts } from "./rollouts.js";
-import { ruleAction, ruleLabels, ruleMatch } from "./rules.js";
-
-const TARGET_ROWS = 12;
+import { PASSED, ruleAction, ruleLabels, ruleMatch } from "./rules.js";
+import { liveSample } from "./sample.js";
 
 export function rulePage(id, fleet, ui) {
   const { value, failure } = detailOf("rules", id, fleet);
   const rule = value?.rules.find((one) => one.id === id);
-  const title = h("h2", {}, h("span", {}, rule?.action === "site" ? "Site " : "Rule "), name(visible(id)),
+  const noun = rule?.passes ? `${PASSED[rule.passes]} rule ` : "Rule ";
+  const title = h("h2", {}, h("span", {}, rule?.action === "site" ? "Site " : noun), name(visible(id)),
     rule && h("small", {}, ` version ${rule.version}`));
   if (!value) return [title, note(failure ?? "Loading …")];
   if (!rule) return [title, note("The fleet has no rule with this id."), ruleHistory(id, fleet, ui)];
   const { targets, flows } = value;
-  const regions = (fleet.regions ?? []).map((region) => ({ ...region,
-    requestsPerSecond: sumOf(flows, (flow) => flow.region === region.name && flow.requestsPerSecond) }));
-  const own = { ...fleet, targets, flows, regions };
-  const isRelated = (problem) => [id, ...(rule.sites ?? [])].includes(problem.rule)
-    || targets.some((target) => target.url === problem.target);
+  const own = { ...fleet, targets, flows };
+  const isRelated = (problem) => concernsRule(problem, id)
+    || (!(problem.rules?.length > 1) && rule.sites?.includes(problem.rule));
+  const hasTraffic = !["pool", "drain", "ready"].includes(rule.action);
   const stored = storedRule(id, fleet);
   return [
     h("div", { class: "head" }, title, h("div", { class: "buttons" }, rollbackButton(id, fleet), ruleButtons(rule, fleet))),
-    problemList((fleet.problems ?? []).filter(isRelated), fleet),
+    problemTable((fleet.problems ?? []).filter(isRelated), fleet, ui),
     fleet.maintenance?.filter((host) => host === "*" || rule.hosts?.includes(host)).map((host) =>
       h("p", { class: "card banner is-warn" },
         `${visible(host)} is in maintenance, so its rules do not serve.`)),
-    way(rule, own),
+    hasTraffic && outcomes(rule, fleet),
     rollouts(fleet.rollouts?.filter((it) => it.rules.includes(id) || it.id === stored?.rollout?.id)),
     section("What the rollout changes", stored?.rollout && difference(stored.data, stored.rollout.data)),
-    section("Outcomes", !["pool", "drain", "ready"].includes(rule.action) && outcomes(rule, fleet)),
-    !["pool", "drain", "ready", "site"].includes(rule.action) && ruleChart(id, "Requests", fleet, ui),
-    section("Used by", users(rule, fleet)),
+    section("By node and region", originTable(rule, own, ui)),
     section(stored?.rollout ? "Targets at the nodes with the old version" : "Targets",
-      targetTable(own, stored?.data, ui), poolSources(rule)),
-    section("Places", placeTable(own, ui)),
-    section("By region", regions.length > 1 && flows.length > 0 && matrix(own, ui)),
+      targetTable(rule, own, stored?.data, ui), poolSources(rule)),
+    section("Worst paths and statuses", !rule.passes && traitTable(rule)),
+    hasTraffic && liveSample(rule, fleet),
+    hasTraffic && rule.action !== "site" && ruleChart(id, rule.passes ? "New connections" : "Requests", fleet, ui),
+    way(rule, own),
+    section("Used by", users(rule, fleet)),
     h("div", { class: "halves", "data-key": "file" },
       section("YAML", stored?.data && block(`${yaml({ id, data: stored.data }).map(visible).join("\n")}\n`)),
       ruleHistory(id, fleet, ui)),
@@ -63,13 +62,13 @@ function rollbackButton(id, fleet) {
   return previous?.data && actionButton("rollback", { rule: id, to: previous.version }, fleet);
 }
 
-function ruleButtons({ action, hosts = [], filters }, fleet) {
+function ruleButtons({ action, hosts = [], filters, passes }, fleet) {
   const host = hosts[0];
   const held = hosts.find((one) => fleet.maintenance?.includes(one));
   if (held || action === "maintenance") return actionButton("endMaintenance", { host: held ?? "*" }, fleet);
   return [
     filters?.some(({ kind }) => kind === "cache") && actionButton("purge", { scope: "prefix", host }, fleet),
-    host && actionButton("beginMaintenance", { host }, fleet),
+    host && !passes && actionButton("beginMaintenance", { host }, fleet),
   ];
 }
 
@@ -99,87 +98,25 @@ function users({ id, pool, rulesAffected }, fleet) {
 }
 
 function outcomes(rule, fleet) {
-  const counted = rule.filters?.some(({ kind }) => ["passthrough", "tcp"].includes(kind)) ? "New connections" : "Requests";
-  const open = ["Open connections", rule.connections && count(rule.connections.open)];
-  if (!(rule.requestsPerSecond > 0)) {
-    return rule.connections ? facts([open]) : note(`No ${counted.toLowerCase()} in the last ${duration(fleet.windowMs)}.`);
-  }
-  const { failedShare, rejectedShare, refusedShare, abandonedShare } = rule;
-  const served = 1 - sumOf([failedShare, rejectedShare, refusedShare, abandonedShare], (share) => share);
+  const { open = 0, receivedBytesPerSecond = 0, sentBytesPerSecond = 0 } = rule.connections ?? {};
+  if (!rule.passes && !(rule.requestsPerSecond > 0)) return note(`No requests in the last ${duration(fleet.windowMs)}.`);
   const cached = fleet.cache?.rules.find((one) => one.id === rule.id);
+  const { success, failed, refused, rejected, abandoned } = outcomeColumns(fleet);
   return facts([
-    [`${counted}/s`, count(rule.requestsPerSecond)],
-    open,
-    ["Served", percent(served)],
-    ["Failed", failures(failedShare)],
-    ["Rejected by a target", rule.action === "forward" && percent(rejectedShare ?? 0)],
-    ["Refused by the proxy", h("span", { class: ruleTone(rule, fleet) }, percent(refusedShare))],
-    ["Abandoned", percent(abandonedShare ?? 0)],
-    ["p99", duration(rule.p99Ms)],
+    ["Open connections", rule.passes && count(open)],
+    ["From clients", rule.passes && `${size(receivedBytesPerSecond)}/s`],
+    ["To clients", rule.passes && `${size(sentBytesPerSecond)}/s`],
+    [rule.passes ? "New connections/s" : "Requests/s", count(rule.requestsPerSecond ?? 0)],
+    ["Success", success.cell(rule)],
+    ["Failed", failed.cell(rule)],
+    ["Refused by the proxy", refused.cell(rule)],
+    ["4xx from targets", rejected.cell(rule)],
+    ["Abandoned", abandoned.cell(rule)],
+    [rule.passes ? "p99 to connect" : "p99", duration(rule.p99Ms)],
     ["Cache", cached && cacheResults(cached)],
     ["Hedges in the last minute", rule.hedges
       && ["won", "lost", "withheld"].map((result) => `${count(rule.hedges[result])} ${result}`).join(", ")],
   ]);
-}
-
-function targetTable({ targets, flows }, data, ui) {
-  const total = sumOf(targets, (target) => target.requestsPerSecond);
-  const rows = targets.map((target, index) => {
-    const row = { ...mergedFlows(flows.filter((flow) => flow.target === index)), ...target };
-    const isUnused = total > 0 && row.requestsPerSecond === 0 && !row.fault && !row.detail;
-    return { ...row, share: row.requestsPerSecond / total || 0, tone: targetStyle(row).tone,
-      reason: isUnused ? whyUnused(row, data) : targetReason(row) };
-  }).sort((one, other) => isTrouble(other.tone) - isTrouble(one.tone));
-  const { shown, more } = shortened(sorted(rows, TARGET_COLUMNS), TARGET_ROWS, "targets", ui);
-  return [table("targets", TARGET_COLUMNS, shown, { key: (row) => row.url }), more];
-}
-
-function whyUnused(target, data) {
-  const written = data?.targets?.find(({ url }) => url === target.url);
-  if (written?.leaving) return "not used: it is leaving";
-  return written?.priority > 0 ? `not used: a standby with priority ${written.priority}`
-    : "not used: the nodes prefer other targets";
-}
-
-const TARGET_COLUMNS = [
-  { title: "target", sort: "target", by: (row) => row.url, cell: (row) =>
-    [targetLink(row.url), h("small", {}, ` ${visible(row.region)}`)] },
-  { title: "state", cell: ({ tone, reason }) => state(tone, reason) },
-  { title: "share", kind: "share", sort: "share", by: (row) => row.share, cell: ({ share }) =>
-    [percent(share), h("div", { class: "bar", vars: { share } })] },
-  { title: "req/s", kind: "number", cell: (row) => count(row.requestsPerSecond) },
-  { title: "failed", kind: "number", sort: "failed", by: (row) => row.failedShare, cell: (row) =>
-    failures(row.failedShare) },
-  { title: "latency", kind: "number", sort: "latency", by: (row) => row.latencyMs, cell: (row) =>
-    duration(row.latencyMs) },
-];
-
-/** For the nodes of each region, the share and the latency of the targets of each region. */
-function placeTable({ targets, flows }, ui) {
-  if (new Set(targets.map((target) => target.region)).size < 2) return null;
-  const rate = (some) => sumOf(some, (flow) => flow.requestsPerSecond);
-  const rows = [...Map.groupBy(flows, (flow) => flow.region)].flatMap(([from, sent]) =>
-    [...Map.groupBy(sent, (flow) => targets[flow.target]?.region)].map(([to, had]) =>
-      ({ ...mergedFlows(had), from, to, share: rate(had) / rate(sent) || 0 }))
-      .sort((one, other) => other.share - one.share));
-  const { shown, more } = shortened(rows, TARGET_ROWS, "places", ui);
-  return [table("places", PLACE_COLUMNS, shown, { key: (row) => `${row.from} ${row.to}` }), more];
-}
-
-const PLACE_COLUMNS = [
-  { title: "from", cell: (row) => regionLink(row.from) },
-  { title: "to", cell: (row) => regionName(row.to ?? "") },
-  { title: "share", kind: "share", cell: ({ share }) =>
-    [percent(share), h("div", { class: "bar", vars: { share } })] },
-  { title: "latency", kind: "number", cell: (row) => duration(row.latencyMs) },
-];
-
-/** The targets of a rule's pools, by the rule that added them. */
-function poolSources({ pools }) {
-  return (pools ?? []).flatMap((pool) => pool.sources.map(({ rule, urls, targetsTotal }) =>
-    h("p", { class: "note" }, ruleLink(rule), " adds to pool ", name(visible(pool.name)),
-      `: ${urls.map((url) => visible(shortUrl(url))).join(", ")}`,
-      targetsTotal > urls.length ? ` and ${count(targetsTotal - urls.length)} more` : null)));
 }
 
 function ruleHistory(id, fleet, ui) {

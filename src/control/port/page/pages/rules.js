@@ -4,9 +4,10 @@ import { h, name } from "../base/dom.js";
 import { selectionOf } from "../base/fetched.js";
 import { count, duration, isKnown, percent, plural, shortUrl, someOf, visible, words }
   from "../base/format.js";
-import { failures, note, ruleLink, searchHead, searchNote, shortened, table } from "../base/tables.js";
+import { parameter } from "../base/routes.js";
+import { note, ruleLink, searchHead, searchNote, shortened, table } from "../base/tables.js";
 import { tlsOfRule } from "./certificates.js";
-import { ruleTone } from "./refusals.js";
+import { byLosses, outcomeColumns, problemOf } from "./losses.js";
 
 const ROWS = 50;
 /** A rule with more targets than these names only its first one. */
@@ -16,7 +17,7 @@ const FILTER_KINDS = new Map(JSON.parse(document.getElementById("filter-kinds").
 
 export function rulesPage(fleet, ui) {
   const { rules = [], targets, total, failure } = selectionOf("rules", fleet);
-  const { shown, more } = shortened(rules, ROWS, "rules", ui);
+  const { shown, more } = shortened(parameter("sort") ? rules : byLosses(rules, fleet), ROWS, "rules", ui);
   return [
     searchHead((total < fleet.rulesTotal ? `${count(total)} of ` : "") + plural(fleet.rulesTotal ?? 0, "rule"),
       "id, host, path, target or filter"),
@@ -30,7 +31,7 @@ const targetsOf = (rule, fleet) =>
   (rule.targets ?? []).map((index) => fleet.targets?.[index]).filter(Boolean);
 
 function columns(fleet) {
-  const hasRefusals = fleet.rules?.some((rule) => isKnown(rule.refusedShare));
+  const outcomes = outcomeColumns(fleet);
   // In a fleet without any certificate, no rule has to say that it lacks one.
   const hasTls = fleet.rules?.some((rule) => rule.tls && rule.tls.state !== "none");
   return [
@@ -39,14 +40,13 @@ function columns(fleet) {
       [!["drain", "pool"].includes(rule.action) && ruleMatch(rule, 3),
         hasTls && tlsOfRule(rule, fleet)] },
     { title: "sites and protection", kind: "protection", cell: protection },
-    { title: "does", kind: "does", cell: (rule) => [ruleAction(rule, fleet), ruleLabels(rule, fleet)] },
+    { title: "does", kind: "does", cell: (rule) => [passing(rule), ruleAction(rule, fleet), ruleLabels(rule, fleet)] },
     { title: "req/s", kind: "number", sort: "requests", cell: (rule) => count(rule.requestsPerSecond) },
-    { title: "failed", kind: "number", sort: "failed", cell: (rule) => failures(rule.failedShare) },
-    { title: "abandoned", kind: "number", cell: (rule) =>
-      isKnown(rule.abandonedShare) && percent(rule.abandonedShare) },
-    { title: "refused", kind: "number", sort: "refused", cell: (rule) => hasRefusals
-      && h("span", { class: ruleTone(rule, fleet) }, percent(rule.refusedShare)) },
-    { title: "p99", kind: "number", sort: "p99", cell: (rule) => duration(rule.p99Ms) },
+    outcomes.success,
+    ...["failed", "refused", "rejected"].map((sort) => ({ ...outcomes[sort], sort })),
+    outcomes.abandoned,
+    { title: "p99", kind: "number", sort: "p99", cell: (rule) =>
+      h("span", { class: problemOf(rule, ["rule_slow"], fleet) && "warn" }, duration(rule.p99Ms)) },
   ];
 }
 
@@ -61,6 +61,11 @@ function protection(rule) {
       filtersOf(site).length > 0 && `: ${[...new Set(filtersOf(site).map(kindOf))].join(", ")}`)),
   ];
 }
+
+export const PASSED = { tls: "TLS passthrough", tcp: "TCP" };
+
+const passing = ({ passes, connections }) => passes
+  && h("div", {}, h("span", { class: "tag" }, PASSED[passes]), plural(connections?.open ?? 0, "open connection"));
 
 export function ruleLabels(rule, fleet) {
   // Older nodes report no traffic of sites, readiness checks are no traffic, and drains get none.

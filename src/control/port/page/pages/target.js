@@ -8,7 +8,7 @@ import { parameter } from "../base/routes.js";
 import { facts, failures, isTrouble, note, regionLink, ruleLink, section, shortened, state, table }
   from "../base/tables.js";
 import { regionTargetsUrl, targetReason, targetStyle } from "../base/targets.js";
-import { problemList } from "./health.js";
+import { problemTable } from "./problems.js";
 import { ruleChart } from "./history.js";
 
 const RULE_ROWS = 10;
@@ -36,7 +36,7 @@ export function targetPage(url, fleet, ui) {
       ["Failed", failures(target.failedShare)],
       ["p99", duration(target.p99Ms)],
     ]),
-    problemList((fleet.problems ?? []).filter((problem) => problem.target === url), fleet),
+    problemTable((fleet.problems ?? []).filter((problem) => problem.target === url), fleet, ui),
     charted && ruleChart(charted, ["All requests of the rule ", ruleLink(charted)], fleet, ui),
     h("div", { class: "halves", "data-key": "lists" },
       section("Used by", ruleTable(target, charted, ui)),

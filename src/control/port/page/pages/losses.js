@@ -1,0 +1,75 @@
+// Which requests of a rule are lost. Failures always are. The other outcomes also occur in normal traffic,
+// so they are lost only while a problem reports them.
+//
+// Invariant: a figure has the colour of trouble only if it shows lost requests itself.
+
+import { h } from "../base/dom.js";
+import { isKnown, percent, sumOf } from "../base/format.js";
+import { concernsRule, problemTone, REFUSING_KINDS, worstFirst } from "../base/headlines.js";
+import { FAILING_SHARE, failures } from "../base/tables.js";
+import { isMostlyRefused } from "./refusals.js";
+
+/** Some clients always leave before their response, but not this share of them. */
+const HANGING_SHARE = 0.5;
+/** The kinds of problems that report each outcome. */
+const KINDS = {
+  refused: REFUSING_KINDS,
+  rejected: ["rejections_rose", "target_rejects"],
+  abandoned: ["rule_hangs", "auth_unavailable"],
+};
+
+export const problemOf = (rule, kinds, { problems }) =>
+  worstFirst(problems?.filter((it) => kinds.includes(it.kind) && concernsRule(it, rule.id)))[0];
+
+/** `bad` or `warn` if requests with this outcome are lost. `figures` are those of the rule or of a part of it. */
+function toneOf(outcome, figures, fleet) {
+  const share = figures[`${outcome}Share`];
+  if (!(share >= FAILING_SHARE)) return null;
+  const problem = problemOf(figures, KINDS[outcome], fleet);
+  if (problem) return problemTone(problem);
+  if (outcome === "abandoned") return share >= HANGING_SHARE ? "warn" : null;
+  return outcome === "refused" && isMostlyRefused(figures, fleet) ? "warn" : null;
+}
+
+/** The `share` and the `rate` of the lost requests, and their `tone`. */
+export function losses(figures, fleet) {
+  const parts = Object.keys(KINDS)
+    .map((outcome) => ({ share: figures[`${outcome}Share`], tone: toneOf(outcome, figures, fleet) }))
+    .filter((part) => part.tone);
+  // Redirects, empty pages and hanging bodies have no figure besides that of their problem.
+  const other = parts.length === 0 && problemOf(figures, ["responses_changed", "rule_hangs"], fleet);
+  const isHere = other && (other.node ? other.node === figures.node : !other.region || other.region === figures.region);
+  if (isHere) parts.push({ share: other.share, tone: problemTone(other) });
+  if (figures.action === "maintenance") parts.push({ share: 1, tone: "warn" });
+  parts.push({ share: figures.failedShare, tone: figures.failedShare >= FAILING_SHARE && "bad" });
+  const share = Math.min(1, sumOf(parts, (part) => part.share));
+  const tone = parts.some((part) => part.tone === "bad") ? "bad" : "warn";
+  return { share, rate: share * (figures.requestsPerSecond ?? 0), tone: share >= FAILING_SHARE ? tone : "good" };
+}
+
+/** Those in trouble by their lost requests, and then the others in their order. */
+export function byLosses(all, fleet) {
+  const rows = all.map((figures) => ({ ...figures, lost: losses(figures, fleet) }));
+  const harm = ({ lost }) => (lost.tone === "good" ? 0 : lost.rate);
+  return rows.sort((one, other) => harm(other) - harm(one));
+}
+
+export function success(figures, fleet) {
+  const { share, tone } = losses(figures, fleet);
+  return h("span", { class: tone !== "good" && tone }, percent(figures.requestsPerSecond > 0 ? 1 - share : null));
+}
+
+/** The columns of a table whose rows have the `id` of a rule, and figures. */
+export function outcomeColumns(fleet) {
+  const column = (title, outcome) => ({ title, kind: "number", cell(row) {
+    const share = row[`${outcome}Share`];
+    return isKnown(share) && h("span", { class: toneOf(outcome, row, fleet) }, percent(share));
+  } });
+  return {
+    success: { title: "success", kind: "number", cell: (row) => success(row, fleet) },
+    failed: { title: "failed", kind: "number", cell: (row) => failures(row.failedShare) },
+    refused: column("refused", "refused"),
+    rejected: column("4xx", "rejected"),
+    abandoned: column("abandoned", "abandoned"),
+  };
+}
