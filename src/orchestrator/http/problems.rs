@@ -1,6 +1,5 @@
 //! The problem journal and silences, for the dashboard. `ProblemService` offers the same to commands.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -19,10 +18,7 @@ use crate::shared::Shared;
 
 /// `GET /v1/ended-problems`: the errors and warnings that have ended last.
 pub(super) async fn ended(State(shared): State<Arc<Shared>>) -> Response {
-    let mut problems = shared.on_call.history(u64::MAX, shared.clock.wall().0);
-    problems.retain(|it| it.ended.is_some() && it.severity != "notice");
-    problems.sort_by_key(|it| Reverse(it.ended));
-    problems.truncate(MAX_LISTED);
+    let problems = shared.on_call.past(MAX_LISTED);
     problem::json(StatusCode::OK, &json!({ "problems": problems }))
 }
 

@@ -3,6 +3,7 @@
 //! A finding continues the entries of its kind that share a subject with it. An entry therefore survives
 //! when `check` groups several nodes or rules into one line, or divides them again.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -102,6 +103,21 @@ impl Journal {
         self.entries.iter().filter(|entry| entry.is_open())
     }
 
+    /// The last errors and warnings that are no longer found, also those that are held open for a return.
+    pub(super) fn past(&self, most: usize) -> Vec<ProblemEntry> {
+        let (present, mut past): (Vec<_>, Vec<_>) =
+            self.entries.iter().partition(|it| it.is_present);
+        past.sort_by_key(|it| Reverse(it.last_seen));
+        let listed = past.into_iter().filter(|entry| {
+            rank(&entry.worst) != Some(Severity::Notice)
+                && !present.iter().any(|it| it.has_absorbed(entry))
+        });
+        listed
+            .take(most)
+            .map(|it| ProblemEntry { ended: Some(it.last_seen), ..it.at_its_worst() })
+            .collect()
+    }
+
     pub(super) fn index(&self, now: u64) -> Index {
         let all = self.entries.iter().enumerate();
         let recent = all.filter(|(_, it)| it.is_open() || now < it.last_seen + RECURRENCE_MS);
@@ -197,6 +213,14 @@ impl Entry {
         ProblemEntry { ended: self.problem.ended, ..self.with_history(self.worst.clone()) }
     }
 
+    /// Whether this open problem has taken the place of that one, whose target is its cause.
+    fn has_absorbed(&self, other: &Entry) -> bool {
+        other.kind().starts_with("target_")
+            && self.problem.target == other.problem.target
+            && self.opened < other.last_seen + MIN_HOLD_MS
+            && other.opened <= self.opened
+    }
+
     /// Gives a problem the identity and the past of this entry.
     pub(super) fn with_history(&self, problem: ProblemEntry) -> ProblemEntry {
         let ProblemEntry { first_seen, recurrences, .. } = self.problem;
@@ -223,7 +247,7 @@ impl Entry {
             self.problem = self.with_history(problem.clone());
         }
         if is_first || (is_news || !is_shared) && is_as_bad(problem, &self.worst) {
-            self.worst = problem.clone();
+            self.worst = with_peak(problem, &self.worst);
         }
         if problem.is_error() {
             self.error_ms += elapsed;
@@ -260,6 +284,18 @@ impl Entry {
 /// The worst is the least.
 fn rank(problem: &ProblemEntry) -> Option<Severity> {
     Severity::parse(&problem.severity)
+}
+
+/// Keeps the highest figures. A problem that fades slowly would otherwise lower them step by step.
+fn with_peak(new: &ProblemEntry, known: &ProblemEntry) -> ProblemEntry {
+    let mut peak = new.clone();
+    let is_same_place =
+        (&new.rules, &new.node, &new.region) == (&known.rules, &known.node, &known.region);
+    if is_same_place && rank(new) == rank(known) {
+        peak.affected = new.affected.max(known.affected);
+        peak.share = new.share.map(|share| share.max(known.share.unwrap_or_default()));
+    }
+    peak
 }
 
 /// A later text often knows the cause, but that of a fading problem understates it.

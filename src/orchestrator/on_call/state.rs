@@ -162,6 +162,11 @@ impl OnCall {
         recent.map(problem).collect()
     }
 
+    /// The last errors and warnings that are no longer found.
+    pub(crate) fn past(&self, most: usize) -> Vec<ProblemEntry> {
+        self.journal.locked().past(most)
+    }
+
     pub(crate) fn write_metrics(&self, now: u64, text: &mut String) {
         let journal = self.journal.locked();
         let open = journal

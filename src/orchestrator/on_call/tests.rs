@@ -303,3 +303,35 @@ fn an_orchestrator_that_returns_does_not_report_what_has_ended_meanwhile() {
     bed.run(100, &[]);
     assert_eq!(bed.received, ONCE);
 }
+
+#[test]
+fn a_problem_that_has_faded_is_past_at_once_with_its_peak() {
+    let mut bed = Bed::new(1);
+    let [mut found] = shop();
+    for step in 0..40 {
+        let share = 0.95_f64.powi(step);
+        (found.share, found.affected) = (Some(share), 10.0 * share);
+        bed.run(2, std::slice::from_ref(&found));
+    }
+    assert!(bed.members[0].1.past(9).is_empty());
+    let end = bed.now;
+    for seconds in [2, 60] {
+        bed.run(seconds, &[]);
+        let past = bed.members[0].1.past(9);
+        assert_eq!((past[0].share, past[0].affected, past[0].ended), (Some(1.0), 10.0, Some(end)));
+    }
+}
+
+#[test]
+fn a_dead_target_is_not_past_while_its_rule_fails_for_it() {
+    let at = |kind, target: &str| {
+        let mut found = of_rules(kind, &["shop"]);
+        found.target = Some(target.to_owned());
+        found.about([target])
+    };
+    let mut bed = Bed::new(1);
+    bed.run(4, &[at("target_unreachable", "http://a"), at("target_unreachable", "http://b")]);
+    bed.run(60, &[at("rule_fails", "http://a")]);
+    let past = bed.members[0].1.past(9);
+    assert_eq!(Vec::from_iter(past.iter().map(|it| it.target.as_deref())), [Some("http://b")]);
+}
