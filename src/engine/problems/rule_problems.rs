@@ -8,6 +8,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
 use tradewind_model::reports::places::Dimension;
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
 
@@ -45,6 +46,8 @@ struct Trouble<'a> {
     taken_from: Option<&'a RuleId>,
     causes: Causes<'a>,
     location: Location<'a>,
+    /// Whether the rule passes connections through, which have no status.
+    is_passed: bool,
 }
 
 /// What is known to be wrong with the things that a rule depends on.
@@ -173,6 +176,7 @@ impl<'a> Facts<'a> {
             taken_from: None,
             causes,
             location,
+            is_passed: rule.and_then(Passthrough::of).is_some(),
         })
     }
 
@@ -266,8 +270,9 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
             .map(|it| format!("; only at {it}"))
             .unwrap_or_default();
     }
+    let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
     let text = format!(
-        "{}: {part} requests {what}{since}{place}{causes}{partial_text}",
+        "{}: {part} {noun} {what}{since}{place}{causes}{partial_text}",
         named(&ids, "rules")
     );
     let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
@@ -325,6 +330,7 @@ impl Trouble<'_> {
         let failed_with = commonest.unwrap_or(self.watch.failed_with);
         let rejected_with = commonest.unwrap_or(self.watch.rejected_with);
         match self.symptom {
+            Symptom::Failed if self.is_passed => "fail".into(),
             Symptom::Failed if failed_with == 0 => {
                 "fail with a response that breaks off, or a gRPC error".into()
             }
