@@ -26,9 +26,9 @@ pub(super) struct Disputes<'a> {
 impl<'a> Disputes<'a> {
     pub(super) fn new(traffic: &'a FleetTraffic, now: Moment) -> Disputes<'a> {
         let is_cut_off = |node: &NodeTraffic| {
-            node.troubled
-                .iter()
-                .any(|(key, (_, since))| traffic.last_answer(key) > Some(*since + REPORT_SKEW))
+            node.troubled.iter().any(|(key, (_, since))| {
+                traffic.evidence.last_answer(key) > Some(*since + REPORT_SKEW)
+            })
         };
         let cut_off =
             traffic.nodes(now).filter(|(_, node)| is_cut_off(node)).map(|(id, _)| id).collect();
@@ -42,7 +42,7 @@ impl<'a> Disputes<'a> {
         target: &Target,
         since: Moment,
     ) -> bool {
-        let Some(witnesses) = self.traffic.witnesses(key) else { return false };
+        let Some(witnesses) = self.traffic.evidence.witnesses(key) else { return false };
         if witnesses.iter().all(|node| self.cut_off.contains(node)) {
             return true;
         }
@@ -55,7 +55,7 @@ impl<'a> Disputes<'a> {
         let confirms: Vec<bool> = local.map(|(node, _)| witnesses.contains(node)).collect();
         confirms.contains(&false)
             && (!confirms.contains(&true)
-                || self.traffic.last_failure(key) < Some(since + CONTRADICTION_TIME))
+                || self.traffic.evidence.last_failure(key) < Some(since + CONTRADICTION_TIME))
     }
 
     /// Whether the target passes the rule's health check at some node.

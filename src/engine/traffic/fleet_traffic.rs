@@ -27,6 +27,7 @@ use tradewind_model::reports::tunnels::Tunnels;
 
 use super::cache_figures::{CacheFigures, CacheSums};
 use super::cookie_figures::CookieFigures;
+use super::evidence::TargetEvidence;
 use super::origins::Origins;
 use super::outcomes::{FleetOutcomes, Unanswered};
 use super::replicas::ReplicaRows;
@@ -49,8 +50,7 @@ pub struct FleetTraffic {
     timelines: Timelines,
     origins: Origins,
     pub(crate) outcomes: FleetOutcomes,
-    // The last word on each target.
-    evidence: BTreeMap<TargetPlace, Evidence>,
+    pub(super) evidence: TargetEvidence,
     medians: BTreeMap<(String, TargetPlace), Median>,
     refusals: RefusalFigures,
     pub(super) refusal_history: RefusalHistory,
@@ -58,18 +58,6 @@ pub struct FleetTraffic {
     pub(crate) cookies: CookieFigures,
     /// Of rules that are being rolled out.
     pub rollouts: RolloutTraffic,
-}
-
-/// Whether a target answered, as the last summaries say.
-#[derive(Clone, Debug, Default)]
-struct Evidence {
-    answered: Option<Moment>,
-    // Nothing but failures since, and when the last of them was heard.
-    refused: Option<(Refused, Moment)>,
-    // The nodes that have had those failures; at most `MAX_WITNESSES`.
-    witnesses: BTreeSet<NodeId>,
-    // When a request or a health check last failed. An ejection alone outlasts its cause.
-    confirmed: Option<Moment>,
 }
 
 /// The median latency of a target from one region, in milliseconds.
@@ -223,7 +211,7 @@ impl FleetTraffic {
         }
         self.outcomes.add((node, region), summary, outcomes, second);
         self.origins.add(node, outcomes.map_or(&[], |it| &it.rules), second);
-        self.note_evidence(node, summary, now);
+        self.evidence.add(node, summary, now);
         let before = self.nodes.get(node);
         let mut troubled = BTreeMap::new();
         for rule in &summary.rules {
@@ -253,36 +241,6 @@ impl FleetTraffic {
         self.nodes.insert(node.clone(), traffic);
     }
 
-    fn note_evidence(&mut self, node: &NodeId, summary: &TrafficSummary, now: Moment) {
-        for rule in &summary.rules {
-            for target in &rule.targets {
-                let target_key = TargetPlace::of(rule, target);
-                if self.evidence.len() >= FLOWS && !self.evidence.contains_key(&target_key) {
-                    continue;
-                }
-                let Evidence { answered, refused, witnesses, confirmed } =
-                    self.evidence.entry(target_key).or_default();
-                // In the second in which it ends, a target answers first: the state is the last word.
-                if target.state == TargetCondition::Used && target.attempts.succeeded > 0 {
-                    (*answered, *refused) = (Some(now), None);
-                    witnesses.clear();
-                } else if target.state != TargetCondition::Used || target.attempts.total() > 0 {
-                    let (attempts, state) = (Attempts::default(), target.state);
-                    let new = Refused { since: now, attempts, state };
-                    let (held, last) = refused.get_or_insert((new, now));
-                    held.attempts.add(target.attempts);
-                    (held.state, *last) = (target.state, now);
-                    if target.attempts.total() > 0 || target.state == TargetCondition::Down {
-                        *confirmed = Some(now);
-                    }
-                    if witnesses.len() < MAX_WITNESSES {
-                        witnesses.insert(node.clone());
-                    }
-                }
-            }
-        }
-    }
-
     /// Follows the median latency of each target and rule, from each region.
     fn learn_medians(&mut self, now: Moment) {
         let (sums, _) = self.recent(now);
@@ -300,11 +258,7 @@ impl FleetTraffic {
             }
         }
         self.medians.retain(|_, median| now.since(median.at) < TIMES.traffic_retention);
-        let is_current = |of: &Evidence| {
-            let last = of.refused.map(|(_, last)| last).max(of.answered);
-            last.is_some_and(|last| now.since(last) < TIMES.traffic_retention)
-        };
-        self.evidence.retain(|_, of| is_current(of));
+        self.evidence.forget_old(now);
     }
 
     /// The median latency of each target from each region, where it had requests lately.
@@ -314,31 +268,7 @@ impl FleetTraffic {
 
     /// The targets that answered no node lately, although some tried or check them.
     pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&TargetPlace, Refused)> {
-        self.evidence.iter().filter_map(move |(target_key, of)| {
-            let (refused, last) = of.refused?;
-            // Others may reach it: they say so once a second.
-            let is_answered = of.answered.is_some_and(|at| now.since(at) < ANSWERED);
-            (!is_answered && now.since(last) < WINDOW).then_some((target_key, refused))
-        })
-    }
-
-    /// The indexes of the targets at which a rule has had attempts lately.
-    pub(super) fn tried_targets(&self, id: &RuleId) -> impl Iterator<Item = u32> {
-        let from = self.evidence.range(TargetPlace { rule: id.clone(), version: None, place: 0 }..);
-        from.take_while(move |(key, _)| key.rule == *id).map(|(key, _)| key.place)
-    }
-
-    pub(super) fn last_failure(&self, target: &TargetPlace) -> Option<Moment> {
-        self.evidence.get(target)?.confirmed
-    }
-
-    pub(super) fn last_answer(&self, target: &TargetPlace) -> Option<Moment> {
-        self.evidence.get(target)?.answered
-    }
-
-    /// The nodes that have failed at a target since its last answer, if they are few.
-    pub(super) fn witnesses(&self, target: &TargetPlace) -> Option<&BTreeSet<NodeId>> {
-        Some(&self.evidence.get(target)?.witnesses).filter(|all| all.len() < MAX_WITNESSES)
+        self.evidence.refused(now)
     }
 
     /// The replicas of the target with this URL, if it has several.
@@ -549,7 +479,7 @@ pub(super) fn is_slow(last_ms: f64, usual_ms: f64) -> bool {
 }
 
 impl TargetPlace {
-    fn of(rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
+    pub(super) fn of(rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
         TargetPlace { rule: rule.rule.clone(), version: rule.version, place: target.place }
     }
 }
@@ -618,14 +548,10 @@ const RISES: f64 = 0.01;
 const SLOW: f64 = 2.5;
 const SLOW_MS: f64 = 20.0;
 const NOTICED_MS: f64 = 300.0;
-/// A target that answered a node within this time is in use.
-const ANSWERED: Duration = Duration::from_millis(1_250);
-/// So many nodes that fail at a target are believed.
-const MAX_WITNESSES: usize = 16;
 /// Points of the last hour.
 const STEPS: u64 = 360;
 /// Entries kept per second: of 20 regions, 500 rules with two targets each.
-const FLOWS: usize = 20_000;
+pub(super) const FLOWS: usize = 20_000;
 
 #[cfg(test)]
 #[path = "../tests/fleet_traffic.rs"]

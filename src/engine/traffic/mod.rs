@@ -5,6 +5,7 @@ pub mod cache_figures;
 mod cookie_figures;
 mod disputes;
 mod downtimes;
+mod evidence;
 pub mod fleet_traffic;
 mod origins;
 pub mod outcomes;

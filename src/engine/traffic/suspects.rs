@@ -28,7 +28,7 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
             || !rule.region_preferences().is_empty()
             || rule.targets().iter().any(is_reported)
             || rule.targets().iter().any(|it| it.priority > 0)
-                && traffic.tried_targets(id).any(is_standby)
+                && traffic.evidence.tried_targets(id).any(is_standby)
     };
     let suspects = rules.iter().filter(|(id, (_, rule))| is_suspect(id, rule));
     let addresses: BTreeSet<_> =
