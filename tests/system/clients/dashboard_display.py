@@ -267,3 +267,26 @@ def large_and_hostile(setting):
                 equal(screen.tab.run(FAINT), [], f"faint texts of {case}")
                 check("\u202e" not in text and not screen.count("img"), case, text)
                 equal(screen.tab.run("window.failure"), None, f"the error of {case}")
+
+
+@claim("page", "its picture shows long names whole", modules=["websockets"])
+def long_names(setting):
+    fleet = documents.with_long_names()
+    names = [one["name"] for one in fleet["regions"] + fleet["nodes"]]
+    names += [one["url"].removeprefix("http://") for one in fleet["targets"]]
+    with display(setting) as screen:
+        for width in [390, 1440]:
+            screen.tab.emulate(width)
+            screen.show(fleet, r"eu-central-1 to ap-southeast-2: 120 req/s")
+            drawn = screen.tab.run("[...document.querySelectorAll('.canvas text')].map((it) => it.textContent)")
+            equal([name for name in names if name not in "".join(drawn)], [], f"missing at {width} px")
+            equal([screen.tab.run(OVERFLOW), screen.tab.run(OVERLAPS)], [0, []], f"at {width} px")
+
+
+@claim("page", "empty pages at one node lower the success of their rule", modules=["websockets"])
+def empty_pages(setting):
+    fleet = documents.healthy()
+    fleet["problems"] = [{"severity": "warning", "kind": "responses_changed", "rule": "shop", "rules": ["shop"],
+                          "node": "iad1", "share": 1, "affected": 200, "text": "shop: empty pages"}]
+    with display(setting) as screen:
+        screen.show(fleet, r"shop\s+800\s+75 %", r"wiki\s+60\s+100 %")

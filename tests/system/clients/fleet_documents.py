@@ -155,6 +155,20 @@ def worldwide(regions):
     return fleet
 
 
+def with_long_names():
+    """Three regions, whose nodes and targets are named as at a cloud provider."""
+    fleet = healthy()
+    regions = ["eu-central-1", "ap-southeast-2", "northamerica-northeast1"]
+    fleet["regions"] = [{"name": name, "nodes": 2, "requestsPerSecond": 300} for name in regions]
+    fleet["nodes"] = [{"name": f"edge-{name}-7f9c{at}", "region": name, "state": "live"}
+                      for name in regions for at in range(2)]
+    fleet["nodes"][0]["state"] = "gone"
+    for target, name in zip(fleet["targets"], regions, strict=True):
+        target.update(url=f"http://storefront.{name}.example:8080", region=name)
+    fleet.update(flows=[], regionFlows=[{"from": regions[0], "to": regions[1], "requestsPerSecond": 120}])
+    return fleet
+
+
 def hostile():
     """Markup, shell syntax and invisible characters in every text that comes from outside."""
     texts = {"id", "name", "node", "region", "group", "rule", "from", "text", "next", "detail", "url",

@@ -17,12 +17,12 @@ const CHART_KEYS = { ArrowLeft: -1, ArrowRight: 1, Home: -Infinity, End: Infinit
 
 const at = (id) => document.getElementById(id);
 /**
- * What the reader has opened, and the sizes to draw for. `moment` is the time that the chart reads
+ * What the reader has opened or closed, and the sizes to draw for. `moment` is the time that the chart reads
  * out, `spread` names the animation of a new revision, and `chosen` is the key of the node or region
  * whose links stand out.
  */
 const ui = {
-  open: new Set(), width: 0, pictureSize: { x: 900, y: 450 }, moment: null, spread: null, chosen: null,
+  open: new Map(), width: 0, pictureSize: { x: 900, y: 450 }, moment: null, spread: null, chosen: null,
 };
 const connection = { receivedAt: null, lostAt: null };
 let fleet = null;
@@ -108,8 +108,8 @@ function readChartAt(moment) {
 }
 
 const clicks = {
-  toggle({ open }) {
-    if (!ui.open.delete(open)) ui.open.add(open);
+  toggle({ open }, element) {
+    ui.open.set(open, !element.matches("[aria-expanded=true], :has([aria-expanded=true])"));
     draw();
   },
   sort({ sort }) {

@@ -114,6 +114,12 @@ const CHARACTER_WIDTH = 7.3;
 /** The pixels that a text takes in a picture. */
 export const widthOf = (text) => text.length * CHARACTER_WIDTH;
 
+/** A text in lines of at most this many pixels, which end after punctuation where they can. */
+export function wrapped(text, width) {
+  const room = Math.max(2, Math.floor(width / CHARACTER_WIDTH));
+  return text.match(new RegExp(`.{1,${room}}$|.{1,${room - 1}}\\W|.{1,${room}}`, "gu")) ?? [];
+}
+
 /** What fits of each name into this many pixels. Their ends go, unless only those tell them apart. */
 export function abbreviated(names, width) {
   const room = Math.floor(width / CHARACTER_WIDTH);

@@ -58,7 +58,7 @@ const isEmpty = (content) => [content].flat(9).every((part) => !part);
 /** The `first` items, or all of them once the list `open` is opened, and the button for that. */
 export function shortened(items, first, open, ui) {
   if (items.length <= first + 1) return { shown: items, more: null };
-  const isOpen = ui.open.has(open);
+  const isOpen = ui.open.get(open) ?? false;
   const all = items.length > MAX_ROWS ? `the first ${MAX_ROWS}` : `all ${count(items.length)}`;
   return {
     shown: items.slice(0, isOpen ? MAX_ROWS : first),

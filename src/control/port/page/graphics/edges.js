@@ -113,19 +113,24 @@ function feedArrows(drawn, regions) {
   });
 }
 
-/** The largest flows, with failing ones first. The width shows the share of the region's requests. */
-function flowArrows(regions, fleet) {
+/** The largest flows, with failing ones first. */
+export function drawnFlows(regions, fleet) {
   const byName = new Map(regions.map((region) => [region.name, region]));
-  const flows = (fleet.regionFlows ?? [])
+  return (fleet.regionFlows ?? [])
     .filter(({ from, to }) => from !== to && byName.has(from) && byName.has(to))
     .map((flow) => ({ ...flow, fails: flow.failedShare >= FAILING_SHARE,
+      text: `${regionName(flow.from)} to ${regionName(flow.to)}: ${count(flow.requestsPerSecond)} req/s`,
       share: Math.min(1, flow.requestsPerSecond / byName.get(flow.from).requestsPerSecond) }))
     .filter((flow) => flow.share >= MIN_FLOW_SHARE)
-    .sort((one, other) => other.fails - one.fails || other.requestsPerSecond - one.requestsPerSecond);
-  return flows.slice(0, MAX_FLOWS).map(({ from, to, share, fails, requestsPerSecond, failedShare }) => {
-    const text = `${count(requestsPerSecond)} req/s`;
-    const title = `${regionName(from)} to ${regionName(to)}: ${text}, ${percent(failedShare)} failed`;
-    const style = { regions, width: 1.5 + 3.5 * share, title,
+    .sort((one, other) => other.fails - one.fails || other.requestsPerSecond - one.requestsPerSecond)
+    .slice(0, MAX_FLOWS);
+}
+
+/** The width of an arrow shows its share of the region's requests. */
+function flowArrows(regions, fleet) {
+  const byName = new Map(regions.map((region) => [region.name, region]));
+  return drawnFlows(regions, fleet).map(({ from, to, share, fails, text, failedShare }) => {
+    const style = { regions, width: 1.5 + 3.5 * share, title: `${text}, ${percent(failedShare)} failed`,
       kind: fails ? "traffic bad" : "traffic" };
     const detour = fleet.detours?.find((one) => one.from === from && one.to === to);
     return byName.has(detour?.through)

@@ -67,7 +67,7 @@ function singleRows({ region, targets }, view) {
 
 function groupRows({ region, targets }, view) {
   const open = `targets ${region}`;
-  const isOpen = view.ui.open.has(open);
+  const isOpen = view.ui.open.get(open) ?? false;
   const rate = targets.reduce((sum, target) => sum + (target.requestsPerSecond ?? 0), 0);
   const listed = isOpen ? targets : targets.filter((target) => target.state !== "ok");
   return [

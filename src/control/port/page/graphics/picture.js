@@ -6,18 +6,19 @@
 import { conditionLabel, conditionOf, conditionsIn, glyph, isNotReady, styleOf }
   from "../base/conditions.js";
 import { h, svg } from "../base/dom.js";
-import { abbreviated, count, duration, isKnown, percent, plural, regionName, sumOf, visible, widthOf }
+import { abbreviated, count, duration, isKnown, percent, plural, regionName, someOf, sumOf, visible, widthOf, wrapped }
   from "../base/format.js";
 import { regionUrl, urlOf } from "../base/routes.js";
-import { FAILING_SHARE } from "../base/tables.js";
+import { FAILING_SHARE, isTrouble } from "../base/tables.js";
 import { regionHealth, regionTargetsUrl, targetsByRegion } from "../base/targets.js";
-import { edges } from "./edges.js";
+import { drawnFlows, edges } from "./edges.js";
 import { placeRegions } from "./layout.js";
 import { distancesOf, regionOrder } from "./order.js";
-import { BAR_HEIGHT, shelf } from "./shelf.js";
+import { BAR_HEIGHT, LINE, shelf } from "./shelf.js";
 
 /** A region with more nodes is drawn as one ring (`nodes.rs` has the same limit). */
 const MAX_DRAWN_NODES = 12;
+const MAX_LISTED_NODES = 3;
 const MAX_REGIONS_IN_LINE = 5;
 /** In a line, regions get the first of these radii that has room for the names of their nodes. */
 const RADII = [32, 44, 52, 68];
@@ -43,7 +44,7 @@ export function picture(fleet, ui) {
   const regions = placed(fleet, ui.pictureSize);
   const width = ui.pictureSize.x;
   const height = Math.max(isInLine(fleet) ? 0 : ui.pictureSize.y,
-    ...regions.flatMap((it) => [it.y + it.radius, it.caption.y + CAPTION.y + it.shelf.height]));
+    ...regions.flatMap((it) => [it.y + it.radius, it.caption.y + captionHeight(it) + it.shelf.height]));
   const view = { fleet, spread: ui.spread };
   return [
     h("div", { class: isInLine(fleet) ? "canvas in-line" : "canvas",
@@ -52,7 +53,7 @@ export function picture(fleet, ui) {
         svg("g", {}, regions.map((region) => regionDisc(region, view))),
         edges(regions, fleet, ui),
         svg("g", {}, regions.map(regionCaption)),
-        svg("g", {}, regions.map((region) => region.shelf.draw(region.caption.x, region.caption.y + CAPTION.y))),
+        svg("g", {}, regions.map((it) => it.shelf.draw(it.caption.x, it.caption.y + captionHeight(it)))),
         svg("g", {}, regions.map((region) => region.drawn.map((node) => nodeMark(node, view)))))),
     pictureLegend(regions, fleet),
   ];
@@ -81,20 +82,20 @@ function placed(fleet, size) {
 function inLine(regions, fleet, size) {
   const order = regionOrder(fleet);
   const step = Math.min(size.x / regions.length, MAX_SHELF_WIDTH + GAP);
-  const isUpright = step < MIN_SHELF_WIDTH + GAP;
+  const isUpright = step < Math.max(MIN_SHELF_WIDTH, nameWidth(regions)) + GAP;
   const room = 4 + (regions.length - 1) * (isUpright ? ARC_ROOM / 2 : ARC_ROOM);
   const radii = RADII.filter((it) => (isUpright ? room + 2 * it + GAP + MIN_SHELF_WIDTH <= size.x : 3.5 * it <= step));
   const radius = radii.find((it) => regions.every((region) => hasNames(region, it))) ?? radii[1] ?? RADII[0];
   const width = Math.min(MAX_SHELF_WIDTH, (isUpright ? size.x - room - 2 * radius : step) - GAP);
   let top = 0;
   return regions.toSorted((one, other) => order.indexOf(one.name) - order.indexOf(other.name)).map((region, at) => {
-    const own = { ...region, at, radius, shelf: region.shelfOf(width) };
+    const own = { ...region, at, radius, shelf: region.shelfOf(width), nodeLines: nodeLines(region, radius, width) };
     if (!isUpright) {
       const x = size.x / 2 + (at - (regions.length - 1) / 2) * step;
       return { ...own, x, y: room + radius, arcs: { x: 0, y: -room }, caption: { x, y: room + 2 * radius + 4, width } };
     }
     const caption = { x: room + 2 * radius + GAP + width / 2, y: top, width };
-    top += Math.max(2 * radius + 3 * GAP, CAPTION.y + own.shelf.height + GAP);
+    top += Math.max(2 * radius + 3 * GAP, captionHeight(own) + own.shelf.height + GAP);
     return { ...own, x: room + radius, y: caption.y + radius, arcs: { x: -room, y: 0 }, caption };
   });
 }
@@ -103,8 +104,7 @@ function inLine(regions, fleet, size) {
 function onMap(regions, fleet, size) {
   const fitting = Math.floor(Math.sqrt((size.x * size.y) / regions.length) / 4.2) - 8;
   const radius = Math.max(MIN_RADIUS, Math.min(RADII.at(-1), fitting));
-  const longest = Math.max(...regions.map((region) => BOLD * widthOf(regionName(region.name)) + 1));
-  const box = { x: Math.max(CAPTION.x, 2.4 * radius, Math.min(longest, MIN_SHELF_WIDTH)),
+  const box = { x: Math.max(CAPTION.x, 2.4 * radius, Math.min(nameWidth(regions), size.x / 2)),
     y: 2 * radius + CAPTION.y + (regions.some((region) => region.targets) ? BAR_HEIGHT : 0) + 8 };
   return placeRegions(regions.map((region) => region.name), distancesOf(fleet), size, box).map(({ x, y: middle }, at) => {
     const y = middle - box.y / 2 + radius + 8;
@@ -113,7 +113,21 @@ function onMap(regions, fleet, size) {
   });
 }
 
-/** Names are shown whole or not at all. */
+const nameWidth = (regions) =>
+  Math.min(MAX_SHELF_WIDTH, Math.max(...regions.map((region) => BOLD * widthOf(regionName(region.name)) + 1)));
+
+const captionHeight = (region) => CAPTION.y + LINE * (region.nodeLines?.length ?? 0);
+
+/** Names that do not fit into their region stand in its caption. Of many nodes, only those in trouble do. */
+function nodeLines(region, radius, width) {
+  if (hasNames(region, radius) && region.listed.length === region.nodes) return [];
+  return region.listed.flatMap((node) => {
+    const { tone } = styleOf(conditionOf(node));
+    if (isTrouble(tone)) return { node, tone };
+    return region.nodes <= MAX_LISTED_NODES ? { node } : [];
+  }).slice(0, MAX_LISTED_NODES).flatMap((it) => wrapped(visible(it.node.name), width).map((text) => ({ ...it, text })));
+}
+
 function hasNames({ listed }, radius) {
   if (listed.length > 1 && radius < RADII[1]) return false;
   const room = listed.length > 2 ? 2 * ORBIT * radius * Math.sin(Math.PI / listed.length) - 4 : 1.7 * radius;
@@ -166,7 +180,8 @@ function regionCaption(region, at, all) {
   const { x, y, width } = region.caption;
   return svg("g", { class: "caption" },
     svg("text", { class: "strong", x, y: y + 16 }, abbreviated(all.map((it) => regionName(it.name)), width / BOLD)[at]),
-    svg("text", { class: tone, x, y: y + 32 }, text));
+    svg("text", { class: tone, x, y: y + 32 }, text),
+    region.nodeLines?.map((line, row) => svg("text", { class: line.tone, x, y: y + 33 + (row + 1) * LINE }, line.text)));
 }
 
 function regionSummary(region) {
@@ -202,6 +217,7 @@ const legendText = (condition, fleet) =>
 
 function pictureLegend(regions, fleet) {
   const all = regions.flatMap((region) => conditionsIn(region, fleet));
+  const flows = drawnFlows(regions, fleet).map((flow) => flow.text);
   const sample = (kind, text) => h("span", {}, svg("svg", { width: 20, height: 12,
     "aria-hidden": "true" }, svg("path", { class: kind, d: "M0 6H20" })), text);
   return h("div", { class: "key" },
@@ -213,7 +229,7 @@ function pictureLegend(regions, fleet) {
         svg("rect", { class: "share", width: 11, height: 12, rx: 3 })),
       `targets${fleet.rulesTotal > fleet.rules?.length ? " of active rules" : ""}, with their share`),
     fleet.nodesTotal > 1 && sample("neighbours", "neighbours"),
-    regions.length > 1 && sample("traffic", "requests to another region"),
+    flows.length > 0 && sample("traffic", someOf(flows, 3)),
     fleet.detours?.length > 0 && sample("traffic detour", "detour through a third region"));
 }
 

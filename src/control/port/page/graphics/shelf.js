@@ -3,12 +3,13 @@
 // A row is filled to its share of the fleet's requests to targets.
 
 import { svg } from "../base/dom.js";
-import { abbreviated, count, percent, plural, regionName, shortUrl, sumOf } from "../base/format.js";
+import { count, percent, plural, regionName, shortUrl, sumOf, wrapped } from "../base/format.js";
 import { urlOf } from "../base/routes.js";
 import { regionHealth, regionTargetsUrl, TARGET_STATES, targetReason, targetStyle } from "../base/targets.js";
 
 const MAX_ROWS = 4;
 const ROW = 22;
+export const LINE = 15;
 const BAR = 7;
 /** The room for the mark at the left of a row, and for the share at its right. */
 const MARK = 20;
@@ -28,26 +29,29 @@ export function shelf(targets, fleet, { width, isRoomy, totalRate }) {
   const listed = (fleet.targets ?? []).filter((target) => (target.region ?? "") === targets.region);
   const hasRows = isRoomy && listed.length === regionHealth(targets).total && listed.length <= MAX_ROWS;
   const shareOf = (some) => some.requestsPerSecond / totalRate || 0;
-  const labels = abbreviated(listed.map((target) => shortUrl(target.url)), width - MARK - SHARE);
-  const content = hasRows ? listed.map((target, at) => row({ ...target, label: labels[at] }, at, shareOf(target), width))
+  const rows = listed.map((target) => ({ ...target, lines: wrapped(shortUrl(target.url), width - MARK - SHARE) }));
+  const content = hasRows ? rows.map((it, at) => row(it, sumOf(rows.slice(0, at), heightOf), shareOf(it), width))
     : together(targets, shareOf(targets), width, isRoomy);
   return {
-    height: hasRows ? listed.length * ROW : BAR_HEIGHT + (isRoomy ? 16 : 0),
+    height: hasRows ? sumOf(rows, heightOf) : BAR_HEIGHT + (isRoomy ? 16 : 0),
     draw: (x, y) => svg("g", { class: "shelf", "data-key": `targets ${targets.region}`,
       transform: `translate(${x - width / 2} ${y})` }, content),
   };
 }
 
-function row(target, at, share, width) {
+const heightOf = ({ lines }) => ROW + (lines.length - 1) * LINE;
+
+function row(target, top, share, width) {
+  const height = heightOf(target) - 3;
   const { tone, text } = targetStyle(target);
   const isDown = target.state === "unreachable";
   return svg("a", { href: urlOf("targets", target.url), class: `is-${tone}`, "data-key": target.url,
-    transform: `translate(0 ${at * ROW})` },
+    transform: `translate(0 ${top})` },
   svg("title", {}, `${shortUrl(target.url)}: ${targetReason(target)}; ${percent(share)} of the requests`),
-  svg("rect", { class: "ground", width, height: ROW - 3, rx: 4 }),
-  !isDown && svg("rect", { class: "share", width: width * share, height: ROW - 3, rx: 4 }),
+  svg("rect", { class: "ground", width, height, rx: 4 }),
+  !isDown && svg("rect", { class: "share", width: width * share, height, rx: 4 }),
   svg("path", { class: `glyph ${tone}`, d: MARKS[tone], transform: "translate(10 9.5)" }),
-  svg("text", { class: "start", x: MARK, y: 14 }, target.label),
+  target.lines.map((line, at) => svg("text", { class: "start", x: MARK, y: 14 + at * LINE }, line)),
   svg("text", { class: isDown ? "end bad" : "end off", x: width - 6, y: 14 }, isDown ? text : wholePercent(share)));
 }
 

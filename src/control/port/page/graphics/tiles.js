@@ -12,13 +12,13 @@ export function tiles(fleet) {
   const counts = (fleet.regions ?? []).flatMap((region) => conditionsIn(region, fleet));
   const running = sumOf(counts, ([it, nodes]) => (isAbsent(it) || it === "unknown" ? 0 : nodes));
   const troubled = sumOf(fleet.regions ?? [], (region) => region.attention);
-  const others = [["abandoned", traffic.abandonedShare], ["refused", traffic.refusedShare]];
+  const other = traffic.abandonedShare > (traffic.refusedShare ?? 0) ? "abandoned" : "refused";
   return h("div", { class: "tiles", "data-key": "tiles" }, [
     { title: "Requests", href: "#traffic", value: traffic.requestsPerSecond, format: count,
       series: history.requestsPerSecond, remark: "per second" },
     { title: "Failures", href: "#rules?sort=-failed", value: traffic.failedShare, format: percent,
       series: history.failedShare, tone: traffic.failedShare >= FAILING_SHARE && "bad",
-      remark: others.filter(([, share]) => share > 0).map(([it, share]) => `${percent(share)} ${it}`)[0] },
+      remark: traffic[`${other}Share`] > 0 && `${percent(traffic[`${other}Share`])} ${other}` },
     { title: "Latency (p99)", href: "#rules?sort=-p99", value: traffic.p99Ms, format: duration,
       series: history.p99Ms, remark: isKnown(traffic.p50Ms) && `median ${duration(traffic.p50Ms)}` },
     { title: "Cache hits", href: "#cache", value: caches?.hitShare, format: percent,

@@ -50,12 +50,12 @@ function timeline(fleet, ui) {
   const events = all.filter((_, at) => at < COMMITS_IN_A_ROW
     || all.slice(at - COMMITS_IN_A_ROW, at + 1).some((event) => event.problem));
   const { shown, more } = shortened(events, ROWS, "timeline", ui);
-  const details = ({ problem, key }) => problem && ui.open.has(key) && remedy(problem, fleet);
+  const details = ({ problem, key }) => problem && ui.open.get(key) && remedy(problem, fleet);
   return [table("timeline", [
     { title: `time (${zone})`, kind: "narrow", cell: ({ at }) => time(at) },
     { title: "kind", kind: "narrow", cell: ({ problem }) =>
       (problem ? state(problemTone(problem), visible(problem.severity)) : state("off", "commit")) },
-    { title: "event", cell: ({ problem, change, key }) => (problem ? opener(summary(problem).headline, ui.open.has(key))
+    { title: "event", cell: ({ problem, change, key }) => (problem ? opener(summary(problem).headline, ui.open.get(key))
       : [changeLink(change), [change.author, change.message].map((text) => text && [", ", name(visible(text))])]) },
     { title: "lasted", kind: "number", cell: ({ problem, at }) =>
       problem && duration(Math.max(1_000, Math.round((problem.ended - at) / 1_000) * 1_000)) },

@@ -38,13 +38,20 @@ export function losses(figures, fleet) {
     .filter((part) => part.tone);
   // Redirects, empty pages and hanging bodies have no figure besides that of their problem.
   const other = parts.length === 0 && problemOf(figures, ["responses_changed", "rule_hangs"], fleet);
-  const isHere = other && (other.node ? other.node === figures.node : !other.region || other.region === figures.region);
-  if (isHere) parts.push({ share: other.share, tone: problemTone(other) });
+  if (other) parts.push({ share: affectedShare(other, figures, fleet), tone: problemTone(other) });
   if (figures.action === "maintenance") parts.push({ share: 1, tone: "warn" });
   parts.push({ share: figures.failedShare, tone: figures.failedShare >= FAILING_SHARE && "bad" });
   const share = Math.min(1, sumOf(parts, (part) => part.share));
   const tone = parts.some((part) => part.tone === "bad") ? "bad" : "warn";
   return { share, rate: share * (figures.requestsPerSecond ?? 0), tone: share >= FAILING_SHARE ? tone : "good" };
+}
+
+/** The share of a problem is that at its own node or region. A whole rule, or the region of that node, loses less. */
+function affectedShare({ node, region, share = 0, affected = 0 }, figures, fleet) {
+  const home = region ?? fleet.nodes?.find((it) => it.name === node)?.region;
+  if (node ? node === figures.node : !region || region === figures.region) return share;
+  const hasPlace = !figures.node && (!isKnown(figures.region) || figures.region === home);
+  return hasPlace ? Math.min(share, affected / figures.requestsPerSecond || 0) : 0;
 }
 
 /** Those in trouble by their lost requests, and then the others in their order. */

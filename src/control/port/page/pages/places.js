@@ -17,8 +17,8 @@ const rateColumn = ({ passes }) =>
   ({ title: passes ? "new/s" : "req/s", kind: "number", cell: (row) => count(row.requestsPerSecond) });
 
 /** The worst first. */
-export const originsOf = ({ id, protection, origins = [] }, fleet) =>
-  byLosses(origins.map((origin) => ({ ...origin, id, protection }))
+export const originsOf = ({ id, action, protection, origins = [] }, fleet) =>
+  byLosses(origins.map((origin) => ({ ...origin, id, action, protection }))
     .sort((one, other) => (one.node ?? one.region).localeCompare(other.node ?? other.region)), fleet);
 
 /** A row for each node, or else for each region and for the nodes that are worse than theirs. */

@@ -9,10 +9,11 @@ import { remedy } from "./remedy.js";
 
 /** A row opens its remedy. On the page of a rule, a node or a target, the first row is open at first. */
 export function problemTable(problems, fleet, ui) {
-  const key = (problem) => `problem ${problem.id || problem.text}`;
   const rows = worstFirst(problems);
+  // The notices of one rate limit have the same id.
+  const key = (problem) => `problem ${problem.id}${rows.filter((it) => it.id === problem.id).indexOf(problem) || ""}`;
   const first = (rows.length === 1 || currentRoute().subject) && rows[0];
-  const isOpen = (problem) => ui.open.has(key(problem)) !== (problem === first);
+  const isOpen = (problem) => ui.open.get(key(problem)) ?? problem === first;
   return table("problems", [
     { title: "severity", kind: "narrow", cell: (it) =>
       (it.silence ? state("off", "silenced") : state(problemTone(it), visible(it.severity))) },
@@ -28,7 +29,7 @@ export function problemTable(problems, fleet, ui) {
 }
 
 /** For the keyboard. Its click reaches the row. */
-export const opener = (text, isOpen) =>
+export const opener = (text, isOpen = false) =>
   h("button", { class: "opener", "aria-expanded": String(isOpen) }, withCode(text));
 
 function subjectLink(problem) {

@@ -124,7 +124,7 @@ function ruleHistory(id, fleet, ui) {
   if (!versions) return section("History", note(failure));
   return section("History", versions.map((version, at) => {
     const open = `version ${id} ${version.version}`;
-    const isOpen = ui.open.has(open) !== (at === 0 && versions.length > 1);
+    const isOpen = ui.open.get(open) ?? (at === 0 && versions.length > 1);
     const change = at === 0 && fleet.changes?.find((one) => one.revision === version.revision);
     const about = [time(version.at), version.author && `by ${version.author}`, version.message,
       version.kind !== "written" && version.kind];
