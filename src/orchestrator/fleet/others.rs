@@ -12,6 +12,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 
 use super::node_reports::NodeReports;
+use crate::identity::ClusterIdentity;
 
 /// What is known about the other orchestrators, and what is sent to them.
 pub(crate) struct Others {
@@ -33,6 +34,11 @@ pub(crate) struct Others {
 }
 
 impl Others {
+    /// The `authorization` for calls within the fleet. With a certificate they need none.
+    pub(crate) fn bearer(&self, cluster: &ClusterIdentity) -> Option<String> {
+        self.token.as_ref().filter(|_| cluster.tls.is_none()).map(|token| format!("Bearer {token}"))
+    }
+
     pub(crate) fn new(token: Option<String>) -> Others {
         Others {
             node_reports: NodeReports::default(),

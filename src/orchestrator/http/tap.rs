@@ -11,12 +11,12 @@ use std::time::Duration;
 use axum::BoxError;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
-use axum::response::{IntoResponse, Response};
-use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST};
+use axum::response::Response;
+use http::header::{AUTHORIZATION, HOST};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
-use tradewind_control::port::{background, problem};
+use tradewind_control::port::{background, event_stream, problem};
 use tradewind_model::ids::NodeId;
 
 use crate::connecting::to_control_port;
@@ -37,10 +37,7 @@ pub(super) async fn requests(
     let asked = ask(&shared, address, query.as_deref().unwrap_or_default());
     let why = match tokio::time::timeout(TIMEOUT, asked).await {
         Ok(Ok(answer)) if answer.status() == StatusCode::OK => {
-            let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")];
-            // nginx would otherwise hold the events back.
-            return (headers, [("x-accel-buffering", "no")], Body::new(answer.into_body()))
-                .into_response();
+            return event_stream::response(Body::new(answer.into_body()));
         }
         Ok(Ok(answer)) if answer.status() == StatusCode::BAD_REQUEST => {
             return problem::bad_query("the query takes rule, host, client, status and rate");
@@ -74,8 +71,8 @@ async fn ask(
     background::spawn(connection);
     let mut request =
         Request::get(format!("/v1/requests?{query}")).header(HOST, address.to_string());
-    if let (None, Some(token)) = (&shared.cluster.tls, &shared.others.token) {
-        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+    if let Some(bearer) = shared.others.bearer(&shared.cluster) {
+        request = request.header(AUTHORIZATION, bearer);
     }
     Ok(sender.send_request(request.body(Body::empty())?).await?)
 }

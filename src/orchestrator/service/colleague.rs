@@ -267,12 +267,11 @@ fn channel(cluster: &ClusterIdentity, url: &str) -> Option<Channel> {
     Some(endpoint.connect_with_connector_lazy(connector))
 }
 
-/// A request to another orchestrator; with a certificate it needs no token.
+/// A request to another orchestrator.
 fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    if cluster.tls.is_none()
-        && let Some(token) = &others.token
-        && let Ok(bearer) = format!("Bearer {token}").parse::<MetadataValue<Ascii>>()
+    if let Some(bearer) = others.bearer(cluster)
+        && let Ok(bearer) = bearer.parse::<MetadataValue<Ascii>>()
     {
         request.metadata_mut().insert("authorization", bearer);
     }

@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{FleetDocument, Site};
-use crate::port::{background, problem};
+use crate::port::{background, event_stream, problem};
 use crate::wire::fleet::selection::Selection;
 
 /// The document as JSON text; made on a thread that may take its time.
@@ -61,8 +61,7 @@ pub(super) async fn events(State(site): State<Site>) -> Response {
             }
         }
     });
-    let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")];
-    (headers, Body::from_stream(ReceiverStream::new(receiver))).into_response()
+    event_stream::response(Body::from_stream(ReceiverStream::new(receiver)))
 }
 
 const END: Bytes = Bytes::from_static(b"\n\n");

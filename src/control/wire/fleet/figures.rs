@@ -18,7 +18,7 @@ pub(super) fn figures(
     seconds: f64,
 ) -> Figures {
     let all = requests.answered.saturating_add(abandoned);
-    let part = |count| rounded(share(count, all).min(1.0), 1e5);
+    let part = |count| rounded_share(count, all);
     Figures {
         traffic_unknown: false,
         requests_per_second: Some(rate(all, seconds)),
@@ -45,6 +45,11 @@ pub(super) fn connections<'a, K: Ord>(
         sum.sent_bytes_per_second += rate(tunnels.sent, window.as_secs_f64()).round();
     }
     sums
+}
+
+/// At most 1, although a stream may fail long after it was counted.
+pub(super) fn rounded_share(count: u64, all: u64) -> f64 {
+    rounded(share(count, all).min(1.0), 1e5)
 }
 
 pub(super) fn quantile_ms(latencies: &Latencies, quantile: f64) -> Option<f64> {

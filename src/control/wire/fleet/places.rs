@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
-use tradewind_model::reports::traffic::share;
 
 use super::document::rules::{Origin, Trait};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::figures::{figures, rounded};
+use super::figures::{figures, rounded_share};
 
 /// The nodes that are listed besides the regions.
 const MAX_NODES: usize = 50;
@@ -33,7 +32,7 @@ pub(super) fn origins(id: &RuleId, facts: &FleetFacts<'_>, seconds: f64) -> Vec<
 }
 
 fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64) -> Origin {
-    let part = |symptom| Some(rounded(share(outcomes[symptom], outcomes.requests).min(1.0), 1e5));
+    let part = |symptom| Some(rounded_share(outcomes[symptom], outcomes.requests));
     let figures = Figures {
         refused_share: part(Symptom::Refused),
         rejected_share: part(Symptom::Rejected),

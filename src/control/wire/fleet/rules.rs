@@ -23,7 +23,7 @@ use tradewind_rules::filters;
 use super::document::rules::{Hedges, Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::figures::{connections, figures, rounded};
+use super::figures::{connections, figures, rounded, rounded_share};
 use super::targets::Targets;
 use super::{balance, cache, places, pools, refusals};
 
@@ -67,7 +67,7 @@ pub(super) fn rules(
         let mut figures = all.unwrap_or_default();
         refusals::add_share(&mut figures, refusals.rules.get(id));
         figures.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
-            rounded(share(*rejected, own.requests.answered + left.unwrap_or(0)).min(1.0), 1e5)
+            rounded_share(*rejected, own.requests.answered + left.unwrap_or(0))
         });
         let site = refusals::site_figures(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
