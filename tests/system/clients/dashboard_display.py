@@ -53,7 +53,9 @@ OVERLAPS = """(() => {
 })()"""
 
 #: The centre and the radius of each region in the picture.
-DISCS = """[...document.querySelectorAll('.disc')].map((disc) => disc.getBoundingClientRect())
+DISCS = """[...document.querySelectorAll('.disc')]
+  .sort((one, other) => one.parentElement.dataset.key.localeCompare(other.parentElement.dataset.key))
+  .map((disc) => disc.getBoundingClientRect())
   .map(({ x, y, width }) => [x + width / 2, y + width / 2, width / 2])"""
 
 PAGES = ["", "problems", "traffic", "nodes", "rules", "targets", "changes", "changes/12", "cache", "certificates",
@@ -272,13 +274,14 @@ def large_and_hostile(setting):
 @claim("page", "its picture shows long names whole", modules=["websockets"])
 def long_names(setting):
     fleet = documents.with_long_names()
-    names = [one["name"] for one in fleet["regions"] + fleet["nodes"]]
+    names = [one["name"] for one in fleet["nodes"]]
     names += [one["url"].removeprefix("http://") for one in fleet["targets"]]
     with display(setting) as screen:
         for width in [390, 1440]:
             screen.tab.emulate(width)
             screen.show(fleet, r"eu-central-1 to ap-southeast-2: 120 req/s")
             drawn = screen.tab.run("[...document.querySelectorAll('.canvas text')].map((it) => it.textContent)")
+            check(all(region["name"] in drawn for region in fleet["regions"]), "a region is cut:", drawn)
             equal([name for name in names if name not in "".join(drawn)], [], f"missing at {width} px")
             equal([screen.tab.run(OVERFLOW), screen.tab.run(OVERLAPS)], [0, []], f"at {width} px")
 

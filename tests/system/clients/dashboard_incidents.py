@@ -138,3 +138,22 @@ def connections(setting):
         fleet.tab.visit("rules", r"TCP\s*3 open connections")
         text = fleet.tab.visit("rules/db", r"TCP rule db", r"Open connections\s+3")
         check("req/s" not in text and "Requests/s" not in text and "4xx" not in text, text)
+
+
+@claim("page", "a reader sees a problem, but no action", modules=["websockets"])
+def reader(setting):
+    with running(setting, "certificate") as fleet:
+        tab = fleet.tab
+        token = fleet.run("tradewind cluster use this >&2 && tradewind join-token --id fra1 --region fra").strip()
+        node, _, _ = fleet.start_node(f"tradewind node --data fra1 --join {token}")
+        tab.finds(r"the stream: 1")
+        kill(node)
+        until(lambda: tab.has("[data-action=silence]"), "button for the operator")
+        fleet.run("tradewind token ben --role reader --out reader && mv reader token")
+        tab.call("Network.clearBrowserCookies")
+        port = tab.run("location.port")
+        tab.open("about:blank")
+        fleet.open(port)
+        for page in ["", "problems", "nodes/fra1"]:
+            tab.visit(page, r"its stream ended")
+            check(not tab.has("[data-action]"), f"#{page} offers an action")

@@ -46,12 +46,15 @@ export function picture(fleet, ui) {
   const height = Math.max(isInLine(fleet) ? 0 : ui.pictureSize.y,
     ...regions.flatMap((it) => [it.y + it.radius, it.caption.y + captionHeight(it) + it.shelf.height]));
   const view = { fleet, spread: ui.spread };
+  const discs = (some) => svg("g", {}, some.map((region) => regionDisc(region, view)));
   return [
     h("div", { class: isInLine(fleet) ? "canvas in-line" : "canvas",
       vars: { regions: regions.length, drawn: `${Math.round(height)}px` } },
       svg("svg", { viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "The fleet" },
-        svg("g", {}, regions.map((region) => regionDisc(region, view))),
+        discs(regions.filter((it) => it.drawn.length > 0)),
         edges(regions, fleet, ui),
+        // Arrows pass behind the number in a ring.
+        discs(regions.filter((it) => it.drawn.length === 0)),
         svg("g", {}, regions.map(regionCaption)),
         svg("g", {}, regions.map((it) => it.shelf.draw(it.caption.x, it.caption.y + captionHeight(it)))),
         svg("g", {}, regions.map((region) => region.drawn.map((node) => nodeMark(node, view)))))),
@@ -82,9 +85,10 @@ function placed(fleet, size) {
 function inLine(regions, fleet, size) {
   const order = regionOrder(fleet);
   const step = Math.min(size.x / regions.length, MAX_SHELF_WIDTH + GAP);
-  const isUpright = step < Math.max(MIN_SHELF_WIDTH, nameWidth(regions)) + GAP;
+  const textRoom = Math.max(MIN_SHELF_WIDTH, nameWidth(regions)) + GAP;
+  const isUpright = step < textRoom;
   const room = 4 + (regions.length - 1) * (isUpright ? ARC_ROOM / 2 : ARC_ROOM);
-  const radii = RADII.filter((it) => (isUpright ? room + 2 * it + GAP + MIN_SHELF_WIDTH <= size.x : 3.5 * it <= step));
+  const radii = RADII.filter((it) => (isUpright ? room + 2 * it + textRoom <= size.x : 3.5 * it <= step));
   const radius = radii.find((it) => regions.every((region) => hasNames(region, it))) ?? radii[1] ?? RADII[0];
   const width = Math.min(MAX_SHELF_WIDTH, (isUpright ? size.x - room - 2 * radius : step) - GAP);
   let top = 0;
