@@ -90,7 +90,7 @@ impl NodeOptions {
         let mut wrong = Vec::new();
         if !self.peer_listen.ip().is_loopback() && self.token.is_none() && self.joined.is_none() {
             wrong.push(format!(
-                "--peer-listen {} leaves the loopback: let the node join its cluster, --join TOKEN with \
+                "--peer-listen {} leaves the loopback: let the node join its fleet, --join TOKEN with \
                  a token of `tradewind join-token`. In a network that you trust, --token-file does, too",
                 self.peer_listen
             ));

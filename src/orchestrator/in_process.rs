@@ -39,7 +39,7 @@ impl Orchestrator {
         key: &[u8],
     ) -> Result<Vec<CertificateDer<'static>>, String> {
         let shared = self.shared();
-        let authority = shared.cluster.authority.as_ref().ok_or("the cluster has no CA")?;
+        let authority = shared.cluster.authority.as_ref().ok_or("the fleet has no CA")?;
         let identity = Identity {
             cluster: shared.cluster.id,
             role: Role::Node,

@@ -123,7 +123,7 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let cluster = links.first().map_or_else(|| old.public(), |link| link.old).cluster();
     let serial = links.last().map_or(1, |link| link.serial + 1);
     if links.len() >= limits::KEY_LINKS {
-        let why = format!("the key was replaced {serial} times: begin a new cluster");
+        let why = format!("the key was replaced {serial} times: begin a new fleet");
         return Err(StoreError::io("replace", key_file.path())(io::Error::other(why)));
     }
     let key = new_key(key_file.path())?;

@@ -229,8 +229,8 @@ fn require_store(path: &Path) -> Result<(), StoreError> {
 
 /// How long a first start waits for etcd, which may start at the same time.
 const ETCD_START: Duration = Duration::from_secs(30);
-const OTHER_KEY: &str = "belongs to another cluster than the store in etcd: name another prefix, or \
-                         use the cluster.key of that cluster and an empty --data directory; if \
+const OTHER_KEY: &str = "belongs to another fleet than the store in etcd: name another prefix, or \
+                         use the cluster.key of that fleet and an empty --data directory; if \
                          the key was replaced, copy cluster.key and authority.key from the \
                          orchestrator where that was done";
 const IS_SINGLE: &str = "holds the rules of an orchestrator without etcd: copy them with `tradewind \

@@ -331,11 +331,11 @@ fn store_trouble(dependencies: &Dependencies, why: String) -> Finding {
 /// Calls without the cluster's token: their senders are not known by name.
 fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     let from = from.map_or(String::new(), |from| format!(", the last from {from}"));
-    let text = format!("refused calls without credentials of this cluster{from}");
+    let text = format!("refused calls without credentials of this fleet{from}");
     let next = if has_authority {
         "if it is a node of this fleet, let it join: tradewind join-token --id NAME"
     } else {
-        "if it is a node of this fleet, give it the cluster's token: --token-file FILE"
+        "if it is a node of this fleet, give it the cluster token: --token-file FILE"
     };
     Finding::new(Severity::Notice, "call_refused", text, next.to_owned())
 }

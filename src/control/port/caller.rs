@@ -167,7 +167,7 @@ impl Caller {
 impl std::fmt::Display for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Caller::Trusted => f.write_str("somebody with the cluster's token"),
+            Caller::Trusted => f.write_str("somebody with the cluster token"),
             Caller::Known(identity) => identity.fmt(f),
             Caller::Expired(identity) => write!(f, "{identity}, whose certificate has expired,"),
             Caller::Nobody => f.write_str("somebody without credentials"),

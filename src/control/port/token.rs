@@ -224,7 +224,7 @@ impl Token {
             return Ok(sessions.cookie("", now().as_secs(), u64::MAX, is_secure));
         }
         if self.cluster.is_none() {
-            return Err("this is not the token of this cluster: compare it with the token file");
+            return Err("this is not the token of this fleet: compare it with the token file");
         }
         let grant = self.grant(token.as_bytes(), false).map_err(BadToken::as_str)?;
         if !Caller::Known(grant.identity.clone()).has(Right::Read) {
@@ -280,7 +280,7 @@ impl Token {
             .map_or_else(|| String::from("unknown"), |from| from.ip().to_canonical().to_string());
         tracing::warn!(
             %from,
-            "refused a call without credentials of this cluster: if it came from a node of this \
+            "refused a call without credentials of this fleet: if it came from a node of this \
              fleet, let it join (`tradewind join-token`), or set its --token-file"
         );
     }

@@ -184,7 +184,7 @@ impl Commits {
         let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
         let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
         match accepted {
-            false => Some("its certificate is not of this cluster"),
+            false => Some("its certificate is not of this fleet"),
             true if is_retired && !is_member => Some("its certificate is of a replaced key"),
             true => None,
         }
@@ -209,7 +209,7 @@ impl Commits {
             Some(key) if *key == offered.key => None,
             Some(_) => Some("another key is pinned for its author"),
             None if !is_first => {
-                Some("its author never connected to an orchestrator of this cluster")
+                Some("its author never connected to an orchestrator of this fleet")
             }
             None if self.pinned.len() < limits::PINNED_AUTHORS => None,
             None => Some("too many authors without a certificate"),

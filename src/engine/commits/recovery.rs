@@ -65,7 +65,7 @@ impl Recovered {
 pub enum RecoverError {
     /// No node answered with a ledger that holds.
     #[error(
-        "no node answered with a ledger of this cluster; name nodes that may hold one with `--from \
+        "no node answered with a ledger of this fleet; name nodes that may hold one with `--from \
          URL`, or say `--new-fleet` where there is no fleet to lose"
     )]
     NothingFound,

@@ -199,7 +199,7 @@ impl Engine {
             config,
         };
         if engine.replica.set.former.is_some() {
-            let alarm = "the rules of the former cluster stay active until an orchestrator of the \
+            let alarm = "the rules of the former fleet stay active until an orchestrator of the \
                          trusted one sends rules";
             engine.emit(Event::Alarm(alarm.to_string()));
         }

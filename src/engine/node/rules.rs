@@ -42,7 +42,7 @@ impl Engine {
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
             let alarm = format!(
                 "{} rules that were written without an orchestrator are not in force any more ({}): \
-                 their author has no certificate of this cluster; start it with --orchestrator, and \
+                 their author has no certificate of this fleet; start it with --orchestrator, and \
                  they are adopted",
                 applied.uncertified,
                 ids.join(", ")
@@ -336,7 +336,7 @@ impl Engine {
         let cause = match here.is_empty() || there.is_empty() || here == there {
             true => "two orchestrators with one key and separate stores do that".to_owned(),
             false => format!(
-                "two orchestrators run with the key of this cluster: {here}, which this node \
+                "two orchestrators run with the key of this fleet: {here}, which this node \
                  follows, and {there}, which {holder} follows"
             ),
         };

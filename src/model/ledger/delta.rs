@@ -50,7 +50,7 @@ pub enum Refusal {
     #[error("does not build on this ledger's history")]
     NeedsReplace,
     /// It belongs to another fleet.
-    #[error("belongs to another cluster")]
+    #[error("belongs to another fleet")]
     OtherCluster,
     /// Its head or a branch point is not signed by a key that counts.
     #[error("is not signed by a trusted key")]

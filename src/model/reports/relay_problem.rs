@@ -79,7 +79,7 @@ impl RelayProblem {
         }
         match self.fault {
             RelayFault::NoCertificate => {
-                "a node without a certificate of the cluster cannot use relays".to_owned()
+                "a node without a certificate of the fleet cannot use relays".to_owned()
             }
             RelayFault::NoRelay => "no relay of the region is known".to_owned(),
             RelayFault::Unreachable => format!("no relay of the region responds ({relays})"),

@@ -85,7 +85,7 @@ mod tests {
         }
         assert_eq!(logged, [0, 60, 120]);
         assert_eq!(report.text().as_deref(), Some("http://a:1: wrong token"));
-        assert!(report.failed(&url, FollowFailure::lasting("other cluster"), second(131)));
+        assert!(report.failed(&url, FollowFailure::lasting("other fleet"), second(131)));
         assert!(report.following(), "a warning was logged");
         assert_eq!(report.text(), None);
     }

@@ -78,7 +78,7 @@ impl Candidate {
         self.prepare_directory()?;
         let joined = &self.joined;
         joined.certify(&joined.key_pair(), chain, joined.key).map_err(JoinError::Failed)?;
-        tracing::info!(node = %joined.identity.name, "joined the cluster");
+        tracing::info!(node = %joined.identity.name, "joined the fleet");
         Ok(())
     }
 

@@ -127,5 +127,5 @@ fn is_orchestrator(server: &Peer) -> Result<(), &'static str> {
     if server.identity.role == Role::Orchestrator {
         return Ok(());
     }
-    Err("the server is a node of the cluster, not an orchestrator")
+    Err("the server is a node of the fleet, not an orchestrator")
 }

@@ -160,7 +160,7 @@ impl Renewal {
         let token = self.joined.token.as_ref().map(TokenSource::read);
         let why = match token {
             Some(Ok(token)) if token.is_for(&self.joined.identity) => return Ok(Some(token)),
-            Some(Ok(_)) => "the token is for another cluster, group or region".to_owned(),
+            Some(Ok(_)) => "the token is for another fleet, group or region".to_owned(),
             Some(Err(why)) => why,
             None => "--join is missing".to_owned(),
         };

@@ -115,7 +115,7 @@ async fn answer(State(state): State<Arc<(Access, Progress)>>, request: Request) 
             (unavailable, format!("[-] membership: {}\nnot ready\n", progress.text()))
                 .into_response()
         }
-        _ => problem::response(unavailable, "joining", "this node has not joined its cluster yet"),
+        _ => problem::response(unavailable, "joining", "this node has not joined its fleet yet"),
     }
 }
 
@@ -130,7 +130,7 @@ async fn report(progress: &Progress) -> std::convert::Infallible {
         service::notify(&format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={extension}"));
         if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             warned = Some(Instant::now());
-            tracing::warn!(%why, "cannot join the cluster yet; retrying");
+            tracing::warn!(%why, "cannot join the fleet yet; retrying");
         }
     }
 }

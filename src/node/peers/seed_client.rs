@@ -143,7 +143,7 @@ impl SeedClient {
         let request = request.map_err(|_| PeerError::Unreadable("address"))?;
         let response = self.0.send(request).await.map_err(|error| {
             SeedError::Unavailable(if is_other_cluster(&error) {
-                "it has no certificate of this cluster; it may be provisional itself".to_owned()
+                "it has no certificate of this fleet; it may be provisional itself".to_owned()
             } else {
                 error.to_string()
             })

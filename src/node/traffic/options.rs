@@ -92,7 +92,7 @@ impl TrafficOptions {
         let lacks_files = self.certificates.as_ref().is_some_and(|all| all.are_of_fleet());
         if !self.listen_tls.is_empty() && lacks_files && !has_joined {
             wrong.push(
-                "--listen-tls needs --certificate: only a node that has joined its cluster (--join TOKEN) \
+                "--listen-tls needs --certificate: only a node that has joined its fleet (--join TOKEN) \
                  gets certificates from the orchestrator"
                     .to_string(),
             );
@@ -207,7 +207,7 @@ pub(crate) fn watch_files(
     }
 }
 
-pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the cluster: let the node join, --join TOKEN with a token of \
+pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the fleet: let the node join, --join TOKEN with a token of \
      `tradewind join-token`";
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
         }
         Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => Finding::Node,
         Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
-            Finding::Foreign("which is a node of another cluster, or one that lags behind".into())
+            Finding::Foreign("which is a node of another fleet, or one that lags behind".into())
         }
         Ok((status, _)) => Finding::Foreign(format!(
             "which is not a node of this fleet (it answered {})",
@@ -193,7 +193,7 @@ mod tests {
                         answered 404)";
         assert_eq!(why, expected);
         let why = rehearse(server(200, ".other").await).await.unwrap_err();
-        assert!(why.contains("a node of another cluster"), "{why}");
+        assert!(why.contains("a node of another fleet"), "{why}");
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let why = rehearse(closed).await.unwrap_err();
         assert!(why.contains("does not answer (Connection refused"), "{why}");

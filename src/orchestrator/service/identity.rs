@@ -53,7 +53,7 @@ pub(crate) struct Identities {
 impl Identities {
     pub(super) fn authority(&self) -> Result<&Authority, Status> {
         self.cluster.authority.as_deref().ok_or_else(|| {
-            let detail = "this cluster has no CA: start the orchestrator with --advertise";
+            let detail = "this fleet has no CA: start the orchestrator with --advertise";
             Status::failed_precondition(detail)
         })
     }

@@ -192,7 +192,7 @@ impl Following {
             // It can say to whom it does not belong, or follow if it trusts nobody else yet.
             let welcome = FromOrchestrator::Welcome(Box::new(welcome(shared)));
             send(out, follow_frames(&welcome)).await?;
-            return Err(Status::failed_precondition("the node belongs to another cluster"));
+            return Err(Status::failed_precondition("the node belongs to another fleet"));
         }
         let is_news = head.is_some_and(|signed| verdict(shared, &signed).is_news());
         if let Some(signed) = head.filter(|_| is_news) {
@@ -330,6 +330,6 @@ const OPERATORS: usize = 256;
 const OTHER_NAME: &str = "its certificate has another name than it says";
 /// Why a node of another cluster is refused, and what to do.
 const OTHER_CLUSTER: &str =
-    "it belongs to another cluster; correct its --orchestrator, or empty its --data directory";
+    "it belongs to another fleet; correct its --orchestrator, or empty its --data directory";
 /// Summaries of traffic that an orchestrator takes in a second without effort.
 const NODES_PER_SECOND: usize = 1_000;

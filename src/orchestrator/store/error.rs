@@ -33,7 +33,7 @@ pub enum StoreError {
     KeyLost(PathBuf),
     /// There is a shared log but not the key that signs for it.
     #[error(
-        "the store in etcd is of a cluster whose key is not here: copy cluster.key of another \
+        "the store in etcd is of a fleet whose key is not here: copy cluster.key of another \
          orchestrator to {}, and authority.key if there is one",
         .0.display()
     )]

@@ -257,7 +257,7 @@ impl BadToken {
         match self {
             BadToken::Malformed => "the token is malformed: copy it as a whole",
             BadToken::OtherCluster => {
-                "the token is of another cluster, or of a key that was replaced"
+                "the token is of another fleet, or of a key that was replaced"
             }
             BadToken::Expired => "the token has expired",
             BadToken::Revoked => "the token was revoked",

@@ -198,7 +198,7 @@ impl AsyncWrite for ServerStream {
 
 /// Why a connection fails to a server that another cluster key has certified.
 #[derive(Debug, thiserror::Error)]
-#[error("the server belongs to another cluster than the token or certificate used here")]
+#[error("the server belongs to another fleet than the token or certificate used here")]
 pub struct OtherCluster;
 
 /// Whether an error or one of its causes is [`OtherCluster`].
@@ -213,8 +213,7 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
 /// The server name that the programs of a cluster request, in all releases.
 const CLUSTER_SERVER_NAME: &str = "tradewind";
 /// Why a connection fails to a server that answers in clear text.
-const NO_TLS: &str =
-    "the server has no TLS, as those of the cluster of this token or certificate do";
+const NO_TLS: &str = "the server has no TLS, as those of the fleet of this token or certificate do";
 /// The first byte of a TLS handshake (RFC 8446, section 5.1); no method of HTTP begins so.
 const HANDSHAKE: u8 = 0x16;
 /// From the accept to the end of the handshake.

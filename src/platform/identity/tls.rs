@@ -387,7 +387,7 @@ mod tests {
             "with a clock that is behind"
         );
         assert!(peer_at(60, &[other], now - 86_400).is_err());
-        assert!(peer(60, &[other]).is_err(), "of another cluster");
+        assert!(peer(60, &[other]).is_err(), "of another fleet");
         let (fresh, old) = (peer(60, &[key.public()]).unwrap(), peer(0, &[key.public()]).unwrap());
         assert_eq!((&fresh.identity, fresh.expired), (&identity, None));
         assert_eq!(old.expired, Some(old.expires));

@@ -141,19 +141,19 @@ pub(crate) enum Command {
     Tokens(FleetArguments),
     /// Make a token with which a node or node group joins the fleet: `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
-    /// Log in to a cluster with a token from `tradewind token`, and make it the current cluster
+    /// Log in to a fleet with a token from `tradewind token`, and make it the current fleet
     Login(LoginArguments),
-    /// Forget a cluster and its token
+    /// Forget a fleet and its token
     Logout {
-        /// The name of the cluster [default: the current one]
+        /// The name of the fleet [default: the current one]
         name: Option<String>,
     },
-    /// List the clusters that you know, and choose the one that commands use
+    /// List the fleets that you know, and choose the one that commands use
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Revoke all certificates and tokens that a node, node group, person or program has now
     Revoke(RevokeArguments),
-    /// Show the keys of the cluster, and replace them
+    /// Show the keys of the fleet, and replace them
     Keys(KeysArguments),
     /// Ask for a password, and print a line with its hash for the filter basicAuth
     Password {

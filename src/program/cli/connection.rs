@@ -24,10 +24,10 @@ use crate::console::output::Format;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FleetArguments {
     /// The URL of an orchestrator's gRPC port, or a name from `tradewind cluster list`. Of several
-    /// URLs, the first that answers is used (repeatable) [default: the current cluster]
+    /// URLs, the first that answers is used (repeatable) [default: the current fleet]
     #[arg(long, env = "TRADEWIND_ORCHESTRATOR", value_name = "URL|CLUSTER", value_delimiter = ',')]
     orchestrator: Vec<String>,
-    /// A file with a personal token, or with the token that the cluster shares
+    /// A file with a personal token, or with the token that the fleet shares
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// The output format
@@ -62,9 +62,9 @@ struct ClientFlags {
     node: Option<String>,
 }
 
-/// The orchestrators of a cluster, and how a command logs in there.
+/// The orchestrators of a fleet, and how a command logs in there.
 struct Destination {
-    /// Of a saved cluster.
+    /// Of a saved fleet.
     name: Option<String>,
     urls: Vec<String>,
     credential: Credential,
@@ -133,7 +133,7 @@ impl Destination {
     fn explain(&self, failure: Failure) -> Failure {
         match &self.name {
             Some(name) if !failure.is_usage() => failure.next(format!(
-                "this is the cluster {name}; for another one: tradewind cluster use NAME, or \
+                "this is the fleet {name}; for another one: tradewind cluster use NAME, or \
                  --orchestrator URL"
             )),
             _ => failure,
@@ -159,7 +159,7 @@ fn flag(name: &str, value: &str) -> String {
 }
 
 impl FleetArguments {
-    /// The flags with which a suggested command reaches the same cluster, each after a space and quoted
+    /// The flags with which a suggested command reaches the same fleet, each after a space and quoted
     /// for a shell.
     pub(crate) fn destination_flags(&self) -> String {
         let orchestrators = self.orchestrator.iter().map(|url| flag("orchestrator", url));
@@ -211,8 +211,7 @@ impl FleetArguments {
             return Ok(Destination { name: None, urls, credential, has_choice });
         };
         let Some(cluster) = saved.clusters.get(name) else {
-            let cause =
-                format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known cluster");
+            let cause = format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known fleet");
             return Err(Failure::usage(cause).next("tradewind cluster list"));
         };
         let credential = match (given, &cluster.token_file) {
@@ -236,7 +235,7 @@ impl FleetArguments {
         }
     }
 
-    /// The URLs that flag or variable name, for a cluster that is added.
+    /// The URLs that flag or variable name, for a fleet that is added.
     pub(super) fn urls(&self) -> Result<Vec<String>, Failure> {
         let urls = entries(&self.orchestrator);
         urls.iter().try_for_each(|url| check_url(url, ORCHESTRATOR))?;
@@ -415,5 +414,5 @@ pub(super) const ORCHESTRATOR: &str = "http://127.0.0.1:7400";
 const CONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The peer port of the node on this machine.
 const NODE: &str = "127.0.0.1:7500";
-/// The name of that orchestrator among the clusters.
+/// The name of that orchestrator among the fleets.
 pub(super) const HERE: &str = "local";

@@ -62,7 +62,7 @@ fn read_successor(file: &Path, last: &str) -> Result<String, Failure> {
     let cluster = |token: &str| Grant::parse(token).map(|grant| grant.identity.cluster);
     if token.starts_with(PREFIX) != last.starts_with(PREFIX) || cluster(&token) != cluster(last) {
         return Err(Failure::configuration(format!(
-            "the token in {} is damaged, or is for another cluster and needs a restart",
+            "the token in {} is damaged, or is for another fleet and needs a restart",
             file.display()
         )));
     }

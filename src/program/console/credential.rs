@@ -107,9 +107,9 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     // On this machine it may be another cluster; elsewhere somebody may pretend to be this one.
     let address = uri.authority().map_or("", |authority| authority.as_str());
     if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
-        let cause = format!("{url} does not prove that it belongs to the cluster of your login");
+        let cause = format!("{url} does not prove that it belongs to the fleet of your login");
         return Err(Failure::failed(cause)
-            .next("if another cluster runs there now, leave the old one: tradewind logout"));
+            .next("if another fleet runs there now, leave the old one: tradewind logout"));
     }
     Ok(None)
 }
@@ -137,7 +137,7 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
         }
         Some(None) => {
             "this server does not accept the cluster token of your login or of --token-file. Log in \
-             with the right one; or, for another cluster, see `tradewind cluster list` and run \
+             with the right one; or, for another fleet, see `tradewind cluster list` and run \
              `tradewind logout`"
         }
     }

@@ -119,7 +119,7 @@ impl Http {
         let next = if is_other_cluster(error) {
             format!(
                 "check the address and the token; the node may also be provisional, and then has no \
-                 certificate of its cluster yet: curl '{}/readyz?verbose'",
+                 certificate of its fleet yet: curl '{}/readyz?verbose'",
                 self.base
             )
         } else {
@@ -247,7 +247,7 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), Failure> {
     match uri.as_ref().and_then(http::Uri::scheme_str) {
         Some("http") => Ok(()),
         Some("https") => {
-            let cause = format!("{url}: https is not possible without a token of that cluster");
+            let cause = format!("{url}: https is not possible without a token of that fleet");
             let next = "tradewind login TOKEN, or --token-file FILE; nothing was sent";
             Err(Failure::usage(cause).next(next))
         }

@@ -162,7 +162,7 @@ fn every_port_keeps_to_the_table_whatever_the_credential() {
         ("purger", cluster.ok(&["token", "ci", "--role", "purger", "--host", "a.test"])),
         ("revoked", make("mallory", "operator")),
         ("expired", cluster.ok(&["token", "old", "--role", "operator", "--valid", "1ms"])),
-        ("of another cluster", elsewhere.ok(&["token", "eve", "--role", "operator"])),
+        ("of another fleet", elsewhere.ok(&["token", "eve", "--role", "operator"])),
         ("for joining", cluster.ok(&["join-token", "--id", "fra2"])),
         ("limited", cluster.ok(&["token", "shop", "--role", "writer", "--prefix", "shop-"])),
     ]);
@@ -177,7 +177,7 @@ fn every_port_keeps_to_the_table_whatever_the_credential() {
         assert!(rows.len() > 60, "the table was not found");
         let credentials = COLUMNS
             .iter()
-            .chain(["revoked", "expired", "of another cluster", "for joining", "malformed"].iter());
+            .chain(["revoked", "expired", "of another fleet", "for joining", "malformed"].iter());
         for credential in credentials {
             let column = COLUMNS.iter().position(|column| column == credential);
             let mut clients = BTreeMap::new();

@@ -248,7 +248,7 @@ fn a_node_without_a_certificate_is_told_to_join() {
     let names_certificate = |arguments: &[&str]| {
         let output = run(&[arguments, &["--orchestrator", &fleet.url()]].concat());
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        said.contains("without a certificate of the cluster") && said.contains("--join TOKEN")
+        said.contains("without a certificate of the fleet") && said.contains("--join TOKEN")
     };
     assert!(names_certificate(&["apply", "-f", &file, "--wait=all"]));
     assert!(names_certificate(&["explain", "http://shop.test/"]));

@@ -77,7 +77,7 @@ function source(fleet) {
   return [
     h("span", {}, from?.kind === "node" ? "node " : "orchestrator ", name(visible(from?.name))),
     isOutage(fleet) && h("span", { class: "warn" }, "without an orchestrator"),
-    cluster && h("span", {}, `cluster ${visible(cluster).slice(0, 8)}`),
+    cluster && h("span", {}, `fleet ${visible(cluster).slice(0, 8)}`),
     position && h("span", {}, `revision ${position.revision}`),
     from?.programVersion && h("span", {}, `Tradewind ${visible(from.programVersion)}`),
   ];

@@ -21,10 +21,10 @@ use crate::console::token;
 pub(crate) struct LoginArguments {
     /// The token [default: read from standard input]
     token: Option<String>,
-    /// What to call the cluster [default: the host of its orchestrator]
+    /// What to call the fleet [default: the host of its orchestrator]
     #[arg(long)]
     name: Option<String>,
-    /// The orchestrator, if the token is one that the whole cluster shares. A personal token
+    /// The orchestrator, if the token is one that the whole fleet shares. A personal token
     /// contains that address (repeatable) [default: http://127.0.0.1:7400]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     orchestrator: Vec<String>,
@@ -32,18 +32,18 @@ pub(crate) struct LoginArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// List the clusters; the current one, which commands use, has a *
+    /// List the fleets; the current one, which commands use, has a *
     List {
         /// The output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Let commands use another cluster; `local` is the orchestrator on this machine
+    /// Let commands use another fleet; `local` is the orchestrator on this machine
     Use {
         /// Its name
         name: String,
     },
-    /// Add a cluster without logging in: --orchestrator URL, and --token-file if it has a token
+    /// Add a fleet without logging in: --orchestrator URL, and --token-file if it has a token
     Add {
         /// What to call it
         name: String,
@@ -75,12 +75,12 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
                 urls.push(ORCHESTRATOR.to_owned());
             }
             check_shared(token, &urls).await?;
-            let destination = format!("{} with the cluster's token", urls.join(", "));
+            let destination = format!("{} with the cluster token", urls.join(", "));
             (saved.log_in_shared(name, urls, token), destination)
         }
     };
     say!("logged in at {destination}; the token is in {}", saved.save()?.display());
-    say!("commands now use this cluster, {name}; for another one: tradewind cluster use NAME");
+    say!("commands now use this fleet, {name}; for another one: tradewind cluster use NAME");
     Ok(())
 }
 
@@ -96,7 +96,7 @@ fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Any text can be the token of a cluster, so only its orchestrator can tell whether this one is.
+/// Any text can be the token of a fleet, so only its orchestrator can tell whether this one is.
 async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
     // A personal token that was cut off must not be sent without encryption.
     let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
@@ -177,14 +177,14 @@ fn list(saved: &Clusters, format: Format) -> Result<(), Failure> {
 
 fn unknown(name: &str, saved: &Clusters) -> Failure {
     let known = saved.clusters.keys().map(String::as_str).chain([HERE]);
-    Failure::usage(format!("there is no cluster {name}"))
+    Failure::usage(format!("there is no fleet {name}"))
         .evidence(format!("known: {}", known.collect::<Vec<_>>().join(", ")))
 }
 
 /// A name can't be taken for a URL, or for a list of them.
 fn check_name(name: String) -> Result<String, Failure> {
     if name.is_empty() || name == HERE || name.contains(['/', ',']) {
-        return Err(Failure::usage(format!("a cluster can't have the name {name:?}")));
+        return Err(Failure::usage(format!("a fleet can't have the name {name:?}")));
     }
     Ok(name)
 }

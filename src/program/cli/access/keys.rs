@@ -22,7 +22,7 @@ pub(crate) struct KeysArguments {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Replace the cluster key and the cluster's CA; run it on the machine of an orchestrator
+    /// Replace the cluster key and the fleet's CA; run it on the machine of an orchestrator
     Rotate {
         /// Directory of cluster.key and authority.key: --keys, or else --data, of the orchestrator
         /// [default: that of the orchestrator on this machine]

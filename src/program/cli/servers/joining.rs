@@ -12,7 +12,7 @@ use crate::cli::values::entries;
 use crate::console::failure::Failure;
 use crate::console::runtime::wait_for;
 
-/// How the node starts; none in a cluster without a CA.
+/// How the node starts; none in a fleet without a CA.
 pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {
     let flags = JoinFlags {
         data: arguments.data.clone(),
@@ -55,4 +55,4 @@ pub(super) fn failure(error: JoinError) -> Failure {
 
 const CREDENTIAL: &str = "tradewind.join-token";
 const ANOTHER_TOKEN: &str = "start the node with another token of `tradewind join-token`";
-const CANNOT_JOIN: &str = "the node cannot join the cluster";
+const CANNOT_JOIN: &str = "the node cannot join the fleet";

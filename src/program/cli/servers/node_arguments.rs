@@ -93,7 +93,7 @@ pub(crate) struct NodeArguments {
     /// A file with simulated distances between regions; for demonstrations only
     #[arg(long, env = "TRADEWIND_SIMULATE")]
     pub(crate) simulate: Option<PathBuf>,
-    /// A file with one token that the whole cluster shares, in place of certificates (--join).
+    /// A file with one token that the whole fleet shares, in place of certificates (--join).
     /// Nothing is encrypted, so use it only in a network that you trust
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,

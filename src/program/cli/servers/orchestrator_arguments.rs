@@ -44,14 +44,14 @@ pub(crate) struct OrchestratorArguments {
     /// The directory of the rules and the cluster key
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
     pub(crate) data: PathBuf,
-    /// The host at which other machines reach this orchestrator. Creates the cluster's certificate
+    /// The host at which other machines reach this orchestrator. Creates the fleet's certificate
     /// authority, and serves with TLS on all interfaces: see `tradewind join-token`
     #[arg(long, env = "TRADEWIND_ADVERTISE", value_name = "HOST[:PORT]", value_parser = advertised)]
     pub(crate) advertise: Option<String>,
-    /// The name of the cluster, for display
+    /// The name of the fleet, for display
     #[arg(long, env = "TRADEWIND_CLUSTER", default_value = "tradewind")]
     pub(crate) cluster: String,
-    /// A file with one token that the whole cluster shares, in place of certificates (--advertise).
+    /// A file with one token that the whole fleet shares, in place of certificates (--advertise).
     /// Nothing is encrypted, so use it only in a network that you trust
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub(crate) struct OrchestratorArguments {
     /// etcd://HOST:PORT,HOST:PORT/PREFIX, or etcds:// for TLS [default: the directory of --data]
     #[arg(long, env = "TRADEWIND_STORE", value_name = "URL")]
     pub(crate) store: Option<String>,
-    /// The directory of cluster.key and authority.key, which orchestrators of one cluster have in
+    /// The directory of cluster.key and authority.key, which orchestrators of one fleet have in
     /// common [default: that of --data]
     #[arg(long, env = "TRADEWIND_KEYS", value_name = "DIRECTORY")]
     pub(crate) keys: Option<PathBuf>,

@@ -73,7 +73,7 @@ impl Client {
         let channel = connecting.await.map_err(|error| {
             let why = root_cause(&error);
             let next = if is_other_cluster(&error) {
-                "name the orchestrator of the token's cluster, or another token: --token-file FILE"
+                "name the orchestrator of the token's fleet, or another token: --token-file FILE"
             } else {
                 START_ONE
             };

@@ -201,7 +201,7 @@ fn a_token_goes_to_no_seed_without_a_certificate_of_the_cluster() {
     });
     first.provisional();
     for url in &urls[..2] {
-        second.is_unready(&format!("seed {url}: it has no certificate of this cluster"));
+        second.is_unready(&format!("seed {url}: it has no certificate of this fleet"));
     }
     second.is_unready(&format!("seed {}: the server has no TLS", urls[2]));
     assert!(!second.data.exists() && !foreign.log().contains("provisionally"));

@@ -19,7 +19,7 @@ export function firstSteps(fleet) {
     : `tradewind node --id fra1 --region fra --data ./fra1 \\\n  ${at}`;
   return [
     h("h2", {}, hasNodes ? "No rules yet" : "No nodes yet"),
-    requires === "token" ? h("p", { class: "note" }, "These commands read the cluster’s token from "
+    requires === "token" ? h("p", { class: "note" }, "These commands read the cluster token from "
       + "the file ", h("code", {}, "token"), " in the current directory.") : null,
     h("ol", {},
       hasNodes ? null : h("li", {},

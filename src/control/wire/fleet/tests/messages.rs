@@ -54,7 +54,7 @@ fn pages_hold_every_node_once_and_stay_small() {
 #[test]
 fn a_caller_without_pages_gets_16_000_nodes_below_the_usual_limit() {
     let request = proto::ListNodesRequest::default();
-    for alarm in ["", "fork: two orchestrators run with the key of this cluster"] {
+    for alarm in ["", "fork: two orchestrators run with the key of this fleet"] {
         let followers = fleet(16_000, "eu-central", alarm);
         let (nodes, token) = node_rows(&followers, &NodePage::of(&request), &seen(&followers));
         assert_eq!((nodes.len(), token.as_str()), (16_000, ""));

@@ -86,7 +86,7 @@ async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator
     })
 }
 
-/// The options of the node as a member of the orchestrator's cluster, and who it is there. It gets a
+/// The options of the node as a member of the orchestrator's fleet, and who it is there. It gets a
 /// new certificate at each start, so no rotation, revocation or long pause can lock it out.
 fn with_membership(
     options: NodeOptions,
@@ -161,7 +161,7 @@ fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
     }
     if let Some(current) = Clusters::read().ok().and_then(|clusters| clusters.current) {
         tracing::warn!(
-            "commands go to the cluster {current}, not to this one; to change that: tradewind \
+            "commands go to the fleet {current}, not to this one; to change that: tradewind \
              cluster use local"
         );
     }
