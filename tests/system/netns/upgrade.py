@@ -3,7 +3,7 @@
 
 Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
 
-OLD_BINARY is a build of commit 607361e. Its fleet has three orchestrators on etcd, six nodes with certificates in
+OLD_BINARY is a build of commit feb2570. Its fleet has three orchestrators on etcd, six nodes with certificates in
 three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
 rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
 
@@ -124,14 +124,14 @@ def upgrade(fleet, traffic, binary):
 
 def newer_site(users):
     rule = site(users)
-    rule["data"]["filters"].append({"accessLog": {"off": True}, "when": [{"path": {"exact": "/quiet"}}]})
+    rule["data"]["filters"].append({"redirect": {"path": "/", "keepPort": True}, "when": [{"path": {"exact": "/old"}}]})
     return rule
 
 
 def refuses_what_old_nodes_lack(fleet):
-    """Old nodes would reject a site with the filter `accessLog`."""
+    """Old nodes would reject a site with `redirect.keepPort`."""
     file = write(fleet.operator, "early.json", json.dumps(newer_site(fleet.users())))
-    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site with `accessLog` was accepted"
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site with `redirect.keepPort` was accepted"
     assert "fra1" in fleet.operator.said, fleet.operator.said
 
 
@@ -143,7 +143,7 @@ def finish_the_rollout(fleet, traffic):
 
 
 def use_new_features(fleet, traffic, users):
-    """The filter `accessLog` is accepted, and purges and renewals still work."""
+    """`redirect.keepPort` is accepted, and purges and renewals still work."""
     fleet.apply([newer_site(users)])
     traffic.purge(["product"], PURGE_URLS)
     former = fleet.served_certificate(ALL_NODES[0])
