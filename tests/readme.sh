@@ -61,7 +61,7 @@ tour() {
     log=$(mktemp)
     if [ -n "$1" ]; then
         start="env --chdir=/ $(printf %q "$(realpath -e "$1")") ${start##* -- }"
-        steps=${steps/'$PWD/target/debug'/"$(dirname "$(realpath -e "$1")")"}
+        steps=${steps//'$PWD/target/debug'/"$(dirname "$(realpath -e "$1")")"}
         mkdir -p target
     else
         # A build is no part of the start, and its time is none of the demo's.
