@@ -482,8 +482,9 @@ const RECONNECTS: f64 = 1_000.0;
 const AWAITED: usize = 3;
 /// Nodes that a new one learns of: enough that some of them answer.
 const INTRODUCED: usize = 16;
-/// As many such streams in a row are not one node with a bad connection.
-const TAKEOVERS: u32 = 4;
+/// As many such streams in a row are not one node with a bad connection, nor a hand-over. Its two
+/// processes take the stream from each other every second, until the new one has its rules and health checks.
+const TAKEOVERS: u32 = 20;
 
 #[cfg(test)]
 #[path = "../tests/followers.rs"]

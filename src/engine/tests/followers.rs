@@ -46,6 +46,15 @@ fn a_copied_machine_is_noticed_and_both_streams_stay() {
 }
 
 #[test]
+fn the_two_processes_of_a_slow_hand_over_are_one_node() {
+    let mut followers = Followers::default();
+    for second in 0..12 {
+        followers.hello(hello("a"), s(second)).unwrap();
+    }
+    assert!(!followers.is_contested(&NodeId::parse("a").unwrap(), s(12)));
+}
+
+#[test]
 fn a_new_node_is_told_of_connected_ones() {
     let mut followers = Followers::default();
     let address = |number: u16| PeerAddr(([10, 0, 0, 1], number).into());
