@@ -29,6 +29,8 @@ use crate::console::failure::Failure;
 const LIFETIME: Duration = Duration::from_secs(60);
 /// How many rules a heartbeat names.
 const MAX_NAMED: usize = 3;
+const MARK_DENIED: &str = "`sync` may not write its own record; it needs a writer's token for its \
+                           --prefix, whose --host must include '*.invalid'";
 const NEXT_STEP: &str = "correct the routes that the log of `sync` names, or give it a token with \
                          their --host, --pool and --port";
 
@@ -60,7 +62,12 @@ impl Refusals {
         writes: &[Write],
         mark: Write,
     ) -> Result<(), Failure> {
-        prefix.client.apply(&[mark], true).await?;
+        match prefix.client.apply(&[mark], true).await {
+            Err(failure) if failure.is_denied() => {
+                return Err(Failure::denied(MARK_DENIED).evidence(failure.reason()));
+            }
+            checked => checked?,
+        };
         let mut parts = vec![writes];
         while let Some(part) = parts.pop() {
             let Some(why) = denial(prefix, part).await? else { continue };

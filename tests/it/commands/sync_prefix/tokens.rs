@@ -40,6 +40,24 @@ fn a_foreign_host_or_pool_stops_no_other_route() {
 }
 
 #[test]
+fn the_log_names_the_host_that_a_token_needs_for_the_records_of_sync() {
+    let cluster = Cluster::start();
+    let token = cluster
+        .file("token", &cluster.ok(&["token", "sync", "--role", "writer", "--host", "*.example"]));
+    let daemon = MockDocker::start(&["web"]);
+    let socket = daemon.directory.path().join(SOCKET).display().to_string();
+    let sync = Process::of(cluster.command(&[
+        "sync",
+        "docker",
+        "--socket",
+        &socket,
+        "--token-file",
+        &token,
+    ]));
+    eventually(TIMEOUT, "the advice", || sync.log().contains("'*.invalid'").then_some(()));
+}
+
+#[test]
 fn sync_waits_for_its_orchestrator_and_reads_a_new_token_of_the_same_cluster() {
     let mut cluster = Cluster::start();
     let token = cluster.file("token", &cluster.ok(&["token", "first", "--role", "writer"]));
