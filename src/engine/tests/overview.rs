@@ -415,3 +415,17 @@ fn steady_traffic_that_ends_is_a_notice_and_a_short_visit_is_nothing() {
         assert_eq!(texts(&traffic, &rules, seconds + 60), expected);
     }
 }
+
+#[test]
+fn the_failures_of_a_tcp_rule_are_connections_without_a_status() {
+    let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+    let tcp = Passthrough { carried: Carried::Tcp, alpn: Vec::new(), proxy_protocol: false };
+    let (_, rule) = rules.values_mut().next().unwrap();
+    Arc::make_mut(rule).filters.push(Filter::Other(Arc::new(tcp)));
+    let node = NodeId::parse("fra1").unwrap();
+    for now in 0..10 {
+        traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), None, at(now));
+    }
+    let texts = texts(&traffic, &rules, 9);
+    assert!(texts[0].starts_with("shop: all connections fail; "), "{texts:?}");
+}
