@@ -5,13 +5,12 @@ use std::cmp::Reverse;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::{CacheRequests, CacheResult, CacheSize};
-use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::Rule;
 use tradewind_routing::cache::settings::CacheFilter;
 
 use super::document::rules::Label;
 use super::document::traffic::{Cache, CacheFigures, CachedRule, Unstored};
-use super::figures::{rate, rounded};
+use super::figures::{rate, rounded_share};
 
 /// Rules that are listed.
 const RULES_MAX: usize = 100;
@@ -71,7 +70,7 @@ pub(super) fn hit_share(requests: &CacheRequests) -> Option<f64> {
 }
 
 fn part(count: u64, requests: &CacheRequests) -> f64 {
-    rounded(share(count, requests.total()).min(1.0), 1e5)
+    rounded_share(count, requests.total())
 }
 
 #[cfg(test)]

@@ -6,10 +6,9 @@ use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare
 use tradewind_engine::traffic::fleet_traffic::STEP;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::StatusClasses;
-use tradewind_model::reports::traffic::share;
 
 use super::document::traffic::{Figures, History, Refusal};
-use super::figures::{rate, rounded};
+use super::figures::{rate, rounded, rounded_share};
 
 /// Reasons that are listed.
 const REASONS_MAX: usize = 50;
@@ -25,7 +24,7 @@ pub(super) fn add_share(figures: &mut Figures, counts: Option<&RefusedShare>) {
 /// The figures of the requests that a site applied to; none if no node has reported any.
 pub(super) fn site_figures(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<Figures> {
     let requests = sums.sites.get(site).filter(|requests| requests.answered > 0)?;
-    let part = |count| rounded(share(count, requests.answered).min(1.0), 1e5);
+    let part = |count| rounded_share(count, requests.answered);
     Some(Figures {
         requests_per_second: Some(rate(requests.answered, seconds)),
         failed_share: Some(part(requests.failed)),

@@ -125,11 +125,10 @@ const captionHeight = (region) => CAPTION.y + LINE * (region.nodeLines?.length ?
 /** Names that do not fit into their region stand in its caption. Of many nodes, only those in trouble do. */
 function nodeLines(region, radius, width) {
   if (hasNames(region, radius) && region.listed.length === region.nodes) return [];
-  return region.listed.flatMap((node) => {
-    const { tone } = styleOf(conditionOf(node));
-    if (isTrouble(tone)) return { node, tone };
-    return region.nodes <= MAX_LISTED_NODES ? { node } : [];
-  }).slice(0, MAX_LISTED_NODES).flatMap((it) => wrapped(visible(it.node.name), width).map((text) => ({ ...it, text })));
+  return region.listed.map((node) => ({ name: node.name, tone: styleOf(conditionOf(node)).tone }))
+    .filter(({ tone }) => isTrouble(tone) || region.nodes <= MAX_LISTED_NODES)
+    .slice(0, MAX_LISTED_NODES)
+    .flatMap(({ name, tone }) => wrapped(visible(name), width).map((text) => ({ text, tone: isTrouble(tone) && tone })));
 }
 
 function hasNames({ listed }, radius) {

@@ -29,7 +29,7 @@ export function shelf(targets, fleet, { width, isRoomy, totalRate }) {
   const listed = (fleet.targets ?? []).filter((target) => (target.region ?? "") === targets.region);
   const hasRows = isRoomy && listed.length === regionHealth(targets).total && listed.length <= MAX_ROWS;
   const shareOf = (some) => some.requestsPerSecond / totalRate || 0;
-  const rows = listed.map((target) => ({ ...target, lines: wrapped(shortUrl(target.url), width - MARK - SHARE) }));
+  const rows = hasRows && listed.map((it) => ({ ...it, lines: wrapped(shortUrl(it.url), width - MARK - SHARE) }));
   const content = hasRows ? rows.map((it, at) => row(it, sumOf(rows.slice(0, at), heightOf), shareOf(it), width))
     : together(targets, shareOf(targets), width, isRoomy);
   return {
