@@ -27,12 +27,12 @@ impl Translator {
     pub fn start(proxy: SocketAddr, certificate: CertificateDer<'static>) -> Translator {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let [http1, http2] = runtime.block_on(async {
-            let endpoint = endpoint(certificate);
+            let config = client_config(certificate);
             let mut addresses = Vec::new();
             for is_http2 in [false, true] {
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
                 addresses.push(listener.local_addr().unwrap());
-                tokio::spawn(accept(listener, endpoint.clone(), proxy, is_http2));
+                tokio::spawn(accept(listener, config.clone(), proxy, is_http2));
             }
             addresses.try_into().unwrap()
         });
@@ -40,7 +40,7 @@ impl Translator {
     }
 }
 
-fn endpoint(certificate: CertificateDer<'static>) -> Endpoint {
+fn client_config(certificate: CertificateDer<'static>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(certificate).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -48,17 +48,16 @@ fn endpoint(certificate: CertificateDer<'static>) -> Endpoint {
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let mut tls = tls.with_no_client_auth();
     tls.alpn_protocols = vec![b"h3".to_vec()];
-    let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-    let tls = QuicClientConfig::try_from(tls).unwrap();
-    endpoint.set_default_client_config(ClientConfig::new(Arc::new(tls)));
-    endpoint
+    ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()))
 }
 
-/// Each connection of a client becomes one to the proxy.
-async fn accept(listener: TcpListener, endpoint: Endpoint, proxy: SocketAddr, is_http2: bool) {
+/// Each connection of a client becomes one to the proxy, with its own UDP socket. A shared socket would
+/// overflow during the flood of one case, and drop the handshakes of others.
+async fn accept(listener: TcpListener, config: ClientConfig, proxy: SocketAddr, is_http2: bool) {
     while let Ok((stream, _)) = listener.accept().await {
         stream.set_nodelay(true).unwrap();
-        let connecting = endpoint.connect(proxy, SERVER_NAME).unwrap();
+        let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+        let connecting = endpoint.connect_with(config.clone(), proxy, SERVER_NAME).unwrap();
         tokio::spawn(async move {
             let connection = connecting.await.expect("a connection over QUIC");
             translate(stream, connection, is_http2).await;

@@ -74,6 +74,8 @@ impl Upload {
             for frame in read(&bytes) {
                 length += 9 + frame.payload.len();
                 self.pass(&frame).await?;
+                // quinn does not yield while it can buffer, so a flood would starve the other cases.
+                tokio::task::coop::consume_budget().await;
             }
             bytes.advance(length);
             if from.read_buf(&mut bytes).await? == 0 {
