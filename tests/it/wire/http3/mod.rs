@@ -70,8 +70,8 @@ async fn translate(stream: TcpStream, connection: Connection, is_http2: bool) {
         streams::translate(stream, &connection).await;
     } else {
         messages::translate(stream, &connection).await;
+        connection.close(NO_ERROR.into(), b"");
     }
-    connection.close(NO_ERROR.into(), b"");
 }
 
 /// A name that the certificate has.

@@ -29,7 +29,7 @@ pub async fn translate(stream: TcpStream, connection: &Connection) {
         }
         io::Result::Ok(())
     };
-    let upload = Upload::new(connection.clone(), back.clone());
+    let mut upload = Upload::new(connection.clone(), back.clone());
     tokio::select! {
         _ = upload.run(from) => {}
         _ = sending => {}
@@ -41,6 +41,8 @@ pub async fn translate(stream: TcpStream, connection: &Connection) {
             let _ = to.write_all(&frame(GOAWAY, 0, 0, &[[0; 4], reason(&error)].concat())).await;
         }
     }
+    // This precedes the drop of `upload`, because quinn finishes a dropped stream as if it were complete.
+    connection.close(NO_ERROR.into(), b"");
 }
 
 /// Frames for the client.
@@ -61,7 +63,7 @@ impl Upload {
         Upload { connection, back, control: None, streams: HashMap::new(), head: None }
     }
 
-    async fn run(mut self, mut from: OwnedReadHalf) -> io::Result<()> {
+    async fn run(&mut self, mut from: OwnedReadHalf) -> io::Result<()> {
         let mut bytes = BytesMut::new();
         while bytes.len() < PREFACE.len() {
             if from.read_buf(&mut bytes).await? == 0 {
