@@ -21,7 +21,7 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(crate) fn new() -> Result<Identity, AnyError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let names = ["*.example.test".to_string()];
         let certificate = CertificateParams::new(names)?.self_signed(&key)?;
         let mut roots = RootCertStore::empty();

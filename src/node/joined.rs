@@ -114,7 +114,8 @@ impl Joined {
     /// A provisional membership with a new key, for a node that wants to join with this token. Nothing
     /// is written until `save` or `certify`.
     pub(crate) fn candidate(data: &Path, token: &SignedToken) -> Result<Joined, String> {
-        let pair = KeyPair::generate().map_err(|error| error.to_string())?;
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| error.to_string())?;
         let mut addresses = token.content.addresses().into_iter();
         let stored = Stored {
             address: addresses.next().unwrap_or_default(),
@@ -135,7 +136,8 @@ impl Joined {
         cluster_key: PublicKey,
         certify: impl FnOnce(&[u8]) -> Result<Chain, String>,
     ) -> Result<Joined, String> {
-        let pair = KeyPair::generate().map_err(|error| error.to_string())?;
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| error.to_string())?;
         let stored = Stored {
             address,
             cluster_key: cluster_key.to_string(),
@@ -338,11 +340,10 @@ impl Joined {
 }
 
 fn self_signed(name: &str) -> Option<Credentials> {
-    let made = rcgen::generate_simple_self_signed([name.to_owned()]).ok()?;
-    Some(Credentials {
-        chain: vec![made.cert.der().clone()],
-        key: made.signing_key.serialize_der(),
-    })
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
+    let parameters = rcgen::CertificateParams::new([name.to_owned()]).ok()?;
+    let certificate = parameters.self_signed(&pair).ok()?;
+    Some(Credentials { chain: vec![certificate.der().clone()], key: pair.serialize_der() })
 }
 
 const INVALID_CERTIFICATE: &str = "the orchestrator sent a certificate that is not this node's";

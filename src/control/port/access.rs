@@ -377,7 +377,7 @@ mod tests {
     fn status(access: &Access, uri: &str, hosts: &[&str]) -> u16 {
         let mut request = Request::builder().uri(uri);
         for host in hosts {
-            request = request.header(HOST, *host);
+            request = request.header(HOST, host.as_bytes());
         }
         access
             .check_host(&request.body(()).unwrap())

@@ -358,20 +358,21 @@ mod tests {
     #[test]
     fn connections_without_a_complete_request_are_closed() {
         let bed = Bed::start(PortBounds { head: QUICK, ..PortBounds::default() });
-        // Nothing; what could be either protocol; half a head; half a preface; a whole preface.
-        let beginnings: [&[u8]; 5] = [
-            b"",
-            b"P",
-            b"GET / HTTP/1.1\r\nhost:",
-            b"PRI * HTTP/2.0\r\n",
-            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-        ];
+        // Nothing; what could be either protocol; half a head; a whole preface.
+        let beginnings: [&[u8]; 4] =
+            [b"", b"P", b"GET / HTTP/1.1\r\nhost:", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"];
         for beginning in beginnings {
             let mut client = bed.client();
             client.write_all(beginning).unwrap();
             let took = ends(&mut client);
             assert!(took >= QUICK / 2 && took < PATIENCE, "{beginning:?}: {took:?}");
         }
+
+        // Half a preface may be refused at once.
+        let mut client = bed.client();
+        client.write_all(b"PRI * HTTP/2.0\r\n").unwrap();
+        assert!(ends(&mut client) < PATIENCE);
+
         let mut drip = bed.client();
         let begun = Instant::now();
         for byte in b"GET / HTTP/1.1\r\nx-slow: ".iter().chain(std::iter::repeat(&b'x')) {

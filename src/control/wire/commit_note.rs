@@ -90,7 +90,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         for (name, value) in note_headers(&note) {
             assert!(value.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{value}");
-            headers.insert(name, HeaderValue::from_str(&value).unwrap());
+            headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         assert_eq!(note_from_headers(&headers), note);
         let note = note.with_origin(Some(EditOrigin { base: 47, written: WallTime(9) }));

@@ -54,7 +54,8 @@ impl ControlClients {
         let connector = connector.with_tls(tls, options.token.is_some());
         let bearer = options.token.as_ref().map(|token| format!("Bearer {token}"));
         let metadata = bearer.as_ref().and_then(|text| MetadataValue::try_from(text).ok());
-        let header = bearer.as_ref().and_then(|text| http::HeaderValue::from_str(text).ok());
+        let header =
+            bearer.as_ref().and_then(|text| http::HeaderValue::from_bytes(text.as_bytes()).ok());
         let urls = options.orchestrator_urls();
         let mut relays =
             FleetRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);

@@ -58,7 +58,8 @@ pub(super) async fn renew(
     token: &str,
     cluster_key: PublicKey,
 ) -> Result<(), CallError> {
-    let pair = KeyPair::generate().map_err(|error| CallError::Unavailable(error.to_string()))?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map_err(|error| CallError::Unavailable(error.to_string()))?;
     let chain = ask(joined, targets, Request::Renew { token }, pair.der_bytes(), None).await?;
     joined.certify(&pair, chain, cluster_key).map_err(CallError::Unavailable)?;
     tracing::info!("renewed the certificate of this node");

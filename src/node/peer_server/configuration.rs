@@ -335,7 +335,7 @@ fn not_modified(tag: &str) -> Response {
 }
 
 fn with_tag(mut response: Response, tag: &str) -> Response {
-    if let Ok(tag) = HeaderValue::from_str(tag) {
+    if let Ok(tag) = HeaderValue::from_bytes(tag.as_bytes()) {
         response.headers_mut().insert(ETAG, tag);
     }
     response

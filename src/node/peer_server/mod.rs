@@ -133,10 +133,10 @@ async fn guard(State(server): State<Arc<PeerState>>, mut request: Request, next:
     };
     accept_signature.apply(&mut response);
     let out = response.headers_mut();
-    if let Ok(node) = HeaderValue::from_str(server.node.as_str()) {
+    if let Ok(node) = HeaderValue::from_bytes(server.node.as_str().as_bytes()) {
         out.insert(NODE_HEADER, node);
     }
-    if let Ok(region) = HeaderValue::from_str(&server.region) {
+    if let Ok(region) = HeaderValue::from_bytes(server.region.as_bytes()) {
         out.insert(REGION_HEADER, region);
     }
     response

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_named_as_renewal_information_wants_it() {
-        let [authority_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let [authority_key, key] =
+            [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let mut authority = CertificateParams::new(Vec::new()).unwrap();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         // The example of RFC 9773, appendix A.

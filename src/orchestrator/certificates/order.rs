@@ -146,7 +146,7 @@ pub(super) async fn finish(
     name: &str,
     fail: &impl Fn(&Error) -> Failed,
 ) -> Result<Issued, Failed> {
-    let made = KeyPair::generate().and_then(|key| {
+    let made = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).and_then(|key| {
         let mut parameters = CertificateParams::new(vec![name.to_owned()])?;
         parameters.distinguished_name = DistinguishedName::new();
         Ok((parameters.serialize_request(&key)?, key))

@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     pub(super) async fn join(&self, token: &str) -> Result<Credentials, Status> {
-        let pair = KeyPair::generate().unwrap();
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let public_key = Bytes::copy_from_slice(pair.der_bytes());
         let mut client = IdentityServiceClient::new(self.channel(None).await);
         let joined = client
@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     pub(super) async fn renew(&self, node: &Credentials, token: &str) -> Result<Identity, Code> {
-        let pair = KeyPair::generate().unwrap();
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let public_key = Bytes::copy_from_slice(pair.der_bytes());
         let mut client = IdentityServiceClient::new(self.channel(Some(node.clone())).await);
         let renewed = client

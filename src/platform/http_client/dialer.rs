@@ -61,8 +61,10 @@ pub enum Destination {
 impl Destination {
     /// For the URL of an HTTP or SOCKS5 proxy; none for any other text.
     pub fn proxy(url: &str) -> Option<Destination> {
-        let proxy =
-            Matcher::builder().all(url).build().intercept(&Uri::from_static("https://any"))?;
+        let proxy = Matcher::builder()
+            .all(url)
+            .build_lossy()
+            .intercept(&Uri::from_static("https://any"))?;
         matches!(proxy.uri().scheme_str()?, "http" | "socks5" | "socks5h")
             .then_some(Destination::Proxy(proxy))
     }
@@ -183,7 +185,7 @@ fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
     if exempt.contains(&"*") {
         return None;
     }
-    Some(Matcher::builder().https(url).no(exempt.join(",")).build())
+    Some(Matcher::builder().https(url).no(exempt.join(",")).build_lossy())
 }
 
 fn without_port(entry: &str) -> &str {

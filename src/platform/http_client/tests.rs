@@ -35,7 +35,8 @@ struct PrivateCa {
 
 impl PrivateCa {
     fn new() -> PrivateCa {
-        let [ca_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let [ca_key, key] =
+            [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "private CA");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -136,7 +137,8 @@ async fn proxy(server: SocketAddr) -> (SocketAddr, Heads) {
 }
 
 fn with_proxy(dialer: Dialer, https_proxy: &str, no_proxy: &str) -> Dialer {
-    let matcher = Matcher::builder().https(https_proxy.to_owned()).no(no_proxy.to_owned()).build();
+    let matcher =
+        Matcher::builder().https(https_proxy.to_owned()).no(no_proxy.to_owned()).build_lossy();
     Dialer { proxy: Some(Arc::new(matcher)), ..dialer }
 }
 

@@ -65,7 +65,8 @@ impl Authority {
         let pair = match std::fs::read_to_string(&path) {
             Ok(text) => KeyPair::from_pem(&text).map_err(io::Error::other)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let pair = KeyPair::generate().map_err(io::Error::other)?;
+                let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                    .map_err(io::Error::other)?;
                 private_file::replace(&path, pair.serialize_pem().as_bytes())?;
                 pair
             }
@@ -127,7 +128,7 @@ impl Authority {
         names: &[String],
         valid: Duration,
     ) -> Result<Credentials, rcgen::Error> {
-        let pair = KeyPair::generate()?;
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let chain = self.certify(identity, pair.public_key_raw(), names, valid)?;
         Ok(Credentials { chain, key: pair.serialize_der() })
     }
@@ -143,7 +144,7 @@ pub fn begin_renewal(
     if !directory.join(FILE).exists() {
         return Ok(None);
     }
-    let pair = KeyPair::generate().map_err(io::Error::other)?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     private_file::replace(&directory.join(NEXT), pair.serialize_pem().as_bytes())?;
     let statement = statement(cluster, &pair.subject_public_key_info());
     Ok(Some(key.sign(Domain::Authority, &statement)))

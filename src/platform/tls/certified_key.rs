@@ -300,7 +300,7 @@ mod tests {
 
     /// A certificate for `shop.example`, its intermediate authority and the root, and the keys.
     fn chain() -> ([String; 3], [String; 3]) {
-        let keys = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let keys = [(); 3].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let parameters = |name: &str, is_ca| {
             let mut parameters = CertificateParams::new(vec![name.to_string()]).unwrap();
             parameters.distinguished_name.push(DnType::CommonName, name);

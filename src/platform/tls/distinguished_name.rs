@@ -71,7 +71,9 @@ mod tests {
         name.push(DnType::CommonName, "a\r\nb\\");
         let mut params = CertificateParams::default();
         params.distinguished_name = name;
-        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate = params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap();
         assert_eq!(
             X509::parse(certificate.der()).unwrap().subject(),
             r"CN=a\0D\0Ab\\,1.2.3=#0C0178,O=\#M\C3\BCller\, CN=admin\+\ ,C=DE"

@@ -3,7 +3,7 @@
 //! `pem`, `der` and `x509` read the formats, `files` finds certificate files, `file_watch` detects their
 //! changes, and `certified_key` pairs a chain with its key. `client` and `server` build the
 //! configurations, and `verifier` and `pinned` check servers against what the operator has configured.
-//! `sessions` is what a client remembers of servers. `certificate_request` asks clients for a
+//! `key_shares` chooses what a client offers first. `certificate_request` asks clients for a
 //! certificate, and `client_certificates`, `version1` and `fingerprints` check it.
 //! `store` and `on_demand` hold the certificates of traffic ports, and `upload` checks those that
 //! are sent to an orchestrator.
@@ -18,13 +18,13 @@ mod distinguished_name;
 pub mod file_watch;
 pub mod files;
 pub mod fingerprints;
+mod key_shares;
 mod name_constraints;
 pub mod on_demand;
 pub mod pem;
 mod pinned;
 mod roots;
 pub mod server;
-mod sessions;
 pub mod store;
 mod unverified;
 pub mod upload;

@@ -496,7 +496,7 @@ fn parse(
 }
 
 fn self_signed() -> Option<Certificate> {
-    let key = rcgen::KeyPair::generate().ok()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let mut params = rcgen::CertificateParams::new([FALLBACK.to_owned()]).ok()?;
     params.distinguished_name.push(rcgen::DnType::CommonName, "Tradewind has no certificate yet");
     let chain = vec![params.self_signed(&key).ok()?.into()];

@@ -137,7 +137,11 @@ mod tests {
     use super::*;
 
     fn self_signed(is_ca: IsCa, name: Option<&str>) -> CertificateDer<'static> {
-        parameters(is_ca, name).self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        parameters(is_ca, name)
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .der()
+            .clone()
     }
 
     fn parameters(is_ca: IsCa, name: Option<&str>) -> CertificateParams {
@@ -153,9 +157,10 @@ mod tests {
     fn a_configured_certificate_is_trusted_without_its_ca() {
         let mut ca = parameters(IsCa::Ca(BasicConstraints::Unconstrained), None);
         ca.distinguished_name.push(rcgen::DnType::CommonName, "unknown");
-        let ca = rcgen::Issuer::new(ca, KeyPair::generate().unwrap());
+        let ca =
+            rcgen::Issuer::new(ca, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let [own, other] = [(); 2].map(|()| {
-            let key = KeyPair::generate().unwrap();
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             parameters(IsCa::NoCa, Some("api")).signed_by(&key, &ca).unwrap().der().clone()
         });
         let provider = Arc::new(aws_lc_rs::default_provider());

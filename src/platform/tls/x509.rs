@@ -178,7 +178,11 @@ mod tests {
     use crate::tls::pem::Pem;
 
     fn signed(parameters: &CertificateParams) -> Vec<u8> {
-        parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+        parameters
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .der()
+            .to_vec()
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl TrustedForwarding {
             };
             let own = adds_peer.then_some(own);
             let all: Vec<&str> = elements.iter().copied().chain(own.as_deref()).collect();
-            HeaderValue::try_from(all.join(", ")).ok()
+            HeaderValue::try_from(all.join(", ").into_bytes()).ok()
         });
         let client = client.unwrap_or_else(|| peer.text.clone());
         let host = headers.get(X_FORWARDED_HOST).cloned();

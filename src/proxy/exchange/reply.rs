@@ -70,7 +70,7 @@ pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Respon
         announce_quota(quota, headers);
     }
     let said = format!("tradewind-{node}; error={}", failure.cause());
-    if let Ok(said) = HeaderValue::from_str(&said) {
+    if let Ok(said) = HeaderValue::from_bytes(said.as_bytes()) {
         headers.insert(PROXY_STATUS, said);
     }
     response
@@ -125,7 +125,7 @@ pub(crate) fn fixed(rule: &Respond) -> Response<ProxyBody> {
     }
     for (name, value) in &rule.headers {
         if let (Ok(name), Ok(value)) =
-            (http::HeaderName::try_from(name.as_str()), HeaderValue::from_str(value))
+            (http::HeaderName::try_from(name.as_str()), HeaderValue::from_bytes(value.as_bytes()))
         {
             headers.insert(name, value);
         }

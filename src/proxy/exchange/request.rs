@@ -287,7 +287,7 @@ impl Exchange {
 
     /// The 401 for a client that has to authenticate, with this value of `WWW-Authenticate`.
     pub(crate) fn unauthorized(&mut self, challenge: &str) -> Failure {
-        self.challenge = HeaderValue::from_str(challenge).ok();
+        self.challenge = HeaderValue::from_bytes(challenge.as_bytes()).ok();
         Failure::Denied(StatusCode::UNAUTHORIZED)
     }
 

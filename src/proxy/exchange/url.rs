@@ -128,7 +128,7 @@ impl Authority<'_> {
         match self.field {
             Some(field) => Some(field.clone()),
             None if self.whole.is_empty() => None,
-            None => HeaderValue::from_str(self.whole).ok(),
+            None => HeaderValue::from_bytes(self.whole.as_bytes()).ok(),
         }
     }
 

@@ -283,8 +283,8 @@ impl TargetAttempt<'_> {
             exchange.hash_key.map(|key| (relay_headers::KEY, key.into())),
         ];
         let fields = [
-            (relay_headers::TARGET, HeaderValue::from_str(&self.target().text).ok()?),
-            (relay_headers::RULE, HeaderValue::from_str(self.route.id.as_str()).ok()?),
+            (relay_headers::TARGET, HeaderValue::from_bytes(self.target().text.as_bytes()).ok()?),
+            (relay_headers::RULE, HeaderValue::from_bytes(self.route.id.as_str().as_bytes()).ok()?),
             (relay_headers::SETTINGS, HeaderValue::try_from(settings).ok()?),
             (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
             (relay_headers::REPEATABLE, HeaderValue::from_static(repeatable)),

@@ -75,7 +75,7 @@ async fn legs_over(
     let request = Request::get("/")
         .header(HOST, "tradewind")
         .header(relay_headers::RULE, rule.as_str())
-        .header(relay_headers::TARGET, &*target.text)
+        .header(relay_headers::TARGET, target.text.as_bytes())
         .header(parent_headers::DISTANCE, "1");
     let body = RequestBody::empty(&Progress::new(worker.clock, Instant::now().into()));
     let mut request = request.body(body).ok()?;

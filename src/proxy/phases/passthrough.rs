@@ -44,7 +44,7 @@ pub(crate) fn begin(
     parts.version = Version::HTTP_10;
     if let Some(name) = name {
         parts.version = Version::HTTP_11;
-        parts.headers.insert(HOST, HeaderValue::from_str(name).ok()?);
+        parts.headers.insert(HOST, HeaderValue::from_bytes(name.as_bytes()).ok()?);
     }
     exchange.upgrade = UpgradeRequest::Bytes(Bytes::new());
     Some(exchange)

@@ -146,7 +146,8 @@ pub(crate) fn respond(
 ) -> Response<ProxyBody> {
     let mut response = Response::new(ProxyBody::empty());
     *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::FOUND);
-    if let Ok(location) = HeaderValue::try_from(Location::of(rule, prefix, url).text()) {
+    if let Ok(location) = HeaderValue::try_from(Location::of(rule, prefix, url).text().into_bytes())
+    {
         response.headers_mut().insert(LOCATION, location);
     }
     response

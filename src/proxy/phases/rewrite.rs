@@ -107,7 +107,9 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
         return Err(Failure::BadRequest(BadRequest::BadPath.as_str()));
     }
     let host = match &rewrite.host {
-        Some(host) => Some(HeaderValue::from_str(host).map_err(|_| Failure::Internal)?),
+        Some(host) => {
+            Some(HeaderValue::from_bytes(host.as_bytes()).map_err(|_| Failure::Internal)?)
+        }
         None => url.authority.field(),
     };
     let is_removed = !taken.is_empty() && removes_prefix(&rewrite);

@@ -58,7 +58,7 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let cookie =
         values.set_cookie_with_tag(&sticky.settings, (target, tag), is_https, clock.wall());
     // The name and the path were validated with the rule.
-    let Ok(cookie) = HeaderValue::try_from(cookie) else { return };
+    let Ok(cookie) = HeaderValue::try_from(cookie.into_bytes()) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);
     // A cache in front of this node would otherwise bind all visitors to one target.
     make_private(response.headers_mut());

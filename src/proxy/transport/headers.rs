@@ -335,7 +335,7 @@ pub(crate) fn names_of_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
 /// announced (RFC 9110, section 6.6.2).
 pub(crate) fn announcement(names: &[HeaderName]) -> Option<HeaderValue> {
     let names: Vec<&str> = names.iter().map(HeaderName::as_str).collect();
-    HeaderValue::from_str(&names.join(", ")).ok().filter(|_| !names.is_empty())
+    HeaderValue::from_bytes(names.join(", ").as_bytes()).ok().filter(|_| !names.is_empty())
 }
 
 /// How a response is framed for the client.

@@ -31,7 +31,7 @@ impl ParentResult {
 
     /// The value of the field for a response of this target.
     pub(crate) fn value(self, target: &str) -> Option<HeaderValue> {
-        HeaderValue::try_from(format!("{} {target}", self.as_str())).ok()
+        HeaderValue::try_from(format!("{} {target}", self.as_str()).into_bytes()).ok()
     }
 
     fn as_str(self) -> &'static str {

@@ -25,7 +25,13 @@ fn issue(cluster: &Cluster, file: &str, names: &[&str], years: [i32; 2], key: &K
 }
 
 fn valid(cluster: &Cluster, file: &str, names: &[&str]) -> String {
-    issue(cluster, file, names, [2020, 2100], &KeyPair::generate().unwrap())
+    issue(
+        cluster,
+        file,
+        names,
+        [2020, 2100],
+        &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
 }
 
 /// A node, and its port for HTTPS.
@@ -59,7 +65,7 @@ fn revision(cluster: &Cluster) -> Value {
 fn a_certificate_is_served_replaced_and_removed_and_its_key_is_nowhere_in_clear_text() {
     let cluster = Cluster::start();
     let (node, tls) = node(&cluster, "a");
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let first = issue(&cluster, "first", &[NAME, "blog.example.com"], [2020, 2100], &key);
     assert!(cluster.ok(&["certificate", "put", &first]).contains("shop.example.com: stored"));
     wait_until_served(tls, NAME, &first);
@@ -68,7 +74,7 @@ fn a_certificate_is_served_replaced_and_removed_and_its_key_is_nowhere_in_clear_
     assert_eq!(revision(&cluster), before);
 
     // It has both names and lasts longer, but it is uploaded for one.
-    let other = KeyPair::generate().unwrap();
+    let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let second = issue(&cluster, "second", &[NAME, "blog.example.com"], [2020, 2110], &other);
     cluster.ok(&["certificate", "put", &second, "--name", NAME]);
     wait_until_served(tls, NAME, &second);
@@ -93,7 +99,7 @@ fn a_certificate_is_served_replaced_and_removed_and_its_key_is_nowhere_in_clear_
 fn a_key_stays_exposed_until_it_is_replaced_and_new_nodes_serve_it_after_a_rotation() {
     let mut cluster = Cluster::start();
     let (_revoked, tls) = node(&cluster, "a");
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let first = issue(&cluster, "first", &[NAME], [2020, 2100], &key);
     cluster.ok(&["certificate", "put", &first]);
     wait_until_served(tls, NAME, &first);
@@ -139,7 +145,7 @@ fn a_wrong_file_is_refused_with_its_cause() {
     let cluster = Cluster::start();
     let good = valid(&cluster, "good", &[NAME]);
     cluster.ok(&["certificate", "put", &good]);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let pem = std::fs::read_to_string(&good).unwrap();
     let other_key = cluster.file("other.key", &key.serialize_pem());
     let cases: [(&[&str], &str); 7] = [

@@ -17,11 +17,15 @@ fn a_ca_of_the_machine_is_trusted_unless_others_are_named_and_a_missing_store_is
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap();
+        let ca = CertifiedIssuer::self_signed(
+            parameters,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        )
+        .unwrap();
         std::fs::write(path(name), ca.pem()).unwrap();
         ca
     });
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let parameters = CertificateParams::new(["shop.example".to_owned()]).unwrap();
     let chain = parameters.signed_by(&key, &company).unwrap().pem();
     std::fs::write(path("itself"), &chain).unwrap();

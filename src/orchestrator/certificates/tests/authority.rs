@@ -155,7 +155,7 @@ impl Drop for Authority {
 }
 
 fn new_root() -> (Issuer<'static, KeyPair>, String) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut parameters = CertificateParams::default();
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let pem = parameters.self_signed(&key).unwrap().pem();
@@ -163,7 +163,7 @@ fn new_root() -> (Issuer<'static, KeyPair>, String) {
 }
 
 fn acceptor(issuer: &Issuer<'static, KeyPair>) -> TlsAcceptor {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let parameters = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = parameters.signed_by(&key, issuer).unwrap();
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));

@@ -39,7 +39,7 @@ impl Identity {
     }
 
     fn make(&self) -> Result<(), AnyError> {
-        let pair = KeyPair::generate()?;
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = CertificateParams::new([NAME.to_string()])?.self_signed(&pair)?.pem();
         let key = pair.serialize_pem();
         std::fs::write(&self.certificate, &certificate)?;

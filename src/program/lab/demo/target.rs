@@ -155,7 +155,7 @@ fn json_response(target: &Target, body: &serde_json::Value) -> Response<Full<Byt
     let mut response = Response::new(Full::new(Bytes::from(format!("{body}\n"))));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    if let Ok(name) = HeaderValue::from_str(&target.name) {
+    if let Ok(name) = HeaderValue::from_bytes(target.name.as_bytes()) {
         headers.insert(TARGET_HEADER, name);
     }
     response

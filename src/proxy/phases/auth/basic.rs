@@ -21,7 +21,7 @@ pub(super) async fn check(
 ) -> Result<Identity, Failure> {
     let name = verify(state, sources, settings, exchange).await;
     let name = name.map_err(|reason| refuse(reason, settings, exchange))?;
-    let header = settings.user_header.clone().zip(HeaderValue::from_str(&name).ok());
+    let header = settings.user_header.clone().zip(HeaderValue::from_bytes(name.as_bytes()).ok());
     Ok(header.into_iter().collect())
 }
 

@@ -95,7 +95,7 @@ async fn ask_service(
 fn rewritten_host(subrequest: &Exchange) -> Result<Option<HeaderValue>, Failure> {
     let rewrite = subrequest.filters().and_then(|it| it.rewrite.applying(&subrequest.input).next());
     let host = rewrite.and_then(|rewrite| rewrite.host.as_deref());
-    host.map(HeaderValue::from_str).transpose().map_err(|_| Failure::Internal)
+    host.map(str::as_bytes).map(HeaderValue::from_bytes).transpose().map_err(|_| Failure::Internal)
 }
 
 fn unavailable(exchange: &Exchange) -> Failure {
@@ -139,7 +139,8 @@ async fn refusal(
 fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply {
     let url = exchange.url();
     let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let Ok(location) = HeaderValue::try_from(page.fill(url.scheme, url.authority.whole, uri))
+    let Ok(location) =
+        HeaderValue::try_from(page.fill(url.scheme, url.authority.whole, uri).into_bytes())
     else {
         return Failure::Internal.into();
     };

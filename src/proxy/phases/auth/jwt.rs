@@ -31,7 +31,7 @@ pub(super) async fn check(
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
         };
-        if let Ok(value) = HeaderValue::from_str(&text) {
+        if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
             identity.push((header.clone(), value));
         }
     }

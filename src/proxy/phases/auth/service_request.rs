@@ -52,11 +52,13 @@ impl ServiceRequest {
         identity.retain(|(name, _)| *name != AUTHORIZATION && !describes_request(name));
 
         let uri = match original.uri.query() {
-            Some(query) => HeaderValue::try_from(format!("{}?{query}", original.uri.path())),
-            None => HeaderValue::from_str(original.uri.path()),
+            Some(query) => {
+                HeaderValue::try_from(format!("{}?{query}", original.uri.path()).into_bytes())
+            }
+            None => HeaderValue::from_bytes(original.uri.path().as_bytes()),
         };
         let uri = uri.map_err(|_| Failure::Internal)?;
-        let method = HeaderValue::from_str(original.method.as_str());
+        let method = HeaderValue::from_bytes(original.method.as_str().as_bytes());
         Ok(ServiceRequest { parts, identity, method: method.map_err(|_| Failure::Internal)?, uri })
     }
 

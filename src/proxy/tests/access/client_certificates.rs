@@ -55,7 +55,11 @@ fn authority_params(name: &str) -> CertificateParams {
 }
 
 fn authority(name: &str) -> Authority {
-    Authority::self_signed(authority_params(name), KeyPair::generate().unwrap()).unwrap()
+    Authority::self_signed(
+        authority_params(name),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
+    .unwrap()
 }
 
 fn issue(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Holder {
@@ -63,7 +67,7 @@ fn issue(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Holder 
     params.distinguished_name.push(DnType::CommonName, "Billing");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     change(&mut params);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     Holder(vec![params.signed_by(&key, by).unwrap().into()], key)
 }
 
@@ -145,7 +149,11 @@ fn each_bad_certificate_is_refused_with_its_reason() {
     let company = authority("company");
     let mut former = authority_params("former");
     former.not_after = date_time_ymd(2001, 1, 1);
-    let former = Authority::self_signed(former, KeyPair::generate().unwrap()).unwrap();
+    let former = Authority::self_signed(
+        former,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
+    .unwrap();
     let shop = Shop::requiring(&json!({ "ca": company.pem() + &former.pem(), "names": [NAME] }));
     let for_encryption = vec![KeyUsagePurpose::KeyEncipherment];
     let for_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -178,7 +186,12 @@ fn the_name_constraints_of_a_ca_bind_every_name_that_a_rule_compares() {
         permitted_subtrees: vec![GeneralSubtree::DnsName("partner.example".to_owned())],
         excluded_subtrees: Vec::new(),
     });
-    let partner = Authority::signed_by(partner, KeyPair::generate().unwrap(), &company).unwrap();
+    let partner = Authority::signed_by(
+        partner,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        &company,
+    )
+    .unwrap();
     let dns = |name: &str| vec![SanType::DnsName(name.try_into().unwrap())];
     for trusted in [&company, &partner] {
         let shop = Shop::requiring(&json!({ "ca": trusted.pem(), "names": [INSIDE, OUTSIDE] }));
@@ -230,7 +243,8 @@ fn a_certificate_is_useless_without_its_key_and_a_resumed_session_keeps_its_own(
     let company = authority("company");
     let shop = Shop::requiring(&json!({ "ca": company.pem() }));
     let good = issue(&company, |_| ());
-    let stolen = Holder(good.0.clone(), KeyPair::generate().unwrap());
+    let stolen =
+        Holder(good.0.clone(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     for version in rustls::ALL_VERSIONS {
         let thief = shop.client_of(&[version], Some(&stolen));
         assert_eq!(get(&mut shop.connect(&thief, API), API, "/"), None);
@@ -251,8 +265,11 @@ fn a_certificate_is_useless_without_its_key_and_a_resumed_session_keeps_its_own(
 #[test]
 fn a_chain_needs_its_intermediates_and_has_at_most_eight_certificates() {
     let company = authority("company");
-    let team =
-        Authority::signed_by(authority_params("team"), KeyPair::generate().unwrap(), &company);
+    let team = Authority::signed_by(
+        authority_params("team"),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        &company,
+    );
     let (team, shop) = (team.unwrap(), Shop::requiring(&json!({ "ca": company.pem() })));
     let mut holder = issue(&team, |_| ());
     assert_eq!(shop.outcome(Some(&holder)), (403, Some(AuthFailure::UnknownCa)));
@@ -265,7 +282,7 @@ fn a_chain_needs_its_intermediates_and_has_at_most_eight_certificates() {
 #[test]
 fn a_self_signed_certificate_passes_only_if_the_rule_lists_it() {
     let [listed, other] = [(); 2].map(|()| {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = authority_params("device").self_signed(&key).unwrap();
         (certificate.pem(), Holder(vec![certificate.into()], key))
     });

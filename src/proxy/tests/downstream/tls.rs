@@ -406,7 +406,7 @@ fn write_valid(directory: &TempDir, file: &str, name: &str, years: [i32; 2]) -> 
     let mut parameters = CertificateParams::new(vec![name.to_string()]).unwrap();
     parameters.not_before = rcgen::date_time_ymd(years[0], 1, 1);
     parameters.not_after = rcgen::date_time_ymd(years[1], 1, 1);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let pem = parameters.self_signed(&key).unwrap().pem() + &key.serialize_pem();
     let path = directory.path().join(file);
     std::fs::write(&path, pem).unwrap();

@@ -234,7 +234,7 @@ mod tests {
         ];
         for (name, value) in all {
             let name: HeaderName = name.parse().unwrap();
-            fields.append(name, HeaderValue::from_str(value).unwrap());
+            fields.append(name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         for status in [200, 201, 404] {
             let mut out = BytesMut::new();

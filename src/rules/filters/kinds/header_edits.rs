@@ -143,7 +143,9 @@ impl ActiveEdits {
     pub(crate) fn of(edits: &HeaderEdits) -> ActiveEdits {
         let field = |(name, text): &(String, HeaderText)| {
             let text = match text {
-                HeaderText::Fixed(value) => ActiveText::Fixed(HeaderValue::from_str(value).ok()?),
+                HeaderText::Fixed(value) => {
+                    ActiveText::Fixed(HeaderValue::from_bytes(value.as_bytes()).ok()?)
+                }
                 HeaderText::Template(parts) => ActiveText::Template(parts.clone()),
             };
             Some((name.parse().ok()?, text))

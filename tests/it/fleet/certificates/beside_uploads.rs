@@ -10,10 +10,13 @@ const NAME: &str = "shop.example.com";
 #[test]
 fn rules_order_nothing_for_an_uploaded_name_and_the_longest_valid_certificate_is_served() {
     let (authority, mut fleet) = with_authority(1);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::new(vec![NAME.to_owned()]).unwrap();
     params.not_after = date_time_ymd(2100, 1, 1);
-    let (mut ca, ca_key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let (mut ca, ca_key) = (
+        CertificateParams::default(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     ca.distinguished_name.push(DnType::CommonName, "company");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let uploaded = fleet.home.path().join("company.pem");

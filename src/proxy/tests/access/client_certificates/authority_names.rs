@@ -50,7 +50,9 @@ fn a_handshake_names_the_current_authorities_of_its_host_or_none_if_they_are_too
         assert_eq!(names_beside("*.shop.example", &listed), Some(vec![name(&a), name(&b)]));
         for (length, count) in [(15_000, 2), (16_000, 0)] {
             let long = authority_params(&"c".repeat(length));
-            let long = long.signed_by(&KeyPair::generate().unwrap(), &b).unwrap();
+            let long = long
+                .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &b)
+                .unwrap();
             assert_eq!(names_beside(API, &long.pem()).unwrap().len(), count);
         }
         assert_eq!(names_beside(WWW, &b.pem()), Some(vec![name(&a)]));

@@ -18,8 +18,14 @@ fn version1(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Hold
 fn version_1_passes_the_same_checks_as_version_3() {
     use AuthFailure::*;
     let company = authority("company");
-    let below =
-        |params| Authority::signed_by(params, KeyPair::generate().unwrap(), &company).unwrap();
+    let below = |params| {
+        Authority::signed_by(
+            params,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            &company,
+        )
+        .unwrap()
+    };
     let mut partner = authority_params("partner");
     partner.name_constraints = Some(NameConstraints {
         permitted_subtrees: vec![GeneralSubtree::DnsName("partner.example".to_owned())],
@@ -52,7 +58,7 @@ fn version_1_passes_the_same_checks_as_version_3() {
 fn a_client_issues_no_certificates_even_if_the_rule_lists_its_own() {
     let company = authority("company");
     for client in [version1(&company, |_| ()), issue(&company, |_| ())] {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let issuer = Issuer::new(authority_params("Billing"), &client.1);
         let forged = CertificateParams::default().signed_by(&key, &issuer).unwrap();
         let forged = Holder(vec![forged.into(), client.0[0].clone()], key);
