@@ -54,6 +54,10 @@ pub(crate) fn send_copies(exchange: &mut Exchange) {
 fn start(route: &ActiveRoute, exchange: &mut Exchange) {
     let input = exchange.input.clone();
     for mirror in route.payload.policy.filters.mirrors.applying(&input) {
+        // The mirror of a site also applies to the rule that gets its copies.
+        if mirror.rule == route.id {
+            continue;
+        }
         if !exchange.worker.rng.borrow_mut().random_bool(mirror.share) {
             continue;
         }

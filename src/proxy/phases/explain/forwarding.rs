@@ -112,7 +112,10 @@ pub(super) fn mirrors(request: &Routed<'_>, trace: &mut Trace) {
             continue;
         }
         let mut step = request.described(filter.source);
-        if request.node.is_some() && mirror::receiver(request.routes, filter.does).is_none() {
+        if filter.does.rule == request.route.id {
+            "copies nothing: a rule never mirrors to itself".clone_into(&mut step.text);
+        } else if request.node.is_some() && mirror::receiver(request.routes, filter.does).is_none()
+        {
             step.text = format!("copies nothing: no rule {} forwards requests", filter.does.rule);
         }
         trace.steps.push(step);

@@ -132,3 +132,20 @@ fn a_share_of_the_requests_is_copied_without_their_bodies() {
     (0..100).for_each(|_| drop(bed.get()));
     assert!((20..80).contains(&count(&bed, "no_rule")));
 }
+
+#[test]
+fn a_rule_never_mirrors_to_itself() {
+    let origin = Origin::start(echo);
+    let mut bed = bed(&origin, json!({}), origin.address);
+    let copy = json!({
+        "match": { "hosts": ["a"] },
+        "filters": [{ "mirror": { "rule": "copy" } }],
+        "targets": [format!("http://{}", origin.address)],
+    });
+    assert!(bed.put("copy", rule(&copy)).is_empty());
+    for path in ["/first", "/second"] {
+        assert_eq!(status(&post(&bed, path, "order")), 200);
+        assert!(origin.next().1.contains(path));
+    }
+    assert!(!bed.shown().contains("tradewind_mirrored_requests_total{"));
+}
