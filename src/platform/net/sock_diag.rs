@@ -19,6 +19,22 @@ pub(super) enum Waiting {
 
 /// What the connection between these addresses waits for.
 pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting> {
+    let reply = ask(local, peer)?;
+    let count = reply[TIMER_AT + 1];
+    Ok(match reply[TIMER_AT] {
+        RETRANSMISSION_TIMER => Waiting::Acknowledgement(count),
+        ZERO_WINDOW_TIMER => Waiting::Window(count),
+        _ => Waiting::Nothing,
+    })
+}
+
+/// The bytes of that connection that are unsent or unacknowledged. A FIN counts as one.
+pub(super) fn send_queue(local: SocketAddr, peer: SocketAddr) -> io::Result<u32> {
+    let [.., a, b, c, d] = ask(local, peer)?;
+    Ok(u32::from_ne_bytes([a, b, c, d]))
+}
+
+fn ask(local: SocketAddr, peer: SocketAddr) -> io::Result<[u8; REPLY_BYTES]> {
     let kernel = net::socket_with(
         AddressFamily::NETLINK,
         SocketType::DGRAM,
@@ -26,18 +42,13 @@ pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting
         Some(netlink::SOCK_DIAG),
     )?;
     net::send(&kernel, &request(local, peer), SendFlags::DONTWAIT)?;
-    // The kernel answers during the call above: `nlmsghdr`, and the beginning of `inet_diag_msg`.
-    let mut reply = [0; 20];
+    // The kernel answers during the call above.
+    let mut reply = [0; REPLY_BYTES];
     net::recv(&kernel, &mut reply, RecvFlags::DONTWAIT)?;
-    let [.., timer, count] = reply;
     if reply[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
         return Err(io::ErrorKind::NotFound.into());
     }
-    Ok(match timer {
-        RETRANSMISSION_TIMER => Waiting::Acknowledgement(count),
-        ZERO_WINDOW_TIMER => Waiting::Window(count),
-        _ => Waiting::Nothing,
-    })
+    Ok(reply)
 }
 
 /// `nlmsghdr` and `inet_diag_req_v2` for one connection.
@@ -67,6 +78,10 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
 }
 
 const REQUEST_BYTES: u32 = 72;
+/// `nlmsghdr`, and `inet_diag_msg` up to the end of `idiag_wqueue`.
+const REPLY_BYTES: usize = 80;
+/// The position of `idiag_timer`, which `idiag_retrans` follows.
+const TIMER_AT: usize = 18;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;

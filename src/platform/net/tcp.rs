@@ -64,6 +64,18 @@ pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
     }
 }
 
+/// The bytes that the kernel has yet to deliver to the peer; 0 if it does not say.
+pub fn undelivered(socket: &TcpStream) -> u32 {
+    let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return 0 };
+    sock_diag::send_queue(local, peer).unwrap_or(0)
+}
+
+/// Whether the kernel has ended the connection, such as after keep-alive probes that met a reset or
+/// no answer. Reading does not show that once the peer has sent its FIN.
+pub fn has_ended(socket: &TcpStream) -> bool {
+    socket.peer_addr().is_err()
+}
+
 fn waiting(socket: &TcpStream) -> Option<Waiting> {
     sock_diag::waiting(socket.local_addr().ok()?, socket.peer_addr().ok()?).ok()
 }
@@ -83,9 +95,9 @@ pub(crate) fn limit_unsent(socket: impl AsFd) {
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES);
 }
 
-/// Undoes `limit_unsent`, which makes a spliced download take half as much CPU time again.
-pub fn unlimit_unsent(socket: &TcpStream) {
-    let _ = SockRef::from(socket).set_tcp_notsent_lowat(0);
+/// Raises the limit of `limit_unsent` to so many bytes.
+pub fn allow_unsent(socket: &TcpStream, bytes: u32) {
+    let _ = SockRef::from(socket).set_tcp_notsent_lowat(bytes);
 }
 
 const UNSENT_BYTES: u32 = 128 << 10;

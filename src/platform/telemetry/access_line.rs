@@ -187,7 +187,7 @@ pub(super) fn write(
         Some(overhead) => json_text::millis(overhead, line),
         None => line.extend_from_slice(b"null"),
     }
-    line.extend_from_slice(match record.outcome.is_complete() {
+    line.extend_from_slice(match record.outcome.is_complete() && !record.is_cut_off {
         true => b",\"complete\":true}\n".as_slice(),
         false => b",\"complete\":false}\n",
     });

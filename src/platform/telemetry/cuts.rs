@@ -27,6 +27,7 @@ words! {
         HandshakeQueue = "handshake_queue",
         Overloaded = "overloaded",
         Memory = "memory",
+        HalfClosed = "half_closed",
         Buffering = "buffering",
         DrainTimeout = "drain_timeout",
     }
@@ -61,6 +62,7 @@ impl Cut {
             }
             Cut::Overloaded => "refused a request at --max-requests or --max-memory",
             Cut::Memory => "ended the longest-stalled transfer to stay within --max-memory",
+            Cut::HalfClosed => "ended a silent, half-closed connection to make room for a new one",
             Cut::Buffering => "stopped buffering a request body at an eighth of --max-memory",
             Cut::DrainTimeout => "ended a connection that was still in use at --drain-timeout",
         }

@@ -68,6 +68,8 @@ pub struct RequestRecord {
     pub replica: Option<std::net::IpAddr>,
     /// Whether its line is written. People who watch the requests see it in any case.
     pub is_logged: bool,
+    /// Whether a tunnel has ended before it had delivered all its bytes.
+    pub is_cut_off: bool,
 }
 
 /// How a request ended.
@@ -141,6 +143,7 @@ impl RequestRecord {
             hedge: None,
             replica: None,
             is_logged: true,
+            is_cut_off: false,
         }
     }
 

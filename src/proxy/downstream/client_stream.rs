@@ -134,6 +134,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
 }
 
 impl<T: TunnelEnd> TunnelEnd for ClientStream<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
     fn plain_socket(&self) -> Option<&TcpStream> {
         self.inner.plain_socket().filter(|_| self.unread.is_empty())
     }

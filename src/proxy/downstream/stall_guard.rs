@@ -14,11 +14,15 @@ use super::pause_watch::PauseWatch;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
+use crate::transport::splice::pipe::PIPE_BYTES;
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::transport::stall::Stall;
 
-/// Within this time, even a client that reads 2 kB a second makes room in a whole send buffer.
+/// Within this time, even a client that reads 2 kB a second makes room for another pipe.
 const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
+/// Leaves room for a whole pipe while a client keeps up. Sending each pipe in several parts costs half
+/// as much CPU time again.
+const SPLICED_UNSENT_BYTES: u32 = PIPE_BYTES as u32 * 3 / 2;
 
 /// What a client reads from.
 pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {
@@ -106,6 +110,10 @@ impl<T: ClientIo> StallGuard<T> {
 }
 
 impl<T: ClientIo> TunnelEnd for StallGuard<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.socket()
+    }
+
     fn plain_socket(&self) -> Option<&TcpStream> {
         self.inner.socket()
     }
@@ -119,7 +127,7 @@ impl<T: ClientIo> TunnelEnd for StallGuard<T> {
             && self.activity.allowed_pause() >= LONG_PAUSE
             && let Some(socket) = self.inner.socket()
         {
-            tcp::unlimit_unsent(socket);
+            tcp::allow_unsent(socket, SPLICED_UNSENT_BYTES);
         }
         self.check_write(cx, sent)
     }
@@ -201,9 +209,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_spliced_tunnel_fills_the_send_buffer_only_if_its_client_may_pause_for_long() {
+    async fn a_spliced_tunnel_gets_a_larger_send_buffer_only_if_its_client_may_pause_for_long() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        for (seconds, limit) in [(3_600, 0), (300, 4_096)] {
+        for (seconds, limit) in [(3_600, SPLICED_UNSENT_BYTES), (300, 4_096)] {
             let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             SockRef::from(&socket).set_tcp_notsent_lowat(4_096).unwrap();
             let mut guard = StallGuard::new(socket, Rc::new(Activity::new()));

@@ -39,6 +39,7 @@ use crate::routes::active::{ActiveRoute, RouteTraffic};
 use crate::transport::activity::Activity;
 use crate::transport::body::{BodyError, Progress};
 use crate::transport::failure::Failure;
+use crate::transport::half_closed::Limit;
 use crate::transport::headers::REQUEST_ID;
 use crate::upstream::relays::Relay;
 
@@ -310,7 +311,8 @@ impl RequestRecorder {
     pub(crate) fn enter_limit(&self) -> Result<(), Failure> {
         let Some(route) = self.route.get().map(|route| &route.payload) else { return Ok(()) };
         for (entered, (most, in_flight)) in route.limits().enumerate() {
-            if in_flight.fetch_add(1, Relaxed) >= most {
+            let is_full = in_flight.fetch_add(1, Relaxed) >= most;
+            if is_full && !self.worker.shedding.half_closed.end_one(Limit::of_rule(in_flight)) {
                 // A refused request takes no place, also while its body is read.
                 let taken = route.limits().take(entered + 1);
                 taken.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
@@ -319,6 +321,17 @@ impl RequestRecorder {
         }
         self.limited.set(true);
         Ok(())
+    }
+
+    /// The limits of which this request takes a place.
+    pub(crate) fn limits(&self) -> Vec<Limit> {
+        let mut limits = vec![Limit::Node];
+        if self.limited.get()
+            && let Some(route) = self.route.get()
+        {
+            limits.extend(route.payload.limits().map(|(_, in_flight)| Limit::of_rule(in_flight)));
+        }
+        limits
     }
 
     /// Undoes `enter_limit`, if that has succeeded.

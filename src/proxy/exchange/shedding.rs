@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tradewind_platform::telemetry::gauge::Gauge;
 
 use crate::transport::buffers::Buffers;
+use crate::transport::half_closed::{HalfClosed, Limit};
 use crate::transport::stalls::Stalls;
 
 /// Why a node refuses requests, and what its traffic threads share besides.
@@ -24,6 +25,8 @@ pub struct Shedding {
     pub(crate) buffers: Arc<Buffers>,
     /// What ends first when memory is short.
     pub stalls: Arc<Stalls>,
+    /// What ends first when the node is full.
+    pub(crate) half_closed: Arc<HalfClosed>,
     /// Whether a successor has the ports, and needs most of the memory.
     pub is_handed_over: AtomicBool,
 }
@@ -36,6 +39,7 @@ impl Shedding {
             memory_is_short: AtomicBool::new(false),
             room: Arc::default(),
             stalls: Arc::default(),
+            half_closed: Arc::default(),
             is_handed_over: AtomicBool::new(false),
             buffers: Arc::new(buffers),
         }
@@ -46,9 +50,17 @@ impl Shedding {
         self.memory_is_short.swap(short, Relaxed) != short
     }
 
-    /// Whether a request is refused; `under_way` counts it already.
+    /// Whether a request is refused; `under_way` counts it already. It may take the place of a
+    /// half-closed tunnel instead.
     pub(crate) fn refuses(&self, under_way: &Gauge) -> bool {
-        under_way.exceeds(self.most_requests) || self.memory_is_short.load(Relaxed)
+        let memory_is_short = self.memory_is_short.load(Relaxed);
+        if !memory_is_short && !under_way.exceeds(self.most_requests) {
+            return false;
+        }
+
+        // A request may need much more memory than a silent tunnel frees.
+        let has_made_room = self.half_closed.end_one(Limit::Node);
+        memory_is_short || !has_made_room
     }
 }
 

@@ -10,4 +10,5 @@ pub(crate) mod proxy_protocol;
 pub mod quic;
 mod reactor;
 mod relay_probes;
+mod room;
 pub mod threads;

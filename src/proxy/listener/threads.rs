@@ -47,6 +47,7 @@ use crate::listener::quic::endpoint;
 use crate::listener::quic::endpoint::{EndpointSettings, ThreadSockets};
 use crate::listener::quic::sockets::{Http3Sockets, RunningSockets};
 use crate::listener::reactor::{PreparedThread, Reactor};
+use crate::listener::room;
 use crate::phases::acme::Challenges;
 use crate::phases::alt_svc::AltSvc;
 use crate::phases::auth::state::AuthState;
@@ -281,7 +282,7 @@ fn run(
                 continue;
             };
             let acceptor = Acceptor { port: Rc::new(port.clone()), listener };
-            let accept = accept(acceptor, pipeline.clone(), connections.clone(), phase.clone());
+            let accept = accept(acceptor, pipeline.clone(), phase.clone());
             tasks.push(tokio::task::spawn_local(accept));
         }
         let mut endpoints = Vec::new();
@@ -289,7 +290,7 @@ fn run(
             match opened {
                 Ok(endpoint) => {
                     let served = (endpoint.clone(), pipeline.clone());
-                    let accept = settings.accept(served, connections.clone(), phase.clone());
+                    let accept = settings.accept(served, phase.clone());
                     tasks.push(tokio::task::spawn_local(accept));
                     endpoints.push(endpoint);
                 }
@@ -323,7 +324,7 @@ pub(crate) fn pipeline(
     let own = format!("tradewind-{}", config.node);
     // A node name that is no header value is left out.
     let via = |version: &str, without_name: &'static str| {
-        HeaderValue::from_str(&format!("{version} {own}"))
+        HeaderValue::from_bytes(format!("{version} {own}").as_bytes())
             .unwrap_or(HeaderValue::from_static(without_name))
     };
     let tally = config.metrics.tally();
@@ -337,7 +338,8 @@ pub(crate) fn pipeline(
             via("2.0", "2.0 tradewind"),
             via("3.0", "3.0 tradewind"),
         ],
-        own: HeaderValue::from_str(&own).unwrap_or(HeaderValue::from_static("tradewind")),
+        own: HeaderValue::from_bytes(own.as_bytes())
+            .unwrap_or(HeaderValue::from_static("tradewind")),
         routes: config.routes.clone(),
         readiness: config.routes.load().readiness.clone(),
         pool: pool(config, tally.clone()),
@@ -392,22 +394,15 @@ struct Acceptor {
     port: Rc<Port>,
 }
 
-async fn accept(
-    acceptor: Acceptor,
-    pipeline: Rc<Pipeline>,
-    connections: Arc<Semaphore>,
-    phase: watch::Receiver<Phase>,
-) {
+async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiver<Phase>) {
     let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
     while let Some(accepted) = grace.next(acceptor.listener.accept()).await {
         match accepted {
             Ok((stream, peer)) => {
                 let scarce = stream.as_raw_fd() >= pipeline.worker.bounds.descriptors;
-                let has_descriptor = !scarce || pipeline.worker.pool.close_idle();
                 // Beyond the limit a connection is closed at once, so that its client does not
                 // hang.
-                let permit = connections.clone().try_acquire_owned().ok();
-                let Some(permit) = permit.filter(|_| has_descriptor) else {
+                let Some(permit) = room::admit(&pipeline.worker, scarce).await else {
                     note_refusal(&pipeline.worker, Cut::MaxConnections);
                     continue;
                 };

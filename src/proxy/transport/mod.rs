@@ -9,6 +9,7 @@ pub(crate) mod cuts;
 pub(crate) mod exchange_error;
 pub mod failure;
 pub(crate) mod flow_control;
+pub(crate) mod half_closed;
 pub(crate) mod handshake_queue;
 pub(crate) mod header_presence;
 pub(crate) mod headers;

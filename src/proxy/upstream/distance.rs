@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
 use crate::upstream::stream::Stream;
@@ -60,6 +61,10 @@ impl<T> Delayed<T> {
 }
 
 impl<T: Stream> Stream for Delayed<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
     fn reset_on_drop(&mut self) {
         self.inner.reset_on_drop();
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 
 use crate::transport::node_identity::NodePeer;
 use crate::upstream::stream::Stream;
@@ -40,6 +41,10 @@ impl<T: Unpin> RelayStream<T> {
 }
 
 impl<T: Stream> Stream for RelayStream<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
     fn reset_on_drop(&mut self) {
         self.inner.reset_on_drop();
     }

@@ -129,6 +129,10 @@ impl Watched {
 }
 
 impl TunnelEnd for Watched {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
     fn plain_socket(&self) -> Option<&TcpStream> {
         self.inner.socket().filter(|_| !self.is_dead)
     }
@@ -150,6 +154,10 @@ impl TunnelEnd for Watched {
 }
 
 impl Stream for Watched {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
     fn reset_on_drop(&mut self) {
         self.inner.reset_on_drop();
     }

@@ -16,6 +16,11 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
         None
     }
 
+    /// The socket below all layers, such as TLS. It is only for asking the kernel.
+    fn carrier(&self) -> Option<&TcpStream> {
+        None
+    }
+
     /// The socket, if the stream passes bytes to and from it as they are.
     fn socket(&self) -> Option<&TcpStream> {
         None
@@ -23,6 +28,10 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
 }
 
 impl Stream for TcpStream {
+    fn carrier(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+
     fn reset_on_drop(&mut self) {
         // If this fails the connection is closed as usual.
         let _ = self.set_zero_linger();
@@ -38,6 +47,10 @@ impl Stream for TcpStream {
 }
 
 impl<T: Stream> Stream for TlsStream<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.get_ref().0.carrier()
+    }
+
     fn reset_on_drop(&mut self) {
         self.get_mut().0.reset_on_drop();
     }
@@ -48,6 +61,10 @@ impl<T: Stream> Stream for TlsStream<T> {
 }
 
 impl<T: Stream + ?Sized> Stream for Box<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        (**self).carrier()
+    }
+
     fn reset_on_drop(&mut self) {
         (**self).reset_on_drop();
     }

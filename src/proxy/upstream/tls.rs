@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tradewind_model::lock::Locked;
@@ -150,6 +151,10 @@ impl<T: Stream> ClosingTls<T> {
 }
 
 impl<T: Stream> Stream for ClosingTls<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.stream.carrier()
+    }
+
     fn reset_on_drop(&mut self) {
         self.is_reset = true;
         self.stream.reset_on_drop();

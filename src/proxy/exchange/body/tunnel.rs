@@ -1,13 +1,14 @@
 //! A tunnel: a connection that stopped being HTTP carries bytes both ways until one side is done or
 //! nothing moves. A silent tunnel holds no buffer. Which requests become one: `upgrade`.
 
+mod silence;
+
 use std::cell::{Cell, RefCell};
 use std::future::{Future, pending, poll_fn};
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::yield_now;
@@ -17,12 +18,12 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_record::Outcome;
 use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
+use self::silence::{SilenceWatch, Silent};
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::outcome;
 use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
-use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::{Failed, SharedEnd, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
@@ -55,6 +56,18 @@ struct Running<'t> {
     is_broken: Cell<bool>,
 }
 
+/// The sides that get a reset when a tunnel has ended, so that they do not take a part for the whole.
+#[derive(Clone, Copy)]
+struct Resets {
+    client: bool,
+    target: bool,
+}
+
+impl Resets {
+    const NONE: Resets = Resets { client: false, target: false };
+    const BOTH: Resets = Resets { client: true, target: true };
+}
+
 #[derive(Default)]
 struct Direction {
     is_writing: Cell<bool>,
@@ -79,18 +92,20 @@ impl Tunnel {
     }
 
     /// Carries bytes until the end; `early` was read behind the client's request already. Returns whether
-    /// both sides closed in order.
+    /// the client's connection is to be closed in order.
     pub(crate) async fn carry(
         mut self,
         client: &mut dyn TunnelEnd,
         early: impl Into<Bytes>,
     ) -> bool {
-        let is_in_order = self.run(client, early.into(), pending()).await;
-        if !is_in_order && self.carried.is_some() {
+        let resets = self.run(client, early.into(), pending()).await;
+        if resets.client && self.carried.is_some() {
             self.open.give_up_on_answer();
+        }
+        if resets.target && self.carried.is_some() {
             self.reset_on_drop();
         }
-        is_in_order
+        !resets.client
     }
 
     /// Carries bytes over a stream, until the client resets it at the latest. Where one side breaks
@@ -101,18 +116,17 @@ impl Tunnel {
         mut client: impl TunnelEnd,
         reset: impl Future<Output = ()>,
     ) {
-        if !self.run(&mut client, Bytes::new(), reset).await {
+        if self.run(&mut client, Bytes::new(), reset).await.target {
             self.reset_on_drop();
         }
     }
 
-    /// Returns whether both sides closed in order.
     async fn run(
         &mut self,
         client: &mut dyn TunnelEnd,
         early: Bytes,
         reset: impl Future<Output = ()>,
-    ) -> bool {
+    ) -> Resets {
         let behind_head = std::mem::take(&mut self.target.1);
         let running = Running {
             carried: self.carried,
@@ -126,6 +140,7 @@ impl Tunnel {
             down: Direction::default(),
             is_broken: Cell::new(false),
         };
+
         let (client, target) = (SharedEnd::new(client), SharedEnd::new(&mut *self.target.0));
         let both = async {
             tokio::try_join!(
@@ -133,23 +148,27 @@ impl Tunnel {
                 running.download(behind_head, &target, &client)
             )
         };
-        let Running { up, down, stall, moved, .. } = &running;
+        let Running { up, down, stall, .. } = &running;
         let given_up = async {
             reset.await;
             if down.has_ended.get() {
                 pending().await
             }
         };
+        let mut silence = SilenceWatch::new(&running, &client, &target, &self.timeouts);
+
         // The later branches need no waker for what the first one changes, because they are polled after it.
-        tokio::select! {
+        let resets = tokio::select! {
             biased;
-            both = both => both.is_ok() && !running.is_broken.get(),
-            () = given_up => false,
-            () = poll_fn(|cx| if up.is_writing.get() { stall.poll(cx) } else { Poll::Pending }) => false,
-            () = silence(moved, &down.is_writing, &self.timeouts) => false,
-            // A reset would discard what the client has not read of a complete answer.
-            () = running.half_closed_silence() => down.has_ended.get(),
+            both = both => if both.is_ok() && !running.is_broken.get() { Resets::NONE } else { Resets::BOTH },
+            () = given_up => Resets::BOTH,
+            () = poll_fn(|cx| if up.is_writing.get() { stall.poll(cx) } else { Poll::Pending }) => Resets::BOTH,
+            silent = poll_fn(|cx| silence.poll(cx)) => running.end_silent(silent, &client, &target),
+        };
+        if up.is_writing.get() || down.is_writing.get() {
+            self.recorder.cut_off();
         }
+        resets
     }
 
     /// Closes the connection to the target without an orderly end.
@@ -244,14 +263,17 @@ impl Running<'_> {
         self.recorder.connection_decided(outcome);
     }
 
-    /// Returns when one side of a TCP connection has ended, and the other has long been silent.
-    async fn half_closed_silence(&self) {
-        let is_tcp = self.carried.is_some_and(Carried::is_tcp);
-        let has_ended = || self.up.has_ended.get() || self.down.has_ended.get();
-        poll_fn(|_| if is_tcp && has_ended() { Poll::Ready(()) } else { Poll::Pending }).await;
-        self.moved.set(Instant::now());
-        let timeouts = BodyTimeouts { idle: HALF_CLOSED_TIMEOUT, until: None };
-        silence(&self.moved, &self.down.is_writing, &timeouts).await;
+    /// A side to which everything was sent is closed in order, because a reset would discard what it has
+    /// not read yet.
+    fn end_silent(&self, why: Silent, client: &SharedEnd<'_>, target: &SharedEnd<'_>) -> Resets {
+        if why == Silent::Displaced || client.undelivered() > 0 || target.undelivered() > 0 {
+            self.recorder.cut_off();
+        }
+        Resets { client: !self.down.has_ended.get(), target: !self.up.has_ended.get() }
+    }
+
+    fn is_half_closed(&self) -> bool {
+        self.up.has_ended.get() || self.down.has_ended.get()
     }
 }
 
@@ -266,17 +288,3 @@ fn is_orderly_end(copied: Result<(), Failed>, may_omit_close_notify: bool) -> bo
         Ok(()) => true,
     }
 }
-
-/// Returns when nothing has moved for too long, or when all of it has taken too long.
-async fn silence(moved: &Cell<Instant>, waits_for_client: &Cell<bool>, timeouts: &BodyTimeouts) {
-    let deadline = || timeouts.deadline(moved.get());
-    let mut timer = Timer::new(deadline());
-    // The guard of the client's connection decides how long it may take to read.
-    let deadline =
-        || if waits_for_client.get() { timeouts.deadline(Instant::now()) } else { deadline() };
-    poll_fn(|cx| timer.poll_passed(deadline, cx)).await;
-    timeouts.expire();
-}
-
-/// A peer that has closed its socket looks like one that has only stopped sending.
-const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);

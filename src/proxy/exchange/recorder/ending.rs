@@ -45,6 +45,11 @@ impl RequestRecorder {
         }
     }
 
+    /// A tunnel ends before it has delivered all its bytes.
+    pub(crate) fn cut_off(&self) {
+        self.record.borrow_mut().is_cut_off = true;
+    }
+
     /// Counts a connection that is passed through as open, unless another node does.
     pub(crate) fn open_tunnel(&self) -> Option<Arc<TunnelBytes>> {
         let route = self.route.get()?;

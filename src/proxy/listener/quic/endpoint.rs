@@ -15,7 +15,7 @@ use quinn::{
 };
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tradewind_platform::tls::server;
 use tradewind_platform::tls::server::Port;
@@ -27,6 +27,7 @@ use crate::downstream::http3::connection;
 use crate::downstream::http3::response_stream::WINDOW;
 use crate::exchange::bounds::Bounds;
 use crate::listener::handshake::note_refusal;
+use crate::listener::room;
 use crate::pipeline::Pipeline;
 use crate::transport::cuts::Cut;
 use crate::transport::http3::codes;
@@ -100,7 +101,6 @@ impl EndpointSettings {
     pub(crate) async fn accept(
         self: Arc<Self>,
         (endpoint, pipeline): (Endpoint, Rc<Pipeline>),
-        connections: Arc<Semaphore>,
         phase: watch::Receiver<Phase>,
     ) {
         let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
@@ -111,7 +111,7 @@ impl EndpointSettings {
                 let _ = incoming.retry();
                 continue;
             }
-            let Ok(permit) = connections.clone().try_acquire_owned() else {
+            let Some(permit) = room::admit(&pipeline.worker, false).await else {
                 note_refusal(&pipeline.worker, Cut::MaxConnections);
                 incoming.refuse();
                 continue;

@@ -4,6 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
@@ -301,4 +302,71 @@ fn a_whole_port_asks_for_a_client_certificate_with_and_without_a_server_name() {
         connection.complete_io(&mut stream).unwrap();
         assert_eq!(node.record().auth_failure, Some(AuthFailure::NoCertificate));
     }
+}
+
+#[test]
+fn a_slow_reader_gets_all_that_was_sent_before_a_half_close_and_can_answer() {
+    const PART: usize = 4 << 10;
+    const PARTS: usize = 100;
+    let node = Node::start(false, |data, _| data["timeouts"] = json!({ "idle": "2s" }));
+    socket2::SockRef::from(&node.target).set_recv_buffer_size(PART).unwrap();
+    let (mut client, mut server) = node.establish();
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            client.write_all(&[7; PART * PARTS]).unwrap();
+            client.shutdown(Shutdown::Write).unwrap();
+        });
+        // The pauses are the workload: together they last longer than the timeout.
+        for _ in 0..PARTS {
+            server.read_exact(&mut [0; PART]).unwrap();
+            std::thread::sleep(Duration::from_millis(40));
+        }
+    });
+    server.write_all(b"stored").unwrap();
+    drop(server);
+    assert_eq!(read_all(&mut client), "stored");
+    assert!(!node.record().is_cut_off);
+}
+
+#[test]
+fn a_reader_that_pauses_beyond_the_timeout_is_logged_and_still_gets_a_complete_upload() {
+    let node = Node::start(false, |data, _| data["timeouts"] = json!({ "idle": "1s" }));
+    socket2::SockRef::from(&node.target).set_recv_buffer_size(2 << 10).unwrap();
+    let (mut client, mut server) = node.establish();
+    client.write_all(&[b'x'; 12_000]).unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+
+    assert!(node.record().is_cut_off);
+    assert_eq!(read_all(&mut server).len(), 12_000);
+    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[test]
+fn a_half_closed_connection_ends_when_its_peer_is_gone() {
+    let node = Node::start(false, |_, _| ());
+    let (client, mut server) = node.establish();
+    client.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(read_all(&mut server), "");
+    // A keep-alive probe gets the same answer once the client's kernel has forgotten the socket.
+    reset(client);
+    assert!(!node.record().is_cut_off);
+}
+
+#[test]
+fn a_full_node_ends_a_half_closed_connection_and_no_other() {
+    let node = Node::start(false, |_, setup| setup.bounds.connections = 2);
+    let (mut client, mut server) = node.establish();
+    let (_forgetful, closing) = node.establish();
+    closing.shutdown(Shutdown::Write).unwrap();
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.accept().write_all(b"welcome").unwrap());
+        eventually("a new client gets in", || {
+            read_all(&mut node.bed.client_at("ssh")) == "welcome"
+        });
+    });
+    assert!(node.bed.shown().contains("\"half_closed\"} 1"));
+    client.write_all(b"still here\n").unwrap();
+    assert_eq!(read_until(&mut server, "\n").unwrap(), "still here\n");
 }

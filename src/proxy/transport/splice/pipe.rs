@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
 /// Bytes that a pipe holds at the most. The kernel's default of 64 KiB takes a tenth more CPU time.
-pub(super) const PIPE_BYTES: usize = 256 << 10;
+pub(crate) const PIPE_BYTES: usize = 256 << 10;
 /// The smallest rest of a body that is spliced: 32 KiB cost as much to splice as to copy.
 pub(crate) const MIN_SPLICED_BYTES: u64 = 48 << 10;
 /// How long no pipe is opened after the system has refused one.

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
 use tokio_util::io::poll_read_buf;
+use tradewind_platform::net::tcp;
 
 use crate::transport::splice::pipe::{Pipe, Pipes};
 
@@ -26,6 +27,9 @@ const BULK_BYTES: usize = 16 << 10;
 
 /// One end of a tunnel.
 pub(crate) trait TunnelEnd: AsyncRead + AsyncWrite + Unpin {
+    /// The socket below all layers, such as TLS. None for a stream within a connection.
+    fn carrier(&self) -> Option<&TcpStream>;
+
     /// The socket, if its next bytes are those of the tunnel.
     fn plain_socket(&self) -> Option<&TcpStream> {
         None
@@ -44,7 +48,11 @@ pub(crate) trait TunnelEnd: AsyncRead + AsyncWrite + Unpin {
     }
 }
 
-impl<T: TunnelEnd> TunnelEnd for Box<TlsStream<T>> {}
+impl<T: TunnelEnd> TunnelEnd for Box<TlsStream<T>> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.get_ref().0.carrier()
+    }
+}
 
 /// An end that the two directions share.
 pub(crate) struct SharedEnd<'e>(RefCell<&'e mut dyn TunnelEnd>);
@@ -119,6 +127,16 @@ impl<'e> SharedEnd<'e> {
     /// Reads a few bytes, or none at the end.
     pub(crate) async fn read(&self) -> io::Result<Bytes> {
         poll_fn(|cx| self.poll_read(MIN_READ_BYTES, cx)).await
+    }
+
+    /// The bytes that were written to this end, and that its peer has not acknowledged yet.
+    pub(crate) fn undelivered(&self) -> u32 {
+        self.0.borrow().carrier().map_or(0, tcp::undelivered)
+    }
+
+    /// Whether the kernel has found that the peer is gone.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.0.borrow().carrier().is_some_and(tcp::has_ended)
     }
 
     /// Closes the sending direction.

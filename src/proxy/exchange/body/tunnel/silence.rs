@@ -1,0 +1,149 @@
+//! Decides when a tunnel in which nothing moves has to end.
+//!
+//! The node writes megabytes ahead of a slow reader. So once it has nothing to do, it asks the kernel, and
+//! bytes that still leave a socket count as movement.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Running;
+use crate::transport::body::BodyTimeouts;
+use crate::transport::cuts::{self, Cut};
+use crate::transport::half_closed::Listed;
+use crate::transport::reused_timer::Timer;
+use crate::transport::splice::tunnel::SharedEnd;
+
+/// The kernel is asked so often within `timeouts.idle`.
+const CHECKS_PER_TIMEOUT: u32 = 8;
+/// The intervals for a half-closed tunnel, which grow with its silence. Most are closed before the first.
+const MIN_HALF_CLOSED_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_HALF_CLOSED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a tunnel ends before both sides have closed it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Silent {
+    /// `timeouts.idle` or `timeouts.total` has expired.
+    Expired,
+    /// The side that has stopped sending no longer answers keep-alive probes, and its bytes have arrived.
+    PeerGone,
+    /// It is half-closed, and a new client needs its place.
+    Displaced,
+}
+
+pub(super) struct SilenceWatch<'w, 't, 'e> {
+    running: &'w Running<'t>,
+    client: &'w SharedEnd<'e>,
+    target: &'w SharedEnd<'e>,
+    timeouts: &'w BodyTimeouts,
+    timer: Timer,
+    was_half_closed: bool,
+    /// The last movement. The fields below describe the time since then.
+    since: Instant,
+    /// The undelivered bytes of both sockets at the last check.
+    undelivered: Option<u32>,
+    listed: Option<Box<Listed>>,
+}
+
+impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
+    pub(super) fn new(
+        running: &'w Running<'t>,
+        client: &'w SharedEnd<'e>,
+        target: &'w SharedEnd<'e>,
+        timeouts: &'w BodyTimeouts,
+    ) -> Self {
+        let since = running.moved.get();
+        let first_check = timeouts.deadline(since).min(since + timeouts.idle / CHECKS_PER_TIMEOUT);
+        SilenceWatch {
+            running,
+            client,
+            target,
+            timeouts,
+            timer: Timer::new(first_check),
+            was_half_closed: false,
+            since,
+            undelivered: None,
+            listed: None,
+        }
+    }
+
+    /// Ready when the tunnel has to end. Call it whenever the two directions have been polled.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Silent> {
+        if self.running.moved.get() > self.since {
+            self.since = self.running.moved.get();
+            self.undelivered = None;
+            self.listed = None;
+        }
+        if !self.was_half_closed && self.running.is_half_closed() {
+            self.was_half_closed = true;
+            self.timer.reset(self.next_check(self.since));
+        }
+
+        loop {
+            if self.listed.as_ref().is_some_and(|listed| listed.poll_ended(cx).is_ready()) {
+                cuts::note(Cut::HalfClosed);
+                return Poll::Ready(Silent::Displaced);
+            }
+            ready!(Pin::new(&mut self.timer).poll(cx));
+
+            // A busy tunnel is not worth a question to the kernel.
+            let now = Instant::now();
+            let first_check = self.next_check(self.since);
+            if now < first_check {
+                self.timer.reset(first_check);
+                continue;
+            }
+            if let Some(why) = self.check(now) {
+                return Poll::Ready(why);
+            }
+            self.timer.reset(self.next_check(now));
+        }
+    }
+
+    #[cold]
+    fn check(&mut self, now: Instant) -> Option<Silent> {
+        let Running { up, down, recorder, .. } = self.running;
+        let undelivered = match self.undelivered {
+            Some(0) => 0,
+            _ => self.client.undelivered().saturating_add(self.target.undelivered()),
+        };
+        let has_delivered = self.undelivered.is_some_and(|before| before != undelivered);
+        self.undelivered = Some(undelivered);
+
+        // The guard of the client's connection decides how long a write to it may take.
+        if has_delivered || down.is_writing.get() {
+            self.since = now;
+        }
+        if self.timeouts.deadline(self.since) <= now {
+            self.timeouts.expire();
+            return Some(Silent::Expired);
+        }
+
+        let has_bytes = undelivered > 0 || up.is_writing.get() || down.is_writing.get();
+        if has_bytes || !self.was_half_closed {
+            return None;
+        }
+        let closed_side = if up.has_ended.get() { self.client } else { self.target };
+        if closed_side.is_gone() {
+            return Some(Silent::PeerGone);
+        }
+        if self.listed.is_none() {
+            let half_closed = &recorder.worker.shedding.half_closed;
+            self.listed = Some(Box::new(half_closed.list(self.since, recorder.limits())));
+        }
+        None
+    }
+
+    /// The time of the check that follows a check or a movement at `last`.
+    fn next_check(&self, last: Instant) -> Instant {
+        let mut interval = self.timeouts.idle / CHECKS_PER_TIMEOUT;
+        if self.was_half_closed {
+            let silence = last - self.since;
+            interval =
+                interval.min(silence.clamp(MIN_HALF_CLOSED_INTERVAL, MAX_HALF_CLOSED_INTERVAL));
+        }
+        self.timeouts.deadline(self.since).min(last + interval)
+    }
+}

@@ -1,0 +1,135 @@
+//! The tunnels of a node that one side has closed and that are silent. They end first when a limit is
+//! reached, because many of them only wait for a peer that has forgotten its socket.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tradewind_model::lock::Locked;
+
+/// `maxInFlight` protects a target, which may be working on its answer for so long.
+const MIN_SILENCE_AT_RULE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(crate) struct HalfClosed(Mutex<Lists>);
+
+/// A limit of which a tunnel takes one place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Limit {
+    /// The connections, requests, descriptors and memory of the node.
+    Node,
+    /// The `maxInFlight` of a rule or site, by the address of its counter.
+    Rule(usize),
+}
+
+/// Since when a tunnel has been silent, and a random number.
+type Key = (Instant, u64);
+
+#[derive(Debug, Default)]
+struct Lists {
+    /// Removing an entry ends its tunnel.
+    tunnels: BTreeMap<Key, (Waker, Vec<Limit>)>,
+    by_limit: BTreeMap<Limit, BTreeSet<Key>>,
+}
+
+/// The entry of one tunnel, until it is dropped.
+pub(crate) struct Listed {
+    all: Arc<HalfClosed>,
+    key: Key,
+}
+
+impl Limit {
+    pub(crate) fn of_rule(in_flight: &AtomicU32) -> Limit {
+        Limit::Rule(std::ptr::from_ref(in_flight).addr())
+    }
+}
+
+impl HalfClosed {
+    pub(crate) fn list(self: &Arc<Self>, silent_since: Instant, limits: Vec<Limit>) -> Listed {
+        let key = (silent_since, rand::random());
+        let mut lists = self.0.locked();
+        for limit in &limits {
+            lists.by_limit.entry(*limit).or_default().insert(key);
+        }
+        lists.tunnels.insert(key, (Waker::noop().clone(), limits));
+        Listed { all: self.clone(), key }
+    }
+
+    /// Ends the tunnel that has been silent the longest, and returns whether there was one. Its place is
+    /// free as soon as its task has run.
+    #[cold]
+    pub(crate) fn end_one(&self, limit: Limit) -> bool {
+        let mut lists = self.0.locked();
+        let Some(&key @ (silent_since, _)) = lists.by_limit.get(&limit).and_then(BTreeSet::first)
+        else {
+            return false;
+        };
+        if limit != Limit::Node && silent_since.elapsed() < MIN_SILENCE_AT_RULE {
+            return false;
+        }
+
+        if let Some(task) = lists.remove(key) {
+            task.wake();
+        }
+        true
+    }
+}
+
+impl Lists {
+    fn remove(&mut self, key: Key) -> Option<Waker> {
+        let (task, limits) = self.tunnels.remove(&key)?;
+        for limit in limits {
+            let keys = self.by_limit.entry(limit).or_default();
+            keys.remove(&key);
+            if keys.is_empty() {
+                self.by_limit.remove(&limit);
+            }
+        }
+        Some(task)
+    }
+}
+
+impl Listed {
+    /// Ready once the place of the tunnel is needed.
+    pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut lists = self.all.0.locked();
+        let Some((task, _)) = lists.tunnels.get_mut(&self.key) else { return Poll::Ready(()) };
+        task.clone_from(cx.waker());
+        Poll::Pending
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.all.0.locked().remove(self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_rule_ends_only_its_own_tunnels_and_only_after_a_minute() {
+        let all = Arc::<HalfClosed>::default();
+        let has_ended =
+            |it: &Listed| it.poll_ended(&mut Context::from_waker(Waker::noop())).is_ready();
+        let oldest = all.list(Instant::now(), vec![Limit::Node]);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        let limited = all.list(Instant::now(), vec![Limit::Node, Limit::Rule(1)]);
+        let young = all.list(Instant::now(), vec![Limit::Node]);
+        assert!(!all.end_one(Limit::Rule(1)));
+
+        tokio::time::advance(MIN_SILENCE_AT_RULE).await;
+        assert!(!all.end_one(Limit::Rule(2)));
+        assert!(all.end_one(Limit::Rule(1)));
+        assert_eq!([&oldest, &limited, &young].map(has_ended), [false, true, false]);
+        assert!(all.end_one(Limit::Node));
+        assert_eq!([&oldest, &young].map(has_ended), [true, false]);
+        drop(young);
+        assert!(!all.end_one(Limit::Node));
+    }
+}
