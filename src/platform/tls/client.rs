@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::aws_lc_rs;
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
@@ -98,10 +99,11 @@ pub(crate) fn config_with(
     key_exchange: KeyExchange,
 ) -> Result<ClientConfig, rustls::Error> {
     let mut provider = aws_lc_rs::default_provider();
-    if key_exchange == KeyExchange::Classic {
-        use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519};
-        provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
-    }
+    // The default order of rustls prefers P-384, which is much slower than X25519.
+    provider.kx_groups = match key_exchange {
+        KeyExchange::PostQuantum => vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
+        KeyExchange::Classic => vec![X25519, SECP256R1, SECP384R1],
+    };
     let provider = Arc::new(provider);
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let verifying = |roots, authorities| -> Result<_, rustls::Error> {

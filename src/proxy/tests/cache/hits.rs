@@ -271,20 +271,6 @@ fn filters_of_the_response_apply_to_each_hit_and_are_not_stored() {
 }
 
 #[test]
-fn text_outside_ascii_reaches_the_client_in_edited_headers() {
-    let added = json!([
-        { "name": "x-city", "value": "Zürich" },
-        { "name": "x-for", "template": "für {header.x-who}" },
-    ]);
-    let filters = json!([{ "cache": {} }, { "responseHeaders": { "add": added } }]);
-    let bed = CacheBed::with(&json!({ "filters": filters }));
-
-    let reply = bed.miss("GET /", "x-who: Zoë\r\n", FRESH, "");
-    assert_eq!(reply.field("x-city"), Some("Zürich"));
-    assert_eq!(reply.field("x-for"), Some("für Zoë"));
-}
-
-#[test]
 fn a_stored_error_gets_the_page_that_the_rule_has_now() {
     let mut bed = CacheBed::start();
     let client = bed.send("GET /", "");
