@@ -29,6 +29,9 @@ pub struct Bounds {
     pub rest: Duration,
     /// How long a client may read nothing of what is sent to it, unless its rule allows more.
     pub stalled: Duration,
+    /// How long a half-closed tunnel may be silent before a new client can take its place. Its target may
+    /// be working on the answer.
+    pub half_closed: Duration,
     /// From the first moment of a connection to the end of its TLS handshake.
     pub handshake: Duration,
     /// How long a client may go on sending after its response, so that it reads that before the
@@ -67,6 +70,7 @@ impl Default for Bounds {
             head: KEEP_ALIVE,
             head_transfer: Duration::from_secs(15),
             rest: Duration::from_millis(250),
+            half_closed: Duration::from_secs(60),
             stalled: Duration::from_secs(60),
             handshake: Duration::from_secs(10),
             lingering: Duration::from_secs(30),

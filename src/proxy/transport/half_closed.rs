@@ -5,13 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use tokio::time::Instant;
 use tradewind_model::lock::Locked;
-
-/// `maxInFlight` protects a target, which may be working on its answer for so long.
-const MIN_SILENCE_AT_RULE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct HalfClosed(Mutex<Lists>);
@@ -25,7 +21,7 @@ pub(crate) enum Limit {
     Rule(usize),
 }
 
-/// Since when a tunnel has been silent, and a random number.
+/// Until when a tunnel keeps its place, and a random number.
 type Key = (Instant, u64);
 
 #[derive(Debug, Default)]
@@ -48,8 +44,8 @@ impl Limit {
 }
 
 impl HalfClosed {
-    pub(crate) fn list(self: &Arc<Self>, silent_since: Instant, limits: Vec<Limit>) -> Listed {
-        let key = (silent_since, rand::random());
+    pub(crate) fn list(self: &Arc<Self>, kept_until: Instant, limits: Vec<Limit>) -> Listed {
+        let key = (kept_until, rand::random());
         let mut lists = self.0.locked();
         for limit in &limits {
             lists.by_limit.entry(*limit).or_default().insert(key);
@@ -58,16 +54,16 @@ impl HalfClosed {
         Listed { all: self.clone(), key }
     }
 
-    /// Ends the tunnel that has been silent the longest, and returns whether there was one. Its place is
-    /// free as soon as its task has run.
+    /// Ends the tunnel that has been silent the longest, if that is long enough, and returns whether it
+    /// did. Its place is free as soon as its task has run.
     #[cold]
     pub(crate) fn end_one(&self, limit: Limit) -> bool {
         let mut lists = self.0.locked();
-        let Some(&key @ (silent_since, _)) = lists.by_limit.get(&limit).and_then(BTreeSet::first)
+        let Some(&key @ (kept_until, _)) = lists.by_limit.get(&limit).and_then(BTreeSet::first)
         else {
             return false;
         };
-        if limit != Limit::Node && silent_since.elapsed() < MIN_SILENCE_AT_RULE {
+        if Instant::now() < kept_until {
             return false;
         }
 
@@ -110,20 +106,25 @@ impl Drop for Listed {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
+    const MINUTE: Duration = Duration::from_secs(60);
+
     #[tokio::test(start_paused = true)]
-    async fn a_full_rule_ends_only_its_own_tunnels_and_only_after_a_minute() {
+    async fn a_limit_ends_only_its_own_tunnels_and_only_after_their_time() {
         let all = Arc::<HalfClosed>::default();
         let has_ended =
             |it: &Listed| it.poll_ended(&mut Context::from_waker(Waker::noop())).is_ready();
-        let oldest = all.list(Instant::now(), vec![Limit::Node]);
+        let oldest = all.list(Instant::now() + MINUTE, vec![Limit::Node]);
         tokio::time::advance(Duration::from_secs(1)).await;
-        let limited = all.list(Instant::now(), vec![Limit::Node, Limit::Rule(1)]);
-        let young = all.list(Instant::now(), vec![Limit::Node]);
+        let limited = all.list(Instant::now() + MINUTE, vec![Limit::Node, Limit::Rule(1)]);
+        let young = all.list(Instant::now() + MINUTE, vec![Limit::Node]);
         assert!(!all.end_one(Limit::Rule(1)));
 
-        tokio::time::advance(MIN_SILENCE_AT_RULE).await;
+        assert!(!all.end_one(Limit::Node));
+        tokio::time::advance(MINUTE).await;
         assert!(!all.end_one(Limit::Rule(2)));
         assert!(all.end_one(Limit::Rule(1)));
         assert_eq!([&oldest, &limited, &young].map(has_ended), [false, true, false]);

@@ -355,7 +355,10 @@ fn a_half_closed_connection_ends_when_its_peer_is_gone() {
 
 #[test]
 fn a_full_node_ends_a_half_closed_connection_and_no_other() {
-    let node = Node::start(false, |_, setup| setup.bounds.connections = 2);
+    let node = Node::start(false, |_, setup| {
+        setup.bounds.connections = 2;
+        setup.bounds.half_closed = Duration::ZERO;
+    });
     let (mut client, mut server) = node.establish();
     let (_forgetful, closing) = node.establish();
     closing.shutdown(Shutdown::Write).unwrap();

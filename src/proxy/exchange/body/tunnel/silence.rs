@@ -131,7 +131,8 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
         }
         if self.listed.is_none() {
             let half_closed = &recorder.worker.shedding.half_closed;
-            self.listed = Some(Box::new(half_closed.list(self.since, recorder.limits())));
+            let kept_until = self.since + recorder.worker.bounds.half_closed;
+            self.listed = Some(Box::new(half_closed.list(kept_until, recorder.limits())));
         }
         None
     }
