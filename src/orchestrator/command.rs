@@ -14,13 +14,14 @@ use tradewind_model::protocol::follow::{Hello, Settled};
 
 use super::etcd::log::News;
 use super::expressions::TooLarge;
+use crate::host_claim::HostClaim;
 use crate::indexes::formats::UnknownField;
 use crate::indexes::ports::PortError;
 
 /// What the driver is asked for.
 pub(crate) enum Command {
-    /// A write.
-    Write(Write, oneshot::Sender<Result<Answer, DriverError>>),
+    /// A write, with the claim of its author if that is limited to hosts.
+    Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<Answer, DriverError>>),
     /// Overrides from a node; no answer behind a fence.
     HandIn(Vec<Override>, oneshot::Sender<Vec<Settled>>),
     /// A node said hello; with what is to be remembered, if that is new. Whatever its head says
@@ -83,6 +84,9 @@ pub(crate) enum DriverError {
     /// The write was refused; nothing was touched.
     #[error("{0}")]
     Write(WriteError),
+    /// The author may not write for these hosts; nothing was touched.
+    #[error("{0}")]
+    Forbidden(String),
     /// The store failed: whether the write is stored is not known.
     #[error("whether this was written is not known: the store failed: {0}")]
     Unknown(String),
@@ -116,7 +120,7 @@ impl Command {
     /// Answers the sender of the command, if it still waits.
     pub(crate) fn answer(self, reply: Reply) {
         match (self, reply) {
-            (Command::Write(_, to), Reply::Write(answer)) => drop(to.send(answer)),
+            (Command::Write(_, _, to), Reply::Write(answer)) => drop(to.send(answer)),
             (Command::HandIn(_, to), Reply::HandIn(settled)) => drop(to.send(settled)),
             (Command::Forget(_, to), Reply::Forget(forgetting)) => drop(to.send(forgetting)),
             (Command::Discard(_, _, to), Reply::Discard(discarded)) => drop(to.send(discarded)),
@@ -141,7 +145,7 @@ impl Command {
     /// Whether its caller has gone, and takes it for failed: nothing may come of it later.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
-            Command::Write(_, to) => to.is_closed(),
+            Command::Write(_, _, to) => to.is_closed(),
             Command::Forget(_, to) => to.is_closed(),
             Command::Discard(_, _, to) => to.is_closed(),
             Command::Recover(_, _, to) => to.is_closed(),

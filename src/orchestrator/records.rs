@@ -17,6 +17,7 @@ use tradewind_rules::wire::rollout_proto::versions;
 
 use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
+use super::indexes::joining::JoiningIndex;
 use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
 use super::indexes::passthrough::PassthroughIndex;
@@ -47,6 +48,7 @@ pub(crate) struct Records {
     pub(crate) protection: ProtectionIndex,
     pub(crate) passthrough: PassthroughIndex,
     pub(crate) ports: PortIndex,
+    pub(crate) joining: JoiningIndex,
     pub(crate) readiness: ReadinessIndex,
     pub(crate) sites: SitesIndex,
     pub(crate) search: SearchIndex,
@@ -81,6 +83,7 @@ impl Records {
             protection: ProtectionIndex::default(),
             passthrough: PassthroughIndex::default(),
             ports: PortIndex::default(),
+            joining: JoiningIndex::default(),
             readiness: ReadinessIndex::default(),
             pools: PoolIndex::default(),
             sites: SitesIndex::default(),
@@ -117,7 +120,7 @@ impl Records {
 
     /// Commits one write through the driver.
     pub(crate) async fn write(&self, write: Write) -> Result<Answer, DriverError> {
-        self.ask(|reply| Command::Write(write, reply)).await?
+        self.ask(|reply| Command::Write(write, None, reply)).await?
     }
 
     /// Why the store takes no writes now, if so.

@@ -63,6 +63,7 @@ use super::store::node_table::StoredNodes;
 use super::store::recent_changes::RecentChanges;
 use super::store::{Held, Opened};
 use super::view::{Published, View};
+use crate::rules_by_host::RulesByHost;
 
 /// How to run an orchestrator.
 #[derive(Clone)]
@@ -217,7 +218,8 @@ impl Orchestrator {
             let (runtime, commands) = (Handle::current(), shared.records.commands.clone());
             Sharing::new(log, shared.cluster.keys.key.public(), place, runtime, commands)
         });
-        let driver = Driver::spawn(shared.clone(), State::new(commits), sharing, tick, receiver)
+        let state = State::with_index(commits, shared.records.view().hosts.clone());
+        let driver = Driver::spawn(shared.clone(), state, sharing, tick, receiver)
             .map_err(OrchestratorError::Runtime)?;
         let is_of_former_key =
             commits_end < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
@@ -328,7 +330,8 @@ fn share(
     let times = (identity::issue_time(commits.ledger()), clock.wall());
     let open = |at: &str| OwnIdentity::open(directories, (at, grpc_addr), &keys, times);
     let own = advertised.as_deref().map(open).transpose()?;
-    let published = Arc::new(Published::new(View::new(&commits)));
+    let published =
+        Arc::new(Published::new(View::new(&commits, &RulesByHost::of(commits.ledger()))));
     let verifier = Verifier {
         cluster,
         trust: commits.trust().clone(),

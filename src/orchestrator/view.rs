@@ -22,9 +22,12 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 
+use crate::rules_by_host::RulesByHost;
+
 /// One state of the orchestrator.
 pub(crate) struct View {
     pub(crate) ledger: Ledger,
+    pub(crate) hosts: RulesByHost,
     pub(crate) fence: Option<Fence>,
     pub(crate) beacon: Option<Arc<BeaconFrame>>,
     /// Heads whose content is in the ledger.
@@ -72,9 +75,10 @@ impl View {
         self.ledger.record(id).map(|record| record.created)
     }
 
-    pub(crate) fn new(commits: &Commits) -> View {
+    pub(crate) fn new(commits: &Commits, hosts: &RulesByHost) -> View {
         View {
             ledger: commits.ledger().clone(),
+            hosts: hosts.clone(),
             fence: commits.fence().cloned(),
             beacon: None,
             known: commits.known().clone(),
@@ -86,13 +90,18 @@ impl View {
     }
 
     /// The view after this one. Gives the bytes of the frame that leads there, if any.
-    pub(crate) fn advance(&self, commits: &Commits, beacon: Option<Beacon>) -> (View, usize) {
+    pub(crate) fn advance(
+        &self,
+        commits: &Commits,
+        hosts: &RulesByHost,
+        beacon: Option<Beacon>,
+    ) -> (View, usize) {
         let beacon = beacon.map(|beacon| Arc::new(BeaconFrame::new(beacon)));
         let mut next = View {
             beacon: beacon.or_else(|| self.beacon.clone()),
             frames: self.frames.clone(),
             frame_bytes: self.frame_bytes,
-            ..View::new(commits)
+            ..View::new(commits, hosts)
         };
         let from = self.ledger.position();
         if next.ledger.position() == from {

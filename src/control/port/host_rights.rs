@@ -3,7 +3,7 @@
 //! A prefix of rule ids alone protects nobody: a rule with another id can take the traffic of any host.
 //! So a token either lists its hosts, or has those that no rule beyond its prefixes names. Orchestrators
 //! and nodes decide with the same functions, each from the rules that it has. These functions may read
-//! all rules: call them where blocking is allowed.
+//! all rules that they get: call them where blocking is allowed.
 //!
 //! A rule that adds to a pool gets its traffic, and one that uses a pool reaches its targets. So a token
 //! with any limit needs the pool for both. It also needs each named port of its rules. Mirrored requests
@@ -12,10 +12,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::host_expression::matches_any;
-use tradewind_platform::identity::hosts::{covers, overlap};
+use tradewind_platform::identity::hosts::covers;
 use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::pools::{is_pool, named_pools};
@@ -100,21 +101,33 @@ pub fn refuse_hosts(
     rules: impl Iterator<Item = (RuleId, Bytes)>,
 ) -> Option<String> {
     let unlisted = hosts.iter().filter(|host| !identity.lists_host(host));
-    let unlisted: Vec<HostPattern> = unlisted.cloned().collect();
+    let unlisted: BTreeSet<&HostPattern> = unlisted.collect();
     if identity.has_all_hosts() || unlisted.is_empty() {
         return None;
     }
     if !identity.has_unclaimed_hosts() {
         return Some(format!("{identity} may {action} for {} only", scope(identity)));
     }
+
     let (own, foreign): (Vec<_>, Vec<_>) =
         rules.partition(|(id, _)| identity.may_write(id.as_str()));
     let own = own.iter().flat_map(|(_, data)| NamedHosts::of_versions(data));
-    let own: Vec<HostPattern> = own.flat_map(|named| named.patterns).collect();
-    let mut new = unlisted.clone();
-    new.retain(|host| !own.iter().any(|own| covers(own, host)));
-    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &unlisted, &own, &new))?;
+    let own: BTreeSet<HostPattern> = own.flat_map(|named| named.patterns).collect();
+    let own = indexed(&own);
+
+    let new = unlisted.iter().copied().filter(|host| own.including(Some(host)).is_empty());
+    let new: Vec<HostPattern> = new.cloned().collect();
+    let wanted = indexed(unlisted);
+    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &wanted, &own, &new))?;
     Some(format!("{identity} may not {action} for hosts of {id}: a token with --host allows that"))
+}
+
+fn indexed<'a>(patterns: impl IntoIterator<Item = &'a HostPattern>) -> HostIndex<&'a HostPattern> {
+    let mut index = HostIndex::default();
+    for pattern in patterns {
+        index.insert(Some(pattern), pattern);
+    }
+    index
 }
 
 /// Whether the hosts of an existing rule allow a token to change it. A token that lists no hosts owns
@@ -139,16 +152,18 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
 /// expression such as `www[.].+` is often for the whole fleet, and takes no host from those who have it.
 fn names_any(
     data: &Bytes,
-    hosts: &[HostPattern],
-    own: &[HostPattern],
+    hosts: &HostIndex<&HostPattern>,
+    own: &HostIndex<&HostPattern>,
     new: &[HostPattern],
 ) -> bool {
     NamedHosts::of_versions(data).iter().any(|rule| {
         let is_route = !rule.is_site && !rule.takes_precedence;
         let claims = |named: &HostPattern, host: &HostPattern| {
-            overlap(named, host) && !own.iter().any(|own| keeps(own, host, named, is_route))
+            !own.including(Some(host)).iter().any(|own| keeps(own, host, named, is_route))
         };
-        rule.patterns.iter().any(|named| hosts.iter().any(|host| claims(named, host)))
+        rule.patterns
+            .iter()
+            .any(|named| hosts.overlapping(Some(named)).iter().any(|host| claims(named, host)))
             || !new.is_empty()
                 && rule.expressions.iter().any(|expression| matches_any(expression, new))
     })

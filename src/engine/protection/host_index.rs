@@ -36,10 +36,8 @@ impl<T: Clone> HostIndex<T> {
     /// The values of the patterns that include all hosts of this one, also of the same pattern.
     pub fn including(&self, pattern: Option<&HostPattern>) -> Vec<T> {
         let key = key(pattern);
-        let wildcards = key.match_indices('.').map(|(at, _)| at + 1);
-        let mut ends: Vec<usize> = [0].into_iter().chain(wildcards).chain([key.len()]).collect();
-        ends.dedup();
-        ends.into_iter().filter_map(|end| self.by_key.get(&key[..end])).flatten().cloned().collect()
+        let found = including_keys(&key).into_iter().filter_map(|wider| self.by_key.get(wider));
+        found.flatten().cloned().collect()
     }
 
     /// The values of the patterns that have a host in common with this one.
@@ -60,7 +58,16 @@ impl<T: Clone> HostIndex<T> {
     }
 }
 
-fn key(pattern: Option<&HostPattern>) -> String {
+/// The keys of the patterns that include all hosts of this key, from the widest to the key itself.
+pub fn including_keys(key: &str) -> Vec<&str> {
+    let wildcards = key.match_indices('.').map(|(at, _)| &key[..=at]);
+    let mut keys: Vec<&str> = [""].into_iter().chain(wildcards).chain([key]).collect();
+    keys.dedup();
+    keys
+}
+
+/// The key of a pattern.
+pub fn key(pattern: Option<&HostPattern>) -> String {
     let reversed = |name: &str| name.rsplit('.').collect::<Vec<_>>().join(".");
     match pattern {
         None => String::new(),

@@ -18,7 +18,7 @@ use crate::fleet::problem::{Finding, named};
 
 /// The first rule format whose nodes answer 503 for protection that they reject, and apply the
 /// protection of all sites of a host.
-const FAILS_CLOSED: u32 = 2;
+pub const FAILS_CLOSED: u32 = 2;
 /// The first rule format with `match.ports`.
 const NAMED_PORTS: u32 = 17;
 
@@ -190,7 +190,18 @@ fn classes<'f>(followers: impl Iterator<Item = &'f Follower>) -> Vec<Vec<&'f Fol
 
 /// The protection that is not in force at one node.
 fn gaps<'a>(rules: &[&'a Held], follower: &Follower) -> Vec<Gap<'a>> {
-    let (node, rejected) = (&follower.hello, rejected(follower));
+    gaps_at(rules, &follower.hello, &rejected(follower))
+}
+
+/// The protecting sites that a node below `FAILS_CLOSED` ignores, because their hosts have an older site.
+pub fn ignored_sites<'a>(rules: &[&'a Held], node: &Hello) -> Vec<&'a Held> {
+    let gaps = gaps_at(rules, node, &BTreeSet::new()).into_iter();
+    gaps.filter(|(_, _, cause)| matches!(cause, Cause::OlderSite(_)))
+        .map(|(_, at, _)| rules[at])
+        .collect()
+}
+
+fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -> Vec<Gap<'a>> {
     let mut here: Vec<(usize, &Held)> = rules.iter().copied().enumerate().collect();
     here.retain(|(_, rule)| selects(&rule.outline, node));
     here.sort_by_key(|(_, rule)| (rule.created, &rule.id));

@@ -19,14 +19,18 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::delta::Refusal;
 use tradewind_model::ledger::head::{Head, SignedHead};
+use tradewind_model::ledger::overrides::Override;
 use tradewind_model::limits;
+use tradewind_model::protocol::follow::Settled;
 
 use crate::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::expressions::Expressions;
+use crate::host_claim::{HostClaim, check_overrides};
 use crate::indexes::formats::check_formats;
 use crate::indexes::ports::check_names;
 use crate::indexes::protection::ProtectionChanges;
 use crate::records::Records;
+use crate::rules_by_host::RulesByHost;
 use crate::shared::Shared;
 use crate::store::Group;
 use crate::store::node_table::NodeChange;
@@ -37,6 +41,8 @@ use crate::store::recent_changes::RecentChange;
 pub(crate) struct State {
     pub(crate) commits: Commits,
     pub(crate) expressions: Expressions,
+    /// Invariant: between commands, it has the rules of `commits`.
+    pub(crate) hosts: RulesByHost,
     /// Ledgers that nodes sent, for an operator to recover from; bounded by OFFERED_LEDGERS.
     offers: Vec<Offer>,
 }
@@ -84,7 +90,13 @@ pub(crate) enum Newest {
 
 impl State {
     pub(crate) fn new(commits: Commits) -> State {
-        State { expressions: Expressions::of(commits.ledger()), commits, offers: Vec::new() }
+        let hosts = RulesByHost::of(commits.ledger());
+        State::with_index(commits, hosts)
+    }
+
+    /// The same if the index of these rules exists already.
+    pub(crate) fn with_index(commits: Commits, hosts: RulesByHost) -> State {
+        State { expressions: Expressions::of(commits.ledger()), hosts, commits, offers: Vec::new() }
     }
 
     /// Goes on as another orchestrator did. Gives how many of the oldest answers were forgotten.
@@ -92,14 +104,21 @@ impl State {
         let forgotten = self.commits.take_entry(entry)?;
         match &entry.delta {
             Some(delta) if delta.is_replace() => {
-                self.expressions = Expressions::of(self.commits.ledger());
+                self.read_all_rules();
             }
             Some(delta) => {
                 delta.records.iter().for_each(|one| self.expressions.set(&one.id, &one.body));
+                self.hosts.follow(self.commits.ledger());
             }
             None => {}
         }
         Ok(forgotten)
+    }
+
+    /// Builds the indexes again, after the ledger was replaced or merged.
+    fn read_all_rules(&mut self) {
+        self.expressions = Expressions::of(self.commits.ledger());
+        self.hosts = RulesByHost::of(self.commits.ledger());
     }
 
     pub(crate) fn decide(
@@ -110,19 +129,10 @@ impl State {
         turn: &mut Turn,
     ) -> Reply {
         match command {
-            Command::Write(write, _) => Reply::Write(self.write(write, shared, turn)),
-            Command::HandIn(overrides, _) => {
-                let before = self.commits.ledger().clone();
-                let adoption = self.commits.adopt(overrides, shared.clock.wall());
-                self.note_change(&before, adopted_note(&adoption), turn);
-                for Filed { record, kind, .. } in &adoption.filed {
-                    if *kind == FiledKind::Adopted {
-                        self.expressions.set(&record.id, &record.body);
-                    }
-                }
-                turn.take_adoption(&adoption);
-                Reply::HandIn(adoption.settled)
+            Command::Write(write, claim, _) => {
+                Reply::Write(self.write(write, claim.as_deref(), shared, turn))
             }
+            Command::HandIn(overrides, _) => Reply::HandIn(self.hand_in(overrides, shared, turn)),
             Command::Greeted(node, hello) => {
                 // A node of a group may have left, and been forgotten, before its turn came.
                 let is_known = || shared.fleet.followers().get(node).is_some();
@@ -173,12 +183,44 @@ impl State {
         }
     }
 
+    fn hand_in(
+        &mut self,
+        overrides: &[Override],
+        shared: &Shared,
+        turn: &mut Turn,
+    ) -> Vec<Settled> {
+        // Behind a fence, any answer would let the node forget what it wrote.
+        if self.commits.fence().is_some() {
+            return Vec::new();
+        }
+        let (allowed, refused) = check_overrides(overrides, &self.hosts);
+
+        let before = self.commits.ledger().clone();
+        let adoption = self.commits.adopt(&allowed, shared.clock.wall());
+        self.note_change(&before, adopted_note(&adoption), turn);
+        turn.take_adoption(&adoption);
+
+        self.hosts.follow(self.commits.ledger());
+        for Filed { record, kind, .. } in &adoption.filed {
+            if *kind == FiledKind::Adopted {
+                self.expressions.set(&record.id, &record.body);
+            }
+        }
+        [adoption.settled, refused].concat()
+    }
+
     fn write(
         &mut self,
         write: &Write,
+        claim: Option<&HostClaim>,
         shared: &Shared,
         turn: &mut Turn,
     ) -> Result<Answer, DriverError> {
+        if let Some(why) = claim.and_then(|claim| claim.refusal(&self.hosts)) {
+            turn.refused += 1;
+            return Err(DriverError::Forbidden(why));
+        }
+
         let revision = self.commits.ledger().head().revision.0;
         let before = self.commits.clone();
         let decision = self.commits.decide(write, shared.clock.wall()).map_err(|error| {
@@ -196,7 +238,9 @@ impl State {
                 }
             }
         }
+
         if !decision.repeated {
+            self.hosts.follow(self.commits.ledger());
             self.note_change(before.ledger(), write.note.clone(), turn);
             turn.filed.extend(decision.filed);
             turn.forgotten += decision.forgotten;
@@ -263,7 +307,7 @@ impl State {
             Ok(filed) => {
                 let position = self.commits.ledger().position();
                 tracing::info!(from = ?offer.from, ?position, "merged the rules of a node");
-                self.expressions = Expressions::of(self.commits.ledger());
+                self.read_all_rules();
                 turn.file_merge(filed);
             }
             // It stays fenced: the same ledger would be refused again.
@@ -298,7 +342,7 @@ impl State {
             return Ok(Outcome { recovered, position, rules });
         }
         self.offers.clear();
-        self.expressions = Expressions::of(self.commits.ledger());
+        self.read_all_rules();
         let note = CommitNote::new("", MERGED);
         let change = RecentChange::between(before.ledger(), self.commits.ledger(), note);
         turn.changes.extend(change);

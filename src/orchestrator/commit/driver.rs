@@ -438,7 +438,7 @@ impl Loop {
             return false;
         }
         let (now, signed) = (self.shared.clock.now(), *ledger.signed());
-        let (view, bytes) = last.advance(commits, beacon);
+        let (view, bytes) = last.advance(commits, &self.state.hosts, beacon);
         metrics.frame_bytes.add(bytes as u64);
         let at = (turn.commits > 0).then_some(now);
         self.shared.fleet.followers().propagation.committed(signed, at);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
@@ -17,6 +18,8 @@ use tradewind_model::moment::Moment;
 #[derive(Default)]
 pub(crate) struct Refusals {
     nodes: Mutex<BTreeMap<NodeId, Refusal>>,
+    /// Those that were also drained, and when that last happened.
+    drained: Mutex<BTreeMap<NodeId, Moment>>,
 }
 
 struct Refusal {
@@ -45,6 +48,22 @@ impl Refusals {
     /// The node was admitted: the reason of its last refusal is gone.
     pub(crate) fn forget(&self, node: &NodeId) {
         self.nodes.locked().remove(node);
+    }
+
+    /// Remembers that a refused node was drained, so that its admission can undo that.
+    pub(crate) fn note_drained(&self, node: &NodeId, now: Moment) {
+        let mut drained = self.drained.locked();
+        if drained.len() >= limits::FOLLOWERS {
+            drained.retain(|_, at| now.since(*at) < RETENTION);
+        }
+        if drained.len() < limits::FOLLOWERS {
+            drained.insert(node.clone(), now);
+        }
+    }
+
+    /// Whether a node that is now admitted was drained when it was refused.
+    pub(crate) fn take_drained(&self, node: &NodeId) -> bool {
+        self.drained.locked().remove(node).is_some()
     }
 
     /// A notice for each node that was refused within the last minute.

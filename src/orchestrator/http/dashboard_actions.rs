@@ -214,12 +214,15 @@ async fn rollback(
     }
     let body = without_rollout(body);
     let rights = Rights::new(Some(caller.clone()));
-    if let Err(refusal) = rights.check_rollback(&shared.records, &id, &body).await {
-        return problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message());
-    }
+    let claim = match rights.check_rollback(&shared.records, &id, &body).await {
+        Ok(claim) => claim,
+        Err(refusal) => {
+            return problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message());
+        }
+    };
     let intents = vec![Intent { id, body, expected: from, version: None }];
     let note = incident::note(&caller, &format!("roll back to version {to}")).forced(force);
-    incident::commit(&shared, intents, note).await
+    incident::commit(&shared, intents, claim, note).await
 }
 
 /// Conditions and keys of other endpoints.

@@ -25,8 +25,10 @@ use tradewind_rules::wire::document::{
 };
 use tradewind_rules::wire::rollout_proto::without_rollout;
 
+use crate::command::DriverError;
 use crate::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
 use crate::fleet_document;
+use crate::host_claim::HostClaim;
 use crate::service::checked_write::write_and_warn;
 use crate::service::rights::Rights;
 use crate::shared::Shared;
@@ -45,7 +47,7 @@ pub(super) async fn write(
     message: &str,
 ) -> Response {
     match Rights::new(Some(caller.clone())).check_write(&shared.records, &intents).await {
-        Ok(()) => commit(shared, intents, note(caller, message)).await,
+        Ok(claim) => commit(shared, intents, claim, note(caller, message)).await,
         Err(refusal) => problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message()),
     }
 }
@@ -55,9 +57,14 @@ pub(super) fn note(caller: &Caller, message: &str) -> CommitNote {
 }
 
 /// Commits a write whose rights have been checked.
-pub(super) async fn commit(shared: &Shared, intents: Vec<Intent>, note: CommitNote) -> Response {
+pub(super) async fn commit(
+    shared: &Shared,
+    intents: Vec<Intent>,
+    claim: Option<Box<HostClaim>>,
+    note: CommitNote,
+) -> Response {
     let write = Write { intents, note, ..Write::default() };
-    match write_and_warn(&shared.records, &shared.fleet, write).await {
+    match write_and_warn(&shared.records, &shared.fleet, write, claim).await {
         Ok((answer, warnings)) => {
             let version = answer.results.first().map(|result| result.version);
             let mut body = json!({ "version": version });
@@ -65,6 +72,9 @@ pub(super) async fn commit(shared: &Shared, intents: Vec<Intent>, note: CommitNo
                 body["warnings"] = warnings.into_iter().map(|(_, text)| text).collect();
             }
             problem::json(StatusCode::OK, &body)
+        }
+        Err(DriverError::Forbidden(why)) => {
+            problem::response(StatusCode::FORBIDDEN, "forbidden", &why)
         }
         Err(error) => not_done(&error.to_string()),
     }

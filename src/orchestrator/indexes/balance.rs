@@ -7,35 +7,39 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
-use tradewind_model::ledger::Ledger;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::balance_use::{StickyUse, sticky_use};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 
 use super::formats::changed;
+use crate::rules_by_host::{Listing, RulesByHost};
 
 /// Warnings about changed rules whose sticky cookie another rule of the same host would overwrite.
-/// Only a write with such a cookie costs a look at all rules.
-pub(crate) fn shared_cookies(ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warning> {
     let with_cookie = |(id, data): (&RuleId, &Bytes)| {
         Some((id.clone(), sticky_use(data)?, StoredRules.outline(&newest(data))?))
     };
-    let written: Vec<_> = changed(ledger, intents).filter_map(with_cookie).collect();
+    let written: Vec<_> = changed(held.ledger(), intents).filter_map(with_cookie).collect();
     if written.is_empty() {
         return Vec::new();
     }
+
+    let hosts: BTreeSet<_> =
+        written.iter().flat_map(|(_, _, outline)| outline.patterns()).collect();
+    let beside = hosts.into_iter().flat_map(|host| held.overlapping(Listing::Sticky, host));
     let mut rules: BTreeMap<&RuleId, Option<&Bytes>> = BTreeMap::new();
-    rules
-        .extend(ledger.records().filter(|it| it.is_live_rule()).map(|it| (&it.id, it.body.data())));
+    rules.extend(beside.filter_map(|id| held.rule(id)).map(|(id, data)| (id, Some(data))));
     rules.extend(intents.iter().map(|intent| (&intent.id, intent.body.data())));
     let rules = rules.into_iter().filter(|(id, _)| id.kind() == RecordKind::Rule);
     let all: Vec<_> = rules.filter_map(|(id, data)| with_cookie((id, data?))).collect();
+
     let cookies: BTreeSet<_> = written.iter().map(|(_, sticky, _)| &sticky.cookie).collect();
     let mut by_host: HostIndex<(&RuleId, &StickyUse)> = HostIndex::default();
     for (id, sticky, outline) in all.iter().filter(|(_, it, _)| cookies.contains(&it.cookie)) {
         by_host.insert_rule(outline, (id, sticky));
     }
+
     let warnings = written.iter().filter_map(|(id, own, outline)| {
         let mut others = by_host.overlapping_rule(outline).into_iter();
         let (other, _) = others.find(|(_, it)| it.cookie == own.cookie && it.targets != own.targets)?;

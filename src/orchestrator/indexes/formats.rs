@@ -1,5 +1,7 @@
 //! Checks that the known nodes understand the rules of a write.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
@@ -13,7 +15,7 @@ use tradewind_model::rule::outline::{Outline, OutlineReader};
 use tradewind_model::rule::pool::POOLS_FORMAT;
 use tradewind_rules::wire::format::newest_feature;
 use tradewind_rules::wire::pools::pool_field;
-use tradewind_rules::wire::protection::{StoredRules, names_peer, newest};
+use tradewind_rules::wire::protection::{StoredRules, format_already_lacking, names_peer, newest};
 
 /// Earlier formats are checked only for protection: releases have accepted their other fields beside
 /// older nodes.
@@ -59,11 +61,13 @@ pub(crate) fn check_formats(
                 effect: "",
             });
         }
+
         let data = newest(data);
         let feature = newest_feature(&data);
         if feature.format <= lowest {
             continue;
         }
+
         // A pool has no outline.
         let outline = |data: &Bytes| StoredRules.outline(&newest(data)).unwrap_or_default();
         let before = held_data(ledger, id).map(outline);
@@ -78,7 +82,15 @@ pub(crate) fn check_formats(
             ),
         };
         let versions: Vec<&Outline> = before.iter().chain([&after]).collect();
-        let nodes = nodes_below(feature.format, &versions, followers);
+        let mut nodes = nodes_below(feature.format, &versions, followers);
+
+        // A node that has joined without this rule does not keep it from being updated.
+        if let (Some(held), Some(before)) = (held_data(ledger, id), &before) {
+            let lacking =
+                nodes_below(format_already_lacking(id, held, &data), &[before], followers);
+            let lacking = BTreeSet::from_iter(lacking);
+            nodes.retain(|node| !lacking.contains(node));
+        }
         if !nodes.is_empty() {
             return Err(UnknownField { cause, nodes, effect });
         }

@@ -1,10 +1,12 @@
 //! What the rules of the ledger say about certificates, maintenance, protection and rollouts, kept up
 //! to date by each commit.
 
+mod admitted_certificates;
 pub(super) mod balance;
 pub(super) mod cached_hosts;
 pub(super) mod certificate_records;
 pub(super) mod formats;
+pub(super) mod joining;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;
 pub(super) mod never_matching;
@@ -15,6 +17,7 @@ pub(super) mod protection;
 pub(super) mod readiness;
 pub(super) mod rollout_settings;
 pub(super) mod search;
+pub(super) mod side_effects;
 pub(super) mod sites;
 pub(super) mod staged_rules;
 pub(super) mod targets;

@@ -3,7 +3,7 @@
 //! Collects what `engine/protection` decides on. Of a rule in a rollout both versions are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::scope;
@@ -30,16 +30,19 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange, host_text};
+use tradewind_model::rule::ports::Ports;
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::wire::protection::{
-    StoredRules, client_authorities, is_site, newest, remembers_by_url,
+    StoredRules, client_authorities, is_site, newest, ports_of, remembers_by_url,
 };
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
 
 use super::formats::held_data;
 use super::ledger_index::LedgerIndex;
+use crate::rules_by_host::{Listing, RulesByHost};
 
 /// The index of protecting rules and of sites.
 #[derive(Default)]
@@ -72,31 +75,41 @@ pub(crate) struct ProtectionChanges {
 impl ProtectionIndex {
     /// What this ledger has, or a newer one.
     pub(crate) fn of(&self, ledger: &Ledger) -> Protection {
+        Protection(self.follow(ledger).rules.values().cloned().collect())
+    }
+
+    fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, LedgerIndex<Arc<Entry>>> {
         let mut index = self.0.locked();
         index.follow_versions(ledger, |record, last| {
             Entry::of(record, last.map(Arc::as_ref)).map(Arc::new)
         });
-        Protection(index.rules.values().cloned().collect())
+        index
     }
 
     /// The warnings about a write to this ledger. Most writes have nothing to do with protection, and
     /// cost no look at other rules.
     pub(crate) fn warnings(
         &self,
-        ledger: &Ledger,
+        rules: &RulesByHost,
         intents: &[Intent],
         changes: &ProtectionChanges,
         has_rollouts: bool,
     ) -> Vec<Warning> {
-        if changes.changes.is_empty() && !has_rollouts {
-            return Vec::new();
-        }
-        let protection = self.of(ledger);
-        let settled = protection.0.iter().filter_map(|entry| entry.settled.as_ref());
-        let others = settled.map(|held| (&held.id, &held.outline));
+        let ledger = rules.ledger();
+        let loosened = changes.changes.iter().filter_map(RuleChange::loosened);
+        let hosts: BTreeSet<_> = loosened.flat_map(Outline::patterns).collect();
+        let sites = settled_sites(rules, &hosts);
+        let sites = sites.iter().map(|(id, site)| (*id, site));
         let mut warnings =
-            removed_protection(&changes.changes, others, || served_hosts(ledger, intents));
-        warnings.extend(protection.ahead_of_rollouts(ledger, intents));
+            removed_protection(&changes.changes, sites, || served_hosts(rules, &hosts, intents));
+
+        // The index has to see each version of a protecting rule, to notice a lock that becomes optional.
+        if !changes.changes.is_empty() {
+            drop(self.follow(ledger));
+        }
+        if has_rollouts {
+            warnings.extend(self.of(ledger).ahead_of_rollouts(ledger, intents));
+        }
         warnings.extend(changes.protected_auth_services(ledger, intents));
         warnings
     }
@@ -335,15 +348,45 @@ impl Entry {
     }
 }
 
-/// The hosts that have rules before and after a write. It reads every rule of the ledger.
-fn served_hosts(ledger: &Ledger, intents: &[Intent]) -> ServedHosts {
+/// The sites of these hosts, as they are at the nodes that no rollout has reached.
+fn settled_sites<'r>(
+    rules: &'r RulesByHost,
+    hosts: &BTreeSet<Option<&HostPattern>>,
+) -> Vec<(&'r RuleId, Outline)> {
+    let ids: BTreeSet<&RuleId> =
+        hosts.iter().flat_map(|host| rules.overlapping(Listing::Sites, *host)).collect();
+    let settled = |id| {
+        let (id, data) = rules.rule(id)?;
+        let data = staged_data(data).map_or(Some(data.clone()), |staged| staged.old)?;
+        Some((id, StoredRules.outline(&data)?))
+    };
+    ids.into_iter().filter_map(settled).collect()
+}
+
+/// Which of these hosts have rules before and after a write.
+fn served_hosts(
+    rules: &RulesByHost,
+    hosts: &BTreeSet<Option<&HostPattern>>,
+    intents: &[Intent],
+) -> ServedHosts {
     let written = intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
-    let written = written.map(|intent| (&intent.id, intent.body.data())).collect();
-    let live = ledger.records().filter(|record| record.is_live_rule());
-    scope::served_hosts(
-        live.filter_map(|it| Some((it.id.clone(), it.body.data()?.clone()))),
-        &written,
-    )
+    let written: BTreeMap<_, _> = written.map(|intent| (&intent.id, intent.body.data())).collect();
+    let mut held: BTreeMap<_, _> = written.keys().filter_map(|id| rules.rule(id)).collect();
+
+    let replaced = held.values().flat_map(|data| rollout_proto::versions(data));
+    let ports: BTreeSet<Ports> = replaced.map(|data| ports_of(&data)).collect();
+    let takes_requests = |data: &Bytes| {
+        scope::rule_scope(data).is_some() && ports.iter().any(|it| it.overlaps(&ports_of(data)))
+    };
+    for host in hosts {
+        let others = rules.overlapping(Listing::All, *host).filter(|id| !written.contains_key(id));
+        let mut others = others.filter_map(|id| rules.rule(id));
+        held.extend(
+            others.find(|(_, data)| rollout_proto::versions(data).iter().any(takes_requests)),
+        );
+    }
+
+    scope::served_hosts(held.into_iter().map(|(id, data)| (id.clone(), data.clone())), &written)
 }
 
 fn ends_of(certificates: &[Vec<u8>]) -> Authorities {

@@ -8,11 +8,13 @@ use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::record_kind::RecordKind;
 
-use crate::command::DriverError;
+use crate::command::{Command, DriverError};
 use crate::fleet::state::{FleetState, relay_regions};
+use crate::host_claim::HostClaim;
 use crate::indexes::balance::shared_cookies;
 use crate::indexes::ports::published_rules;
 use crate::indexes::protection::ProtectionChanges;
+use crate::indexes::side_effects;
 use crate::records::Records;
 
 /// Commits a write, and logs its warnings unless it is a dry run.
@@ -20,6 +22,7 @@ pub(crate) async fn write_and_warn(
     records: &Arc<Records>,
     fleet: &Arc<FleetState>,
     write: Write,
+    claim: Option<Box<HostClaim>>,
 ) -> Result<(Answer, Vec<Warning>), DriverError> {
     let (reading, fleet) = (records.clone(), fleet.clone());
     // A whole configuration takes long to compare, and so does the first look at a large ledger.
@@ -34,7 +37,7 @@ pub(crate) async fn write_and_warn(
     let failed = |_| DriverError::Unavailable("the rules cannot be compared".to_owned());
     let (write, warnings) = comparing.await.map_err(failed)??;
     let (author, is_dry_run) = (write.note.author().to_owned(), write.dry_run);
-    let answer = records.write(write).await?;
+    let answer = records.ask(|reply| Command::Write(write, claim, reply)).await??;
     if !is_dry_run {
         for (rule, warning) in &warnings {
             tracing::warn!(%rule, %author, "{warning}");
@@ -47,11 +50,12 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let (view, intents) = (records.view(), &write.intents);
     let changes = ProtectionChanges::of(&view.ledger, intents);
     let has_rollouts = !records.rollouts_under_way().is_empty();
-    let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
+    let mut warnings = records.protection.warnings(&view.hosts, intents, &changes, has_rollouts);
     warnings.extend(records.passthrough.warnings(&view.ledger, intents));
     warnings.extend(published_rules(&view.ledger, intents));
     warnings.extend(changes.unused(&fleet.followers()));
-    warnings.extend(shared_cookies(&view.ledger, intents));
+    warnings.extend(shared_cookies(&view.hosts, intents));
+    warnings.extend(side_effects::warnings(&view.hosts, intents));
     warnings.extend(records.pools.warnings(&view.ledger, intents));
     warnings.extend(warnings_about_relays(fleet, intents));
     warnings

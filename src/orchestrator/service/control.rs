@@ -108,9 +108,9 @@ impl ControlService for Control {
         })?;
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
-        Rights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
+        let claim = Rights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
         let write = Write { intents, note, ..Write::default() };
-        let written = write_and_warn(&self.shared.records, &self.shared.fleet, write).await;
+        let written = write_and_warn(&self.shared.records, &self.shared.fleet, write, claim).await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Put))?;
         self.discard(id, Some(named.number)).await?;

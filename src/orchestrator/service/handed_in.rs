@@ -49,7 +49,7 @@ pub(super) async fn refused_hosts(
     let rights = Rights::new(Some(Caller::Known(identity)));
     let change = (offered.id.clone(), offered.body.data().cloned());
     match rights.check_changes(records, vec![change]).await {
-        Ok(()) => Ok(None),
+        Ok(_) => Ok(None),
         Err(status) if status.code() == Code::PermissionDenied => {
             Ok(Some(status.message().to_owned()))
         }

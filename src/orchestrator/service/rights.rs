@@ -4,23 +4,23 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::Caller;
-use tradewind_control::port::host_rights::{RuleChange, refuse_changes, refuse_hosts};
+use tradewind_control::port::host_rights::RuleChange;
 use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::rule::HostPattern;
-use tradewind_platform::identity::name::Identity;
 use tradewind_proto::v1 as proto;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::pools::named_pools;
 use tradewind_rules::wire::protection::newest;
 use tradewind_rules::wire::secrets::hide;
 
+use crate::host_claim::{HostClaim, refuse_certificates};
 use crate::records::Records;
+use crate::rules_by_host::RulesByHost;
 
 /// The caller of one call.
 pub(crate) struct Rights(Caller);
@@ -50,12 +50,13 @@ impl Rights {
         Err(Status::permission_denied(format!("{caller} may not write rule {id}")))
     }
 
-    /// Refuses a write to rules or hosts that are not the caller's.
+    /// Refuses a write to rules or hosts that are not the caller's. The driver checks the returned claim
+    /// again, because another write may take the hosts first.
     pub(crate) async fn check_write(
         &self,
         records: &Arc<Records>,
         intents: &[Intent],
-    ) -> Result<(), Status> {
+    ) -> Result<Option<Box<HostClaim>>, Status> {
         let change = |intent: &Intent| (intent.id.clone(), intent.body.data().cloned());
         self.check_changes(records, intents.iter().map(change).collect()).await
     }
@@ -67,8 +68,12 @@ impl Rights {
         records: &Arc<Records>,
         id: &RuleId,
         earlier: &Body,
-    ) -> Result<(), Status> {
-        let hosts = |body: &Body| body.data().and_then(|data| NamedHosts::of_versions(data).pop());
+    ) -> Result<Option<Box<HostClaim>>, Status> {
+        let hosts = |body: &Body| {
+            let named = NamedHosts::of_versions(body.data()?).pop()?;
+            // These two need no right.
+            Some(NamedHosts { is_sticky: false, terminates_tls: false, ..named })
+        };
         let current = records.view().ledger.record(id).and_then(|record| hosts(&record.body));
         let has_pools = earlier.data().is_some_and(|data| !named_pools(&newest(data)).is_empty());
         let data =
@@ -81,13 +86,18 @@ impl Rights {
         &self,
         records: &Arc<Records>,
         changes: Vec<RuleChange>,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<Box<HostClaim>>, Status> {
         let Rights(caller) = self;
         if let Some((id, _)) = changes.iter().find(|(id, _)| !caller.may_write(id.as_str())) {
             return Err(Status::permission_denied(format!("{caller} may not write rule {id}")));
         }
-        self.check_hosts(records, move |identity, ledger| {
-            refuse_changes(identity, &changes, live_rules(ledger))
+        let Some(identity) = caller.limited_to_hosts().cloned() else { return Ok(None) };
+
+        let claim = Box::new(HostClaim { identity, changes });
+        check_hosts(records, move |rules| match claim.refusal(rules) {
+            Some(why) => Err(why),
+            None if claim.identity.has_all_hosts() => Ok(None),
+            None => Ok(Some(claim)),
         })
         .await
     }
@@ -98,29 +108,22 @@ impl Rights {
         records: &Arc<Records>,
         names: Vec<HostPattern>,
     ) -> Result<(), Status> {
-        self.check_hosts(records, move |identity, ledger| {
-            refuse_hosts(identity, &names, "manage certificates", live_rules(ledger))
+        let Some(identity) = self.0.limited_to_hosts().cloned() else { return Ok(()) };
+        check_hosts(records, move |rules| {
+            refuse_certificates(&identity, &names, rules).map_or(Ok(()), Err)
         })
         .await
     }
-
-    /// Asks `refuse` if the caller is limited to hosts, on a thread on which it may read all rules.
-    async fn check_hosts(
-        &self,
-        records: &Arc<Records>,
-        refuse: impl FnOnce(&Identity, &Ledger) -> Option<String> + Send + 'static,
-    ) -> Result<(), Status> {
-        let Some(identity) = self.0.limited_to_hosts().cloned() else { return Ok(()) };
-        let ledger = records.view().ledger.clone();
-        match tokio::task::spawn_blocking(move || refuse(&identity, &ledger)).await {
-            Ok(None) => Ok(()),
-            Ok(Some(why)) => Err(Status::permission_denied(why)),
-            Err(_) => Err(Status::internal("the hosts of the rules cannot be compared")),
-        }
-    }
 }
 
-fn live_rules(ledger: &Ledger) -> impl Iterator<Item = (RuleId, Bytes)> {
-    let rules = ledger.records().filter(|record| record.is_live_rule());
-    rules.filter_map(|record| Some((record.id.clone(), record.body.data()?.clone())))
+/// Runs a check with the published rules, on a thread on which a large write may take its time.
+async fn check_hosts<T: Send + 'static>(
+    records: &Records,
+    check: impl FnOnce(&RulesByHost) -> Result<T, String> + Send + 'static,
+) -> Result<T, Status> {
+    let view = records.view();
+    match tokio::task::spawn_blocking(move || check(&view.hosts)).await {
+        Ok(checked) => checked.map_err(Status::permission_denied),
+        Err(_) => Err(Status::internal("the hosts of the rules cannot be compared")),
+    }
 }

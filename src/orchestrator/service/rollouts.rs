@@ -109,7 +109,7 @@ impl RolloutService for Rollouts {
         let group =
             group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
         let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
-        Rights::new(caller).check_changes(&self.records, changes).await?;
+        let claim = Rights::new(caller).check_changes(&self.records, changes).await?;
         let done = match action.as_str() {
             "pause" => "paused",
             "resume" => "resumed",
@@ -127,7 +127,7 @@ impl RolloutService for Rollouts {
                 with_rollout(staged, |rollout| Rollout { paused, ..rollout.clone() })
             }),
         };
-        let written = write_and_warn(&self.records, &self.fleet, write).await;
+        let written = write_and_warn(&self.records, &self.fleet, write, claim).await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
         let rollout = self.list(&group.rollout().id).into_iter().next();

@@ -78,14 +78,15 @@ impl Rules {
     ) -> Result<ApplyRulesResponse, Status> {
         let Writer { note, trace, caller } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
-        Rights::new(caller).check_write(&self.records, &write.intents).await?;
+        let claim = Rights::new(caller).check_write(&self.records, &write.intents).await?;
         let author = note.author().to_owned();
         let write = Write { note, ..write };
         let rollouts = self.records.rollouts_under_way();
-        let (result, warnings) = match write_and_warn(&self.records, &self.fleet, write).await {
-            Ok((answer, warnings)) => (Ok(answer), warnings),
-            Err(error) => (Err(status::refused(&error, method)), Vec::new()),
-        };
+        let (result, warnings) =
+            match write_and_warn(&self.records, &self.fleet, write, claim).await {
+                Ok((answer, warnings)) => (Ok(answer), warnings),
+                Err(error) => (Err(status::refused(&error, method)), Vec::new()),
+            };
         if let Some(trace) = trace {
             trace.finish(method, &author, &result);
         }

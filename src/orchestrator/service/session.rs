@@ -5,6 +5,7 @@
 mod purging;
 pub(super) mod receiving;
 mod sending;
+mod too_old;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -184,7 +185,8 @@ impl Following {
             shared.fleet.refusals.note(&hello.node, TOO_MANY, shared.clock.now());
             return Err(Status::resource_exhausted(TOO_MANY));
         }
-        let (node, key, head) = (hello.node.clone(), hello.key, hello.head);
+        let node = hello.node.clone();
+        let head = hello.head;
         let trusted = trusted_key(shared.cluster.trust(), &hello, is_certified);
         shared.others.heard_tick(hello.beacon_tick, shared.clock.wall());
         if head.is_some_and(|signed| signed.head.cluster != shared.cluster.id) {
@@ -194,6 +196,7 @@ impl Following {
             send(out, follow_frames(&welcome)).await?;
             return Err(Status::failed_precondition("the node belongs to another fleet"));
         }
+
         let is_news = head.is_some_and(|signed| verdict(shared, &signed).is_news());
         if let Some(signed) = head.filter(|_| is_news) {
             // Before it counts as greeted: no write may slip between the two.
@@ -201,6 +204,11 @@ impl Following {
             seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
         }
         let is_fenced = shared.records.view().fence.is_some();
+        // An orchestrator that has lost its store does not know its members, and needs their rules.
+        if !is_fenced && !is_news {
+            too_old::check(shared, &hello, is_certified, out).await?;
+        }
+
         let entry = shared.fleet.followers().hello(hello.clone(), shared.clock.now());
         let (stream, is_new) =
             entry.ok_or_else(|| Status::resource_exhausted("too many nodes are connected"))?;
@@ -211,6 +219,7 @@ impl Following {
         shared.others.node_reports.send(&node, stream, || {
             Some((FromNode::Hello(Box::new(hello.clone())), ReportDetails::default()))
         });
+
         let following = Following {
             shared: shared.clone(),
             node,
@@ -225,13 +234,28 @@ impl Following {
             fetching: Mutex::default(),
             purge_positions: watch::Sender::default(),
         };
-        let shared = &following.shared;
+        following.greet(hello, is_new, trusted, out).await?;
+        Ok(following)
+    }
+
+    /// Announces an admitted node to the driver, and welcomes it.
+    async fn greet(
+        &self,
+        hello: Hello,
+        is_new: bool,
+        trusted: PublicKey,
+        out: &Out,
+    ) -> Result<(), Status> {
+        let shared = &self.shared;
+        let key = hello.key;
+        let is_fenced = shared.records.view().fence.is_some();
         // Without the certificate of an author, no release accepts rules that are written at the node.
         let is_author = hello.may_write_rules();
         let news = is_new.then(|| Box::new(hello));
-        let node = following.node.clone();
+        let node = self.node.clone();
         notify_driver(&shared.records, Command::Greeted(node.clone(), news)).await;
-        let peers = shared.fleet.followers().peers_for(&node, here);
+
+        let peers = shared.fleet.followers().peers_for(&node, self.here);
         let reconnect_spread = reconnect_spread(shared.fleet.followers().len());
         let certificate =
             AuthorCertificate::sign(shared.cluster.id, node, key, &shared.cluster.keys.key);
@@ -249,7 +273,11 @@ impl Following {
         for link in shared.cluster.trust().links_after(&trusted) {
             send(out, follow_frames(&FromOrchestrator::Link(*link))).await?;
         }
-        Ok(following)
+
+        if shared.fleet.refusals.take_drained(&self.node) {
+            send(out, follow_frames(&FromOrchestrator::Drain(false))).await?;
+        }
+        Ok(())
     }
 
     fn fetching(&self) -> MutexGuard<'_, Option<Head>> {

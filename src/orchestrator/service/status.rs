@@ -102,6 +102,7 @@ pub(super) fn refused(error: &DriverError, method: WriteMethod) -> Status {
 pub(super) fn failed(error: &DriverError) -> Status {
     let (code, reason) = match error {
         DriverError::Write(_) | DriverError::Unknown(_) => (Code::Unknown, "OUTCOME_UNKNOWN"),
+        DriverError::Forbidden(why) => return Status::permission_denied(why),
         DriverError::Expressions(_) => (Code::InvalidArgument, "EXPRESSIONS_TOO_LARGE"),
         // Not FAILED_PRECONDITION: nodes that forward a write take that for a fence.
         DriverError::NodesTooOld(_) | DriverError::UnknownField(_) => {

@@ -131,7 +131,7 @@ impl Node {
         Node::connect(orchestrator, name, ledger, node_key(9), change).await.unwrap()
     }
 
-    async fn connect(
+    pub(super) async fn connect(
         orchestrator: &Orchestrator,
         name: &str,
         ledger: Option<Ledger>,

@@ -275,8 +275,11 @@ async fn a_write_whose_caller_gave_up_while_it_waited_is_not_made() {
     // Writes wait for the node that it knows.
     let orchestrator = start(home.path()).await;
     let (reply, answer) = oneshot::channel();
-    let write =
-        Command::Write(write_from_put(put("a", 9002), ReadState::of_new_rules()).unwrap(), reply);
+    let write = Command::Write(
+        write_from_put(put("a", 9002), ReadState::of_new_rules()).unwrap(),
+        None,
+        reply,
+    );
     orchestrator.shared().records.commands.send(write).await.unwrap();
     drop(answer);
     let _node = Node::join(&orchestrator, "n1", ledger).await;

@@ -105,6 +105,8 @@ async fn an_older_node_that_refuses_hosts_for_the_lock_of_a_named_port_is_an_err
     let is_closed = || problems_by_kind(&orchestrator).contains_key("host_closed");
     let _current = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
     assert!(!is_closed());
+    // A member comes back with an earlier release.
+    drop(Node::join(&orchestrator, "eu2", None).await);
     let _older = Node::join_with_format(&orchestrator, "eu2", 14).await;
     assert!(is_closed());
     apply(&orchestrator, json!({ "orders": null })).await.unwrap();

@@ -17,17 +17,17 @@ use super::bed::{Node, channel, eventually, rules, start};
 use crate::problems::all_problems;
 use crate::{Orchestrator, OrchestratorOptions};
 
-fn app(host: &str, body: &str) -> Value {
+pub(super) fn app(host: &str, body: &str) -> Value {
     json!({ "match": { "hosts": [host] }, "respond": { "body": body } })
 }
 
-fn site(host: &str, users: &str) -> Value {
+pub(super) fn site(host: &str, users: &str) -> Value {
     let filters = json!([{ "basicAuth": { "usersFile": users } }]);
     json!({ "site": {}, "match": { "hosts": [host] }, "filters": filters })
 }
 
 /// A write of rules by id; `null` deletes one.
-fn request(by_id: &Value) -> proto::ApplyRulesRequest {
+pub(super) fn request(by_id: &Value) -> proto::ApplyRulesRequest {
     let write = |(id, data): (&String, &Value)| {
         let kind = if data.is_null() {
             rule_write::Kind::Delete(id.clone())
@@ -83,6 +83,8 @@ async fn protection_that_a_known_node_does_not_understand_needs_force() {
     apply(&orchestrator, json!({ "wiki": site("wiki.example", "staff") })).await.unwrap();
     assert_eq!(problems_by_kind(&orchestrator).get("host_open"), None);
 
+    // A member comes back with an earlier release.
+    drop(Node::join(&orchestrator, "old", None).await);
     let _old = Node::join_with_format(&orchestrator, "old", 0).await;
     let open = &problems_by_kind(&orchestrator)["host_open"];
     assert!(open.starts_with("wiki.example is open at old:"), "{open}");
@@ -120,6 +122,8 @@ async fn a_rule_that_matches_by_the_peer_is_refused_while_a_node_does_not_know_t
     };
     let _current = Node::join_with_format(&orchestrator, "current", 12).await;
     apply(&orchestrator, locked("one")).await.unwrap();
+    // A member comes back with an earlier release.
+    drop(Node::join(&orchestrator, "old", None).await);
     let _old = Node::join_with_format(&orchestrator, "old", 9).await;
     let refused = apply(&orchestrator, locked("two")).await.unwrap_err();
     assert!(refused.message().contains("rule locked has a condition peerAddress"), "{refused}");
@@ -134,6 +138,8 @@ async fn no_protecting_site_gets_behind_another_one_at_a_node_that_applies_only_
     let _current = Node::join_with_format(&orchestrator, "current", 2).await;
     apply(&orchestrator, json!({ "x-behind": site("a.example", "staff") })).await.unwrap();
 
+    // A member comes back with an earlier release.
+    drop(Node::join(&orchestrator, "old", None).await);
     let _old = Node::join_with_format(&orchestrator, "old", 1).await;
     let accepted =
         json!({ "x-behind": site("a.example", "all"), "wiki": site("b.example", "staff") });

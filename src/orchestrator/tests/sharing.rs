@@ -149,6 +149,15 @@ async fn etcd_colleagues_exchange_purges_also_those_from_before_their_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
+async fn etcd_gives_a_host_to_one_of_two_teams_at_different_orchestrators() {
+    let etcd = Etcd::start().await;
+    let one = etcd.orchestrator("one").await;
+    let two = etcd.orchestrator("two").await;
+    super::hosts::race_for_hosts(&one, &two).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs etcd"]
 async fn etcd_orders_the_writes_of_all_orchestrators() {
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;

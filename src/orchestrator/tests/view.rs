@@ -32,11 +32,11 @@ fn frame(next: Next) -> Arc<Frame> {
 fn followers_at_one_place_share_their_bytes_wherever_it_is() {
     let ledger = Ledger::genesis(key().public().cluster(), |head| head.sign(&key()));
     let mut commits = Commits::new(ledger, key().public(), None);
-    let mut view = View::new(&commits);
+    let mut view = View::new(&commits, &RulesByHost::of(commits.ledger()));
     let mut positions = vec![view.ledger.position()];
     for number in 0..10u8 {
         commit(&mut commits, &[number; 50]);
-        let (next, bytes) = view.advance(&commits, None);
+        let (next, bytes) = view.advance(&commits, &view.hosts, None);
         assert!(bytes > 50);
         view = next;
         positions.push(view.ledger.position());
@@ -55,14 +55,14 @@ fn followers_at_one_place_share_their_bytes_wherever_it_is() {
 fn frames_kept_are_bounded() {
     let ledger = Ledger::genesis(key().public().cluster(), |head| head.sign(&key()));
     let mut commits = Commits::new(ledger, key().public(), None);
-    let mut view = View::new(&commits);
+    let mut view = View::new(&commits, &RulesByHost::of(commits.ledger()));
     for number in 0..40 {
         commit(&mut commits, &vec![number; 600 << 10]);
-        view = view.advance(&commits, None).0;
+        view = view.advance(&commits, &view.hosts, None).0;
     }
     assert!(view.frame_bytes <= FRAMES_BYTES && view.frames.len() > 10);
     let before = view.ledger.position();
     commit(&mut commits, &[1; 20]);
-    view = view.advance(&commits, None).0;
+    view = view.advance(&commits, &view.hosts, None).0;
     assert_eq!(frame(view.next(Some(before))).to.position(), view.ledger.position());
 }

@@ -1,4 +1,4 @@
-//! The hosts that a stored rule names, for the rights of tokens that are limited to hosts.
+//! The hosts that a stored rule names, for the rights of tokens and for the index of hosts.
 //!
 //! Reads nothing else of a rule and compiles nothing, so it also works for rules that this release
 //! rejects.
@@ -27,6 +27,10 @@ pub struct NamedHosts {
     pub ports: Vec<String>,
     /// Whether it is a TCP rule without hosts, which shares its ports with no other rule.
     pub takes_whole_ports: bool,
+    /// Whether it has `tcp.terminateTls`.
+    pub terminates_tls: bool,
+    /// Whether it has `balance.sticky`.
+    pub is_sticky: bool,
     /// The ids of the rules whose targets get copies of its requests.
     pub mirrors: Vec<String>,
 }
@@ -56,6 +60,8 @@ impl NamedHosts {
             is_site: data.site.is_some(),
             ports,
             takes_whole_ports,
+            terminates_tls: data.filters.iter().flat_map(|it| &it.tcp).any(|tcp| tcp.terminate_tls),
+            is_sticky: data.balance.is_some_and(|balance| balance.sticky.is_some()),
             mirrors: data.filters.into_iter().filter_map(|it| Some(it.mirror?.rule)).collect(),
         }
     }

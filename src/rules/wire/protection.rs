@@ -1,16 +1,19 @@
 //! Reads outlines from the bytes of rules, without validating them and without compiling expressions.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::outline::{
-    Outline, OutlineReader, Protection, ProtectionKind, is_compared_differently,
+    Outline, OutlineReader, Protection, ProtectionKind, RuleChange, is_compared_differently,
 };
 use tradewind_model::rule::ports::Ports;
 use tradewind_proto::v1 as proto;
 
 use super::format::newest_feature;
+use super::pools::{is_pool, pool};
 use super::rollout_proto::{rollout_of, shown};
 use crate::filters;
 use crate::filters::kinds::authorities::certificates;
@@ -18,8 +21,20 @@ use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
 
+/// The numbers in `Filter` for kinds that never protect, so that a node need not know them.
+pub(super) const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
+
 /// Reads rules as they are stored. Of a rule in a rollout it reads the old version, if there is one.
 pub struct StoredRules;
+
+/// Which certificates of their CAs the `clientCertificate` filters of a rule refuse.
+#[derive(Default)]
+pub struct CertificateLimits {
+    /// How many lists of `names` and `commonNames` they have.
+    pub name_lists: usize,
+    /// The revoked serial numbers and fingerprints, without leading zeros.
+    pub revoked: BTreeSet<String>,
+}
 
 /// An encoded message with its type.
 #[derive(Clone, Copy)]
@@ -122,6 +137,68 @@ pub fn client_authorities(data: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let filters = proto::RuleData::decode(&*shown(data)).unwrap_or_default().filters;
     let settings = filters.iter().flat_map(|filter| &filter.client_certificate);
     settings.filter_map(|it| certificates(&it.ca).ok()).collect()
+}
+
+/// The limits of the `clientCertificate` filters in one version of a rule, if it has such a filter.
+pub fn certificate_limits(data: &[u8]) -> Option<CertificateLimits> {
+    let filters = proto::RuleData::decode(&*shown(data)).ok()?.filters;
+    let settings = Vec::from_iter(filters.iter().flat_map(|filter| &filter.client_certificate));
+    if settings.is_empty() {
+        return None;
+    }
+
+    let lists = settings.iter().flat_map(|it| [&it.names, &it.common_names]);
+    let revoked =
+        settings.iter().flat_map(|it| it.revoked_serials.iter().chain(&it.revoked_fingerprints));
+    Some(CertificateLimits {
+        name_lists: lists.filter(|names| !names.is_empty()).count(),
+        revoked: revoked.map(|digits| digits.trim_start_matches('0').to_owned()).collect(),
+    })
+}
+
+/// Whether one version of a rule is a route that takes requests over HTTPS.
+pub fn serves_https(data: &[u8]) -> bool {
+    let Ok(rule) = proto::RuleData::decode(&*shown(data)) else { return false };
+    let alternatives = rule.r#match.unwrap_or_default().any;
+    let is_route = rule.site.is_none()
+        && rule.maintenance.is_none()
+        && !has_tcp(data)
+        && !has_passthrough(data);
+    is_route && (alternatives.is_empty() || alternatives.iter().any(|it| it.scheme != "http"))
+}
+
+/// The rule format below which a node takes one of the filters for protection, because it does not know it.
+pub fn format_of_closing_filters(data: &[u8]) -> u32 {
+    let data = shown(data);
+    let fields = Encoded::rule(&data).all("filters").flat_map(Encoded::messages);
+    let closing = fields.filter(|(field, _)| !UNPROTECTING_FILTERS.contains(&field.number.into()));
+    closing
+        .filter_map(|(field, _)| Some(filters::named(&field.name)?.format))
+        .max()
+        .unwrap_or_default()
+}
+
+/// The rule format below which a node is no worse off after a change, because the `held` version was of no
+/// use to it either. It is 0 if the change adds protection, or if the rule matches by `peerAddress`.
+pub fn format_already_lacking(id: &RuleId, held: &Bytes, new: &Bytes) -> u32 {
+    let held = newest(held);
+    let change = RuleChange {
+        id: id.clone(),
+        before: StoredRules.outline(&held),
+        after: StoredRules.outline(new),
+    };
+    if change.tightened().is_some()
+        || names_peer(new)
+        || format_of_closing_filters(new) > format_of_closing_filters(&held)
+    {
+        return 0;
+    }
+
+    // The pool of a TCP rule has the older format while its pods are replaced.
+    if is_pool(new) && pool(&held).is_some_and(|it| it.targets.is_empty()) {
+        return filters::kinds::tcp::KIND.format;
+    }
+    newest_feature(&held).format
 }
 
 /// The newest version of a rule: in a rollout the one that takes over.

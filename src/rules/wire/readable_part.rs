@@ -11,7 +11,7 @@ use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
-use super::protection::ports_of;
+use super::protection::{UNPROTECTING_FILTERS, ports_of};
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
 use crate::filters::{KINDS, Kind};
@@ -20,9 +20,6 @@ use crate::schema::problems::Findings;
 use crate::schema::read_state::ReadState;
 use crate::schema::tree::Tree;
 use crate::schema::{message, text};
-
-/// The numbers in `Filter` for kinds that never protect, so that a node need not know them.
-const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
 
 /// The readable part of a rule.
 #[derive(Debug)]

@@ -26,6 +26,7 @@ pub fn rule_scope(data: &[u8]) -> Option<Scope> {
 }
 
 /// The hosts that have rules before and after a write. A rule in `written` without data is deleted.
+/// `held` needs the written rules, and one that remains for each host of interest.
 pub fn served_hosts(
     held: impl Iterator<Item = (RuleId, Bytes)>,
     written: &BTreeMap<&RuleId, Option<&Bytes>>,

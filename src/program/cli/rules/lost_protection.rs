@@ -8,7 +8,7 @@ use tradewind_control::wire::rules::scope::served_hosts;
 use tradewind_engine::protection::warnings::removed_protection;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::outline::{OutlineReader, RuleChange};
-use tradewind_orchestrator::passthrough_warnings;
+use tradewind_orchestrator::{passthrough_warnings, side_effect_warnings};
 use tradewind_rules::wire::protection::{StoredRules, is_site};
 
 /// Prints the warnings to standard error. A write without data deletes its rule.
@@ -24,7 +24,10 @@ pub(super) fn warn(held: &BTreeMap<&RuleId, &Bytes>, writes: &BTreeMap<&RuleId, 
     let sites = sites.iter().map(|(id, site)| (*id, site));
     let rules = held.iter().map(|(id, data)| (RuleId::clone(id), Bytes::clone(data)));
     let removed = removed_protection(&changes, sites, || served_hosts(rules, writes));
-    for (id, warning) in removed.into_iter().chain(passthrough_warnings(held, writes)) {
+
+    let warnings =
+        [removed, passthrough_warnings(held, writes), side_effect_warnings(held, writes)];
+    for (id, warning) in warnings.into_iter().flatten() {
         eprintln!("warning: {id}: {warning}");
     }
 }

@@ -1,0 +1,135 @@
+//! The right of a limited token to the hosts that it writes for.
+//!
+//! That right depends on the rules of other teams. So the driver checks it when the write takes its
+//! turn, with all writes that it has accepted before.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tradewind_control::port::host_rights::{RuleChange, refuse_changes, refuse_hosts};
+use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::protocol::follow::{Settled, SettledOutcome};
+use tradewind_model::rule::HostPattern;
+use tradewind_platform::identity::name::Identity;
+use tradewind_rules::wire::named_hosts::NamedHosts;
+
+use crate::rules_by_host::{Listing, RulesByHost};
+
+/// The changes that the holder of a limited token wants to make.
+pub(crate) struct HostClaim {
+    pub(crate) identity: Identity,
+    pub(crate) changes: Vec<RuleChange>,
+}
+
+impl HostClaim {
+    /// Why these changes are not allowed beside these rules, if so.
+    pub(crate) fn refusal(&self, rules: &RulesByHost) -> Option<String> {
+        refuse_changes(&self.identity, &self.changes, self.relevant_rules(rules))
+    }
+
+    /// The changed rules, those that they mirror to, and those that name their hosts.
+    fn relevant_rules(&self, rules: &RulesByHost) -> impl Iterator<Item = (RuleId, Bytes)> {
+        let mut ids = BTreeSet::new();
+        if !self.identity.has_all_hosts() {
+            let mut hosts = BTreeSet::new();
+            for written in self.written() {
+                ids.extend(written.mirrors.iter().filter_map(|id| RuleId::parse(id)));
+                hosts.extend(written.patterns);
+            }
+            ids.extend(self.changes.iter().map(|(id, _)| id.clone()));
+            ids.extend(claimants(&self.identity, &hosts, rules));
+        }
+        with_data(ids, rules)
+    }
+
+    fn written(&self) -> impl Iterator<Item = NamedHosts> {
+        self.changes.iter().filter_map(|(_, data)| NamedHosts::of_versions(data.as_ref()?).pop())
+    }
+}
+
+/// Why a token may not change the certificates for these names, if so.
+pub(crate) fn refuse_certificates(
+    identity: &Identity,
+    names: &[HostPattern],
+    rules: &RulesByHost,
+) -> Option<String> {
+    let relevant = with_data(claimants(identity, names, rules), rules);
+    refuse_hosts(identity, names, "manage certificates", relevant)
+}
+
+/// Divides rules that were written at nodes into those whose writers may have their hosts, and the
+/// answers for the others. Of two teams that took a free host at different nodes, the earlier keeps it.
+pub(crate) fn check_overrides(
+    offered: &[Override],
+    rules: &RulesByHost,
+) -> (Vec<Override>, Vec<Settled>) {
+    let mut by_age: Vec<(usize, &Override)> = offered.iter().enumerate().collect();
+    by_age.sort_by_key(|(_, one)| one.written);
+
+    let mut taken: HostIndex<(RuleId, Bytes)> = HostIndex::default();
+    let mut refused = BTreeMap::new();
+    for (position, one) in by_age {
+        let writer = one.writer.as_ref().map(|writer| Identity::from(&writer.certificate));
+        let Some(identity) = writer.filter(|it| !it.has_all_hosts()) else { continue };
+        let claim =
+            HostClaim { identity, changes: vec![(one.id.clone(), one.body.data().cloned())] };
+        let hosts: Vec<HostPattern> = claim.written().flat_map(|it| it.patterns).collect();
+
+        let earlier = hosts.iter().flat_map(|host| taken.overlapping(Some(host)));
+        let of_others = earlier.filter(|(id, _)| !claim.identity.may_write(id.as_str()));
+        let relevant = claim.relevant_rules(rules).chain(of_others);
+        if let Some(why) = refuse_changes(&claim.identity, &claim.changes, relevant) {
+            refused.insert(
+                position,
+                Settled { mark: one.mark(), outcome: SettledOutcome::Refused, why },
+            );
+        } else if let Some(data) = one.body.data()
+            && one.void_beside(Some(rules.ledger())).is_none()
+        {
+            for host in &hosts {
+                taken.insert(Some(host), (one.id.clone(), data.clone()));
+            }
+        }
+    }
+
+    let allowed =
+        offered.iter().enumerate().filter(|(position, _)| !refused.contains_key(position));
+    (allowed.map(|(_, one)| one.clone()).collect(), refused.into_values().collect())
+}
+
+/// The rules that decide whether these hosts are free for a token.
+fn claimants<'a>(
+    identity: &Identity,
+    hosts: impl IntoIterator<Item = &'a HostPattern>,
+    rules: &RulesByHost,
+) -> BTreeSet<RuleId> {
+    let mut ids = BTreeSet::new();
+    if !identity.has_unclaimed_hosts() {
+        return ids;
+    }
+
+    for host in hosts.into_iter().filter(|host| !identity.lists_host(host)) {
+        // One of the token's own rules is enough to show that it has a pattern.
+        let mut last_own_key = None;
+        for (key, id) in rules.naming(Listing::All, Some(host)) {
+            if !identity.may_write(id.as_str()) {
+                ids.insert(id.clone());
+            } else if last_own_key != Some(key) {
+                last_own_key = Some(key);
+                ids.insert(id.clone());
+            }
+        }
+    }
+    let with_expressions = rules.with_pattern(Listing::Expressions, None);
+    ids.extend(with_expressions.filter(|id| !identity.may_write(id.as_str())).cloned());
+    ids
+}
+
+fn with_data(ids: BTreeSet<RuleId>, rules: &RulesByHost) -> impl Iterator<Item = (RuleId, Bytes)> {
+    ids.into_iter().filter_map(|id| {
+        let (_, data) = rules.rule(&id)?;
+        Some((id, data.clone()))
+    })
+}

@@ -1,0 +1,130 @@
+//! Decides whether a new node of an earlier release would do harm with the rules that the fleet has.
+//!
+//! It does if it opens or closes a host. A node that merely lacks some rules may join.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::protection::older_nodes::{FAILS_CLOSED, Held, ignored_sites};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
+use tradewind_model::lock::Locked;
+use tradewind_model::protocol::follow::Hello;
+use tradewind_model::rule::outline::{OutlineReader, host_text};
+use tradewind_rules::wire::protection::{
+    StoredRules, format_of_closing_filters, is_site, names_peer,
+};
+use tradewind_rules::wire::rollout_proto::versions;
+
+use super::ledger_index::LedgerIndex;
+
+/// The versions of rules that may open or close a host. It stays empty until an older node joins.
+#[derive(Default)]
+pub(crate) struct JoiningIndex(Mutex<LedgerIndex<Vec<Entry>>>);
+
+struct Entry {
+    held: Held,
+    /// A node below this format takes one of its filters for protection.
+    format_of_filters: u32,
+    names_peer: bool,
+}
+
+/// What a node does with the hosts of a rule that it cannot apply.
+#[derive(Clone, Copy)]
+enum Harm {
+    Opens,
+    Closes,
+}
+
+impl JoiningIndex {
+    /// Why a node must not join, if so. `members` are those of `members_as_old_as`. It may read all rules.
+    pub(crate) fn refusal(
+        &self,
+        ledger: &Ledger,
+        node: &Hello,
+        members: &[Hello],
+    ) -> Option<String> {
+        let mut index = self.0.locked();
+        index.follow(ledger, entries_of);
+        // A deleted rule may have been forgotten before the index saw its deletion.
+        let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
+        let entries: Vec<&Entry> =
+            live.flat_map(|(_, versions)| versions).filter(|it| is_for(&it.held, node)).collect();
+
+        let mut harms: Vec<(&Held, Harm)> =
+            entries.iter().filter_map(|it| Some((&it.held, it.harm(node.rule_format)?))).collect();
+        if node.rule_format < FAILS_CLOSED {
+            let rules: Vec<&Held> = entries.iter().map(|it| &it.held).collect();
+            harms.extend(ignored_sites(&rules, node).into_iter().map(|site| (site, Harm::Opens)));
+        }
+
+        // If a member cannot apply the rule either, an operator has accepted that with `--force`.
+        let (rule, harm) =
+            harms.into_iter().find(|(rule, _)| !members.iter().any(|it| is_for(rule, it)))?;
+        let host = host_text(rule.outline.hosts.first());
+        let effect = match harm {
+            Harm::Opens => format!("serve {host} without that protection"),
+            Harm::Closes => format!("answer 503 for {host}"),
+        };
+        Some(format!(
+            "the node's release is too old for {} {}, so it would {effect}; update the node, or keep \
+             the rule from it with `nodes`",
+            rule.outline.noun(),
+            rule.id
+        ))
+    }
+}
+
+impl Entry {
+    fn harm(&self, format: u32) -> Option<Harm> {
+        let outline = &self.held.outline;
+        if format >= outline.format {
+            return None;
+        }
+        if format >= FAILS_CLOSED && (outline.protects() || format < self.format_of_filters) {
+            return Some(Harm::Closes);
+        }
+        let restricts =
+            outline.protects() || self.names_peer || outline.is_site && outline.has_limits;
+        restricts.then_some(Harm::Opens)
+    }
+}
+
+/// The known nodes that understand no more than this one. Of those with the same rules, one is enough.
+pub(crate) fn members_as_old_as(node: &Hello, followers: &Followers) -> Vec<Hello> {
+    let older =
+        followers.iter().map(|it| &it.hello).filter(|it| it.rule_format <= node.rule_format);
+    let distinct: BTreeMap<_, &Hello> = older.map(|it| ((&it.region, &it.labels), it)).collect();
+    distinct.into_values().cloned().collect()
+}
+
+fn is_for(rule: &Held, node: &Hello) -> bool {
+    rule.outline.nodes.selects(&node.region, &node.labels)
+}
+
+fn entries_of(record: &Record) -> Option<Vec<Entry>> {
+    if !record.is_live_rule() {
+        return None;
+    }
+    let entry = |data: Bytes| {
+        let format_of_filters = format_of_closing_filters(&data);
+        let names_peer = names_peer(&data);
+        if format_of_filters <= FAILS_CLOSED
+            && !names_peer
+            && !is_site(&data)
+            && !StoredRules.protects(&data)
+        {
+            return None;
+        }
+        let held = Held {
+            id: record.id.clone(),
+            created: record.created,
+            outline: StoredRules.outline(&data)?,
+        };
+        Some(Entry { held, format_of_filters, names_peer })
+    };
+    let entries: Vec<Entry> = versions(record.body.data()?).into_iter().filter_map(entry).collect();
+    (!entries.is_empty()).then_some(entries)
+}

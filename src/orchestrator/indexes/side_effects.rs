@@ -1,0 +1,174 @@
+//! Warnings about valid writes whose effect is easy to overlook: a website loses HTTPS, more client
+//! certificates get in, or a mirror copies nothing.
+//!
+//! Only the write that begins such an effect gets the warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_model::ids::RuleId;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::outline::OutlineReader;
+use tradewind_rules::wire::named_hosts::NamedHosts;
+use tradewind_rules::wire::protection::{StoredRules, certificate_limits, newest, serves_https};
+
+use super::admitted_certificates;
+use crate::rules_by_host::{Listing, RulesByHost};
+
+/// The newest version of each rule.
+type Rules<'a> = BTreeMap<&'a RuleId, Bytes>;
+
+/// The warnings about a write to the ledger of this index.
+pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> {
+    let mut writes = BTreeMap::new();
+    let mut related = BTreeSet::new();
+    let mut hosts = BTreeSet::new();
+    for intent in intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule) {
+        let data = intent.body.data();
+        let held = rules.rule(&intent.id).map(|(_, held)| held);
+        if data == held {
+            continue;
+        }
+        writes.insert(&intent.id, data);
+        related.insert(intent.id.clone());
+
+        // A site may take over the check of client certificates.
+        if let Some(held) = held.filter(|it| certificate_limits(&newest(it)).is_some()) {
+            related.extend(rules.with_pattern(Listing::Sites, None).cloned());
+            for host in hosts_of(held).patterns {
+                related.extend(rules.naming(Listing::Sites, Some(&host)).map(|(_, id)| id.clone()));
+            }
+        }
+
+        let Some(written) = data.map(hosts_of) else {
+            related.extend(rules.mirroring_to(&intent.id).cloned());
+            continue;
+        };
+        related.extend(written.mirrors.iter().filter_map(|id| RuleId::parse(id)));
+        let rivals = if written.terminates_tls { Listing::All } else { Listing::TerminatingTls };
+        hosts.extend(written.patterns.into_iter().map(|host| (rivals, host)));
+    }
+    for (rivals, host) in &hosts {
+        related.extend(rules.with_pattern(*rivals, Some(host)).cloned());
+    }
+
+    side_effect_warnings(&related.iter().filter_map(|id| rules.rule(id)).collect(), &writes)
+}
+
+/// The warnings that these writes get beside the rules `held`. A write without data deletes its rule.
+pub fn side_effect_warnings(
+    held: &BTreeMap<&RuleId, &Bytes>,
+    writes: &BTreeMap<&RuleId, Option<&Bytes>>,
+) -> Vec<Warning> {
+    let before: Rules<'_> = held.iter().map(|(id, data)| (*id, newest(data))).collect();
+    let mut after = before.clone();
+    for (id, data) in writes {
+        match data {
+            Some(data) => after.insert(id, newest(data)),
+            None => after.remove(id),
+        };
+    }
+    let is_changed = |id: &RuleId| before.get(id) != after.get(id);
+
+    let mut warnings = admitted_certificates::warnings(&before, &after);
+
+    let mut conflicts = conflicts_among(&after);
+    if !conflicts.is_empty() {
+        conflicts = &conflicts - &conflicts_among(&before);
+    }
+    // A rule that takes HTTPS from a website with many rules gets one warning.
+    let mut warned = BTreeSet::new();
+    for conflict in conflicts {
+        let Some(cause) = conflict.rules().into_iter().find(|id| is_changed(id)) else { continue };
+        if let Conflict::TakesHttps { tcp, host, .. } = &conflict
+            && !warned.insert((tcp.clone(), host.clone()))
+        {
+            continue;
+        }
+        warnings.push((cause.clone(), conflict.text()));
+    }
+    warnings
+}
+
+/// Two rules that do not work together as their authors expect.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Conflict {
+    /// Both name the same host. A name below the wildcard of a website is the usual way to share a port.
+    TakesHttps { tcp: RuleId, host: HostPattern, website: RuleId },
+    /// The rule that should get the copies is missing, or is the one that makes them.
+    IdleMirror { from: RuleId, to: RuleId },
+}
+
+impl Conflict {
+    fn rules(&self) -> [&RuleId; 2] {
+        match self {
+            Conflict::TakesHttps { tcp, website, .. } => [tcp, website],
+            Conflict::IdleMirror { from, to } => [from, to],
+        }
+    }
+
+    fn text(&self) -> String {
+        match self {
+            Conflict::TakesHttps { tcp, host, website } => format!(
+                "rule {tcp} has terminateTls, and so takes HTTPS for {} from rule {website}; give it \
+                 another host or a named port, or limit rule {website} to `scheme: http`",
+                host.text()
+            ),
+            Conflict::IdleMirror { from, to } if from == to => format!(
+                "the mirror of rule {from} copies nothing, because a rule never mirrors to itself; name \
+                 another rule, with the targets for the copies"
+            ),
+            Conflict::IdleMirror { from, to } => format!(
+                "the mirror of rule {from} copies nothing, because there is no rule {to}; write that \
+                 rule, or correct or remove the mirror"
+            ),
+        }
+    }
+}
+
+fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<Conflict> {
+    let named: Vec<(&RuleId, NamedHosts)> =
+        rules.iter().map(|(id, data)| (*id, hosts_of(data))).collect();
+    let mut terminating: BTreeMap<&HostPattern, Vec<&RuleId>> = BTreeMap::new();
+    for (id, rule) in named.iter().filter(|(_, rule)| rule.terminates_tls) {
+        for host in &rule.patterns {
+            terminating.entry(host).or_default().push(id);
+        }
+    }
+
+    let mut conflicts = BTreeSet::new();
+    for &(id, ref rule) in &named {
+        for to in rule.mirrors.iter().filter_map(|to| RuleId::parse(to)) {
+            if to == *id || !rules.contains_key(&to) {
+                conflicts.insert(Conflict::IdleMirror { from: id.clone(), to });
+            }
+        }
+        for host in &rule.patterns {
+            for &tcp in terminating.get(host).into_iter().flatten() {
+                if serves_https(&rules[id]) && share_clients(&rules[tcp], &rules[id]) {
+                    conflicts.insert(Conflict::TakesHttps {
+                        tcp: tcp.clone(),
+                        host: host.clone(),
+                        website: id.clone(),
+                    });
+                }
+            }
+        }
+    }
+    conflicts
+}
+
+/// Whether two rules have a node and a port in common.
+fn share_clients(one: &Bytes, other: &Bytes) -> bool {
+    let (Some(one), Some(other)) = (StoredRules.outline(one), StoredRules.outline(other)) else {
+        return false;
+    };
+    one.nodes.overlaps(&other.nodes) && one.ports().overlaps(&other.ports())
+}
+
+fn hosts_of(data: &Bytes) -> NamedHosts {
+    NamedHosts::of_versions(data).pop().unwrap_or_default()
+}

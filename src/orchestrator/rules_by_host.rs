@@ -1,0 +1,177 @@
+//! The rules of a ledger by their hosts, so that a write reads only the rules that share a host with it.
+//!
+//! The index is a part of the driver's state and of each view. Like the ledger, it is copied in constant
+//! time, so a write that is refused or not stored leaves no trace in it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdSet;
+use tradewind_engine::protection::host_index::{including_keys, key};
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
+use tradewind_model::rule::HostPattern;
+use tradewind_rules::wire::named_hosts::NamedHosts;
+use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::rollout_proto::versions;
+
+/// A ledger with its index. A rule in a rollout is listed with the hosts of both versions.
+#[derive(Clone)]
+pub(crate) struct RulesByHost {
+    ledger: Ledger,
+    entries: OrdSet<Entry>,
+}
+
+/// Which rules a look-up finds. The rare kinds have lists of their own, because one host may have
+/// thousands of rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Listing {
+    /// All rules and sites, except pools.
+    All,
+    Sites,
+    Sticky,
+    TerminatingTls,
+    /// The rules that name their hosts only with `hostRegex`.
+    Expressions,
+    /// The rules with a mirror. Their key is the id of the rule that gets the copies.
+    Mirroring,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    listing: Listing,
+    /// That of a host pattern, as `host_index` makes it.
+    key: Arc<str>,
+    /// None only as the lower bound of a search.
+    id: Option<RuleId>,
+}
+
+impl RulesByHost {
+    pub(crate) fn of(ledger: &Ledger) -> RulesByHost {
+        let entries = ledger.records().flat_map(|record| entries_of(record)).collect();
+        RulesByHost { ledger: ledger.clone(), entries }
+    }
+
+    /// Reads what has changed in a ledger that continues this one.
+    pub(crate) fn follow(&mut self, ledger: &Ledger) {
+        let seen = self.ledger.position();
+        // Below its floor, a ledger has forgotten which rules were deleted.
+        if seen.epoch != ledger.position().epoch || seen.revision < ledger.head().floor {
+            *self = RulesByHost::of(ledger);
+            return;
+        }
+
+        for record in ledger.changed_after(seen.revision) {
+            let before =
+                self.ledger.record(&record.id).map(|it| entries_of(it)).unwrap_or_default();
+            let after = entries_of(&record);
+            for entry in before.difference(&after) {
+                self.entries.remove(entry);
+            }
+            self.entries.extend(after.difference(&before).cloned());
+        }
+        self.ledger = ledger.clone();
+    }
+
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// The id and the data of a live rule.
+    pub(crate) fn rule(&self, id: &RuleId) -> Option<(&RuleId, &Bytes)> {
+        let record = self.ledger.record(id).filter(|record| record.is_live_rule())?;
+        Some((&record.id, record.body.data()?))
+    }
+
+    /// The rules with exactly this pattern. `None` is that of a rule without hosts.
+    pub(crate) fn with_pattern(
+        &self,
+        listing: Listing,
+        pattern: Option<&HostPattern>,
+    ) -> impl Iterator<Item = &RuleId> {
+        self.with_key(listing, key(pattern).into())
+    }
+
+    /// The rules that have a host in common with a pattern. Some may be repeated.
+    pub(crate) fn overlapping(
+        &self,
+        listing: Listing,
+        pattern: Option<&HostPattern>,
+    ) -> impl Iterator<Item = &RuleId> {
+        let named = self.naming(listing, pattern).map(|(_, id)| id);
+        self.with_pattern(listing, None).chain(named)
+    }
+
+    /// The same without the rules for every host. Each comes with the key of its overlapping pattern,
+    /// and equal keys follow each other.
+    pub(crate) fn naming(
+        &self,
+        listing: Listing,
+        pattern: Option<&HostPattern>,
+    ) -> impl Iterator<Item = (&str, &RuleId)> {
+        let own: Arc<str> = key(pattern).into();
+        let wider = including_keys(&own).into_iter().filter(|it| !it.is_empty() && **it != *own);
+        let wider: Vec<Arc<str>> = wider.map(Arc::from).collect();
+        let wider = wider.into_iter().flat_map(move |wanted| {
+            self.starting_at(listing, wanted.clone()).take_while(move |(key, _)| **key == *wanted)
+        });
+
+        let is_wildcard = !matches!(pattern, Some(HostPattern::Exact(_)));
+        let within = self
+            .starting_at(listing, own.clone())
+            .take_while(move |(key, _)| **key == *own || is_wildcard && key.starts_with(&*own));
+        wider.chain(within.filter(|(key, _)| !key.is_empty()))
+    }
+
+    /// The rules that send copies of their requests to this one.
+    pub(crate) fn mirroring_to(&self, id: &RuleId) -> impl Iterator<Item = &RuleId> {
+        self.with_key(Listing::Mirroring, id.as_str().into())
+    }
+
+    fn with_key(&self, listing: Listing, wanted: Arc<str>) -> impl Iterator<Item = &RuleId> {
+        let later = self.starting_at(listing, wanted.clone());
+        later.take_while(move |(key, _)| **key == *wanted).map(|(_, id)| id)
+    }
+
+    fn starting_at(
+        &self,
+        listing: Listing,
+        key: Arc<str>,
+    ) -> impl Iterator<Item = (&str, &RuleId)> {
+        let later = self.entries.range(Entry { listing, key, id: None }..);
+        let listed = later.take_while(move |entry| entry.listing == listing);
+        listed.filter_map(|entry| Some((&*entry.key, entry.id.as_ref()?)))
+    }
+}
+
+fn entries_of(record: &Record) -> BTreeSet<Entry> {
+    let mut entries = BTreeSet::new();
+    let Some(data) = record.body.data() else { return entries };
+    if !record.is_live_rule() || versions(data).iter().all(|version| is_pool(version)) {
+        return entries;
+    }
+    let entry =
+        |listing, key: &str| Entry { listing, key: key.into(), id: Some(record.id.clone()) };
+
+    for version in NamedHosts::of_versions(data) {
+        let mut keys: Vec<String> = version.patterns.iter().map(|it| key(Some(it))).collect();
+        if keys.is_empty() {
+            keys.push(key(None));
+        }
+        for (listing, is_listed) in [
+            (Listing::All, true),
+            (Listing::Sites, version.is_site),
+            (Listing::Sticky, version.is_sticky),
+            (Listing::TerminatingTls, version.terminates_tls),
+            (Listing::Expressions, !version.expressions.is_empty()),
+        ] {
+            if is_listed {
+                entries.extend(keys.iter().map(|key| entry(listing, key)));
+            }
+        }
+        entries.extend(version.mirrors.iter().map(|id| entry(Listing::Mirroring, id)));
+    }
+    entries
+}
