@@ -3,9 +3,12 @@
 //! Operators keep applications private by giving them a second entrance. Wherever there is more than
 //! one, the user has to say which are served at the ordinary ports, and which at named ones.
 
+pub mod gateway_verdict;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use self::gateway_verdict::Verdict;
 pub use super::draft::NodePort;
 use super::placement::Placement;
 
@@ -18,9 +21,10 @@ pub struct Choices {
     /// `--map-listener`, by the `NAMESPACE/NAME` of a Gateway and the port of its listeners.
     pub mapped_listeners: BTreeMap<(String, u16), NodePort>,
     pub ingress_classes: Vec<String>,
+    pub gateway_classes: Vec<String>,
     /// Each as `NAMESPACE/NAME` or `NAME`.
     pub gateways: Vec<String>,
-    /// `sync` has completed both lists, so an empty one means that none is served.
+    /// `sync` has completed `ingress_classes` and `gateways`, so an empty one means that none is served.
     pub are_final: bool,
     /// The ports of the Gateway listeners that are served; empty for 80 and 443.
     pub listener_ports: Vec<u16>,
@@ -30,12 +34,9 @@ pub struct Choices {
     /// Whether `sync` gives Gateways Services of their own, and follows the Gateway API where earlier
     /// releases differ from it.
     pub has_gateway_services: bool,
-    /// The Gateways with an address of their own. `mapped_listeners` has those ports that are assigned.
-    pub own_addresses: BTreeSet<String>,
-    /// Those of them whose published routes also stay at the ordinary ports.
-    pub still_shared: BTreeSet<String>,
-    /// The Gateways that lack an address which they ask for, with the reason and the message for their status.
-    pub missing_addresses: BTreeMap<String, (&'static str, String)>,
+    /// What `sync` has decided about each Gateway, by `NAMESPACE/NAME`. `mapped_listeners` has the
+    /// assigned ports of those with an address of their own.
+    pub verdicts: BTreeMap<String, Verdict>,
     /// Whether mirrors are left out, because a second backend may not expect their requests.
     pub ignores_mirrors: bool,
     /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
@@ -67,9 +68,14 @@ impl Choices {
         self.mapped_entry_points.values().chain(self.mapped_listeners.values()).any(Option::is_some)
     }
 
+    /// The verdict of the Gateway with this `NAMESPACE/NAME`.
+    pub fn verdict(&self, gateway: &str) -> &Verdict {
+        self.verdicts.get(gateway).unwrap_or(Verdict::BY_FLAGS)
+    }
+
     /// Whether the Gateway with this `NAMESPACE/NAME` has its own address, or `--map-listener` names it.
     pub fn maps_gateway(&self, gateway: &str) -> bool {
-        self.own_addresses.contains(gateway)
+        self.verdict(gateway).has_own_address()
             || self.mapped_listeners.keys().any(|(name, _)| name == gateway)
     }
 }

@@ -37,4 +37,8 @@ pub struct StoredInput {
     /// protection from it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub began_without_config_map: bool,
+    /// The uid of each Gateway that is served at the shared address, by `NAMESPACE/NAME`. None if no
+    /// Gateway has a route, or an earlier release wrote the rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_gateways: Option<BTreeMap<String, String>>,
 }

@@ -26,6 +26,7 @@ mod auth_services;
 mod client_check;
 mod closed;
 mod compose;
+mod condition;
 mod draft;
 mod filters;
 mod host_patterns;

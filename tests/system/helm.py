@@ -59,6 +59,8 @@ VARIANTS = [
 ARGUMENTS = {
     "sync.gatewayServices.enabled=true,sync.gatewayServices.ports=3": "=:20000-20002",
     "sync.mirrors=true": "--mirrors",
+    "sync.gatewayClass.name=internal": "--gateway-class=internal",
+    "sync.extraGatewayClasses={partners}": "--gateway-class=partners",
     "nodes.trustedProxies={10.0.0.0/8}": '"--trusted-proxies=10.0.0.0/8"',
     "nodes.proxyProtocol={10.0.0.0/8}": '"--proxy-protocol=10.0.0.0/8"',
     "podMonitor.enabled=true,podMonitor.labels.release=stack": "replacement: tradewind-nodes",

@@ -128,8 +128,11 @@ sync:
   # Needs the custom resources of the Gateway API.
   gatewayClass:
     create: false
+    # The class that sync serves. Each release in a Kubernetes cluster needs its own.
     name: tradewind
-  # Serve every Gateway of the class at a Service of its own, and ListenerSets, TCPRoutes and mirrors. The
+  # Further classes with the same controller that sync serves.
+  extraGatewayClasses: []
+  # Serve every Gateway of these classes at a Service of its own, and ListenerSets, TCPRoutes and mirrors. The
   # Services are like nodes.service, but without its addresses, node ports and annotations.
   gatewayServices:
     enabled: false

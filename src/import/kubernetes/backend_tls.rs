@@ -4,8 +4,8 @@
 
 use super::api::object::{Key, Policy};
 use super::cluster::Cluster;
-use super::condition::Condition;
 use super::secrets;
+use crate::condition::Condition;
 
 /// The name and the issuers that the certificates of a Service's pods must have.
 pub(super) struct BackendTls<'a> {

@@ -243,8 +243,11 @@ impl Cluster {
     /// Whether a gateway belongs to this controller.
     pub fn has_gateway(&self, gateway: &Gateway) -> bool {
         let Some(controller) = &self.controller else { return true };
-        let class = self.find::<GatewayClass>("default", &gateway.spec.gateway_class_name);
-        class.is_some_and(|class| class.spec.controller_name == *controller)
+        self.class_of(gateway).is_some_and(|class| class.spec.controller_name == *controller)
+    }
+
+    pub fn class_of(&self, gateway: &Gateway) -> Option<&GatewayClass> {
+        self.find("default", &gateway.spec.gateway_class_name)
     }
 
     /// The gateways of this controller.

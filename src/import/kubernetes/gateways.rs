@@ -11,6 +11,7 @@ use super::api::route::ParentReference;
 use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::listener_sets::{Listeners, gateway_of};
 use super::route_rules::rule_names;
+use crate::choices::gateway_verdict::Place;
 use crate::choices::{Choices, Entrance, MissingChoice, NodePort};
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -50,13 +51,21 @@ impl Gateways {
     /// These Gateways, and the fewest further ones that explain the published routes. Of a route's several
     /// Gateways, the others may be private, so only the oldest is taken.
     pub fn published(cluster: &Cluster, mut names: BTreeSet<String>) -> BTreeSet<String> {
+        // A published route may have moved to a new, private Gateway while no `sync` was running.
+        let recorded = cluster.published.input.shared_gateways.as_ref();
+        let is_candidate = |gateway: &&Gateway| {
+            cluster.has_gateway(gateway)
+                && recorded.is_none_or(|shared| shared.contains_key(&gateway.full_name()))
+        };
+
         let mut parents_of_routes: Vec<Vec<&Gateway>> = Vec::new();
         for route in cluster.routes().filter(|route| cluster.published.has_any(&rule_names(route)))
         {
             let references = route.spec.parent_refs.iter();
             let parents = references.filter_map(|it| ParentGateway::of(it, route, cluster)?.object);
-            parents_of_routes.push(parents.filter(|it| cluster.has_gateway(it)).collect());
+            parents_of_routes.push(parents.filter(is_candidate).collect());
         }
+
         parents_of_routes.sort_by_key(Vec::len);
         for parents in parents_of_routes {
             if !parents.iter().any(|parent| names.contains(&parent.full_name())) {
@@ -65,6 +74,26 @@ impl Gateways {
             }
         }
         names
+    }
+
+    /// The value of `StoredInput::shared_gateways`.
+    pub(super) fn at_shared_address(&self, cluster: &Cluster) -> BTreeMap<String, String> {
+        let mapped = self.choices.mapped_listeners.iter().filter(|(_, port)| port.is_none());
+        let mapped: BTreeSet<&String> = mapped.map(|((name, _), _)| name).collect();
+
+        let mut uids = BTreeMap::new();
+        for gateway in cluster.gateways() {
+            let name = gateway.full_name();
+            let is_shared = match self.choices.verdict(&name).place {
+                Place::ByFlags => self.serves(&name) || mapped.contains(&name),
+                Place::Own => false,
+                Place::OwnAndShared => true,
+            };
+            if is_shared {
+                uids.insert(name, gateway.uid().to_owned());
+            }
+        }
+        uids
     }
 
     /// Whether this fleet serves the Gateway with this `NAMESPACE/NAME`.
@@ -140,7 +169,8 @@ impl Gateways {
     pub(super) fn report_unknown_listeners(&self, cluster: &Cluster, all: &mut Translation) {
         let listeners = Listeners::of(cluster);
         let mapped = self.choices.mapped_listeners.keys();
-        for (name, port) in mapped.filter(|(name, _)| !self.choices.own_addresses.contains(name)) {
+        for (name, port) in mapped.filter(|(name, _)| !self.choices.verdict(name).has_own_address())
+        {
             let mut at_port = listeners.all().filter(|it| it.spec.has_port(&[*port]));
             let what = match cluster.gateways().find(|it| it.full_name() == *name) {
                 Some(gateway) if at_port.any(|it| it.gateway.key == gateway.key) => continue,
@@ -166,7 +196,7 @@ impl Choices {
     /// The kinds of routes that a listener accepts; none if rules cannot serve it.
     pub fn route_kinds(&self, gateway: &Gateway, listener: &Listener) -> &'static [&'static str] {
         match self.mapping(gateway, listener) {
-            None if self.own_addresses.contains(&gateway.full_name()) => listener.route_kinds(),
+            None if self.verdict(&gateway.full_name()).has_own_address() => listener.route_kinds(),
             None if !listener.is_supported() => &[],
             Some(None) if listener.route_kinds() == ["TCPRoute"] => &[],
             _ => listener.route_kinds(),

@@ -3,14 +3,15 @@
 use super::api::checked::Checked;
 use super::api::gateway::{FrontendValidation, GatewaySpec, Listener, TlsMode};
 use super::api::object::{Gateway, Key};
+use super::api::references::ObjectReference;
 use super::backends::is_granted;
 use super::cluster::Cluster;
-use super::condition::Condition;
 use super::gateways::ParentGateway;
 use super::hosts::ServedHost;
 use super::policies::{Policies, Target};
 use super::secrets;
 use crate::client_check::ClientCheck;
+use crate::condition::Condition;
 use crate::missing::{Missing, Note};
 
 /// Kinds of `parametersRef` that describe how the proxy is deployed, and not who has access.
@@ -42,9 +43,13 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
 }
 
 /// Whether the `parametersRef` of a Gateway may decide who has access.
-pub fn has_unknown_parameters(gateway: &Gateway) -> bool {
-    let parameters = gateway.spec.infrastructure.parameters_ref.as_ref();
-    parameters.is_some_and(|it| !DEPLOYMENT_PARAMETERS.iter().any(|kind| it.has_kind(kind)))
+pub(super) fn has_unknown_parameters(gateway: &Gateway) -> bool {
+    gateway.spec.infrastructure.parameters_ref.as_ref().is_some_and(may_decide_access)
+}
+
+/// Whether the object that a `parametersRef` names may decide who has access.
+pub fn may_decide_access(parameters: &ObjectReference) -> bool {
+    !DEPLOYMENT_PARAMETERS.iter().any(|kind| parameters.has_kind(kind))
 }
 
 /// The notes about the policies of a Gateway, of its ListenerSet, its class and its namespace.

@@ -8,7 +8,6 @@ use super::api::gateway::Listener;
 use super::api::object::{Key, Object, Route};
 use super::api::route::ParentReference;
 use super::cluster::Cluster;
-use super::condition::Condition;
 use super::gateways::{Gateways, ParentGateway};
 use super::hosts::{ServedHost, intersection, narrower};
 use super::listener_sets::{GatewayListener, Listeners};
@@ -17,6 +16,8 @@ use super::policies::Policies;
 use super::route_rules::rule_names;
 use super::selectors::admits;
 use crate::choices::NodePort;
+use crate::choices::gateway_verdict::{Obstacle, Place};
+use crate::condition::Condition;
 use crate::missing::Note;
 
 const UNMAPPED: &str = "its listener is served only if --map-listener gives it a named port";
@@ -47,7 +48,7 @@ pub(super) struct Surroundings<'a> {
 pub(super) struct Attachment {
     /// The Gateways of the route that this fleet serves.
     pub(super) parents: Vec<Parent>,
-    /// The Gateways that it does not serve, each with the route's reference to it.
+    /// The Gateways that another fleet may serve, each with the route's reference to it.
     pub(super) unserved: Vec<(String, ParentReference)>,
     pub(super) hosts: Vec<ServedHost>,
     /// Why a listener or a parent does not serve the route.
@@ -131,12 +132,14 @@ impl Attachment {
         let name = gateway.full_name();
         let is_mapped = gateways.choices.maps_gateway(&name);
         let is_served = is_mapped || gateways.serves(&name);
-        if !is_served {
+        let has_status = is_served && !gateways.choices.verdict(&name).is_of_other_class();
+        if !has_status {
             self.unserved.push((name.clone(), reference.clone()));
-            if !gateways.needs_choice() {
-                return;
-            }
         }
+        if !is_served && !gateways.needs_choice() {
+            return;
+        }
+
         let mut parent = Parent {
             reference: reference.clone(),
             gateway: name,
@@ -158,7 +161,7 @@ impl Attachment {
                 &ServedHost { is_tls, notes, ..ServedHost::default() },
             );
         }
-        if is_served {
+        if has_status {
             self.parents.push(parent);
         }
     }
@@ -208,7 +211,7 @@ impl Attachment {
         let Surroundings { cluster, gateways, listeners, .. } = surroundings;
         let port = at.port()?;
         let mut settings = at.settings();
-        let mut obstacle = at.obstacle();
+        let mut doubt = at.is_held_back().then(|| held_back(listener.spec));
         match at.allows_route() {
             Some(true) => {}
             Some(false) => {
@@ -216,9 +219,10 @@ impl Attachment {
                 return Err(Condition::fails("NotAllowedByListeners", message));
             }
             // A closed rule would let a namespace that is not selected block the hosts of others.
-            None if cluster.is_live() => obstacle = Some(unknown_labels(route, cluster)),
+            None if cluster.is_live() => doubt = Some(unknown_labels(route, cluster)),
             None => settings.notes.push(unknown_labels(route, cluster)),
         }
+
         let mut hosts = common_hosts(route, listener.spec.host().as_deref());
         if hosts.is_empty() {
             let message = "no host of the route is one of the listener's";
@@ -228,26 +232,54 @@ impl Attachment {
             host.as_ref().is_some_and(|host| listeners.is_taken(host, listener))
         };
         self.isolated.extend(hosts.extract_if(.., is_taken).flatten());
-        if gateways.choices.still_shared.contains(&listener.gateway.full_name())
-            && listener.spec.is_supported()
-        {
-            self.hosts.extend(at.served(at.published(&hosts, &None), &settings));
+
+        let verdict = gateways.choices.verdict(&listener.gateway.full_name());
+        if verdict.place == Place::OwnAndShared && listener.spec.is_supported() {
+            self.hosts.extend(at.kept(hosts.clone(), &settings));
         }
         let Some(port) = port else { return Ok(()) };
-        if let Some(note) = obstacle {
-            hosts = at.published(&hosts, &port);
+        settings.port.clone_from(&port);
+
+        if let Some(note) = doubt {
+            hosts.retain(|host| at.is_published(host.as_ref(), &port));
             if hosts.is_empty() {
-                let message = format!("{}; {}", note.what, note.instead);
-                self.notes.push(note);
-                return Err(Condition::fails("NotAllowedByListeners", message));
+                return Err(self.refuse(note));
             }
         }
+        match &verdict.obstacle {
+            // Unknown parameters close every route, so a new one publishes nothing.
+            Some(obstacle) if !listener_settings::has_unknown_parameters(listener.gateway) => {
+                let kept = at.kept(hosts, &settings);
+                if kept.is_empty() {
+                    return Err(self.refuse_new_route(listener.gateway, obstacle));
+                }
+                self.hosts.extend(kept);
+            }
+            _ => self.hosts.extend(hosts.into_iter().map(|host| at.served(host, &settings))),
+        }
+
         if gateways.choices.mapping(listener.gateway, listener.spec).is_none() {
             self.ports.extend(listener.spec.port);
         }
-        ports.insert(port.clone());
-        self.hosts.extend(at.served(hosts, &ServedHost { port, ..settings }));
+        ports.insert(port);
         Ok(())
+    }
+
+    fn refuse_new_route(&mut self, gateway: &Object, obstacle: &Obstacle) -> Condition {
+        let condition = obstacle.condition();
+        let message = format!("{} takes no new routes: {}", gateway.source(), condition.message);
+        if *obstacle == Obstacle::OutdatedService {
+            // This usually ends in a moment, and so gets no warning.
+            return Condition { message, ..condition };
+        }
+        self.refuse(Note::new(message, obstacle.next_step()))
+    }
+
+    /// Records why a listener does not serve the route, and returns the route's condition `Accepted`.
+    fn refuse(&mut self, note: Note) -> Condition {
+        let message = format!("{}; {}", note.what, note.instead);
+        self.notes.push(note);
+        Condition::fails("NotAllowedByListeners", message)
     }
 
     /// Adds a parent in a manifest that is no Gateway.
@@ -280,7 +312,7 @@ impl AtListener<'_> {
         }
         match gateways.choices.mapping(gateway, spec) {
             Some(port) => Ok(Some(port.clone())),
-            None if gateways.choices.own_addresses.contains(&name) => Ok(None),
+            None if gateways.choices.verdict(&name).has_own_address() => Ok(None),
             None if gateways.serves(&name) || gateways.needs_choice() => Ok(Some(None)),
             None => {
                 let message = format!("its listener needs --gateway {name} or --map-listener");
@@ -292,22 +324,6 @@ impl AtListener<'_> {
     fn is_held_back(&self) -> bool {
         let Surroundings { cluster, gateways, .. } = self.surroundings;
         !gateways.serves_port(self.listener.spec, self.listener.gateway, cluster)
-    }
-
-    /// Why the listener takes no new routes: they would be served at an address that may be public.
-    fn obstacle(&self) -> Option<Note> {
-        let GatewayListener { gateway, spec, .. } = self.listener;
-        let gateways = &self.surroundings.gateways;
-        if let Some((_, why)) = gateways.choices.missing_addresses.get(&gateway.full_name()) {
-            let what = format!("{} takes no new routes: {why}", gateway.source());
-            return Some(Note::new(what, "correct or remove its spec.addresses"));
-        }
-        self.is_held_back().then(|| {
-            Note::new(
-                format!("this fleet does not serve the listener at port {}", json!(spec.port)),
-                "name each port whose routes are public with --listener-port, or use --map-listener",
-            )
-        })
     }
 
     /// None if the labels of the route's namespace would decide, and are not known.
@@ -332,20 +348,39 @@ impl AtListener<'_> {
         host
     }
 
-    /// Those of these hosts for which the route has a rule at a port.
-    fn published(&self, hosts: &[Option<String>], port: &NodePort) -> Vec<Option<String>> {
-        let (published, rules) = (&self.surroundings.cluster.published, rule_names(self.route));
-        let has =
-            |host: &&Option<String>| published.has_host(&rules, host.as_ref(), port.as_deref());
-        hosts.iter().filter(has).cloned().collect()
+    /// Whether the route has an open rule for a host at a port.
+    fn is_published(&self, host: Option<&String>, port: &NodePort) -> bool {
+        let published = &self.surroundings.cluster.published;
+        published.has_host(&rule_names(self.route), host, port.as_deref())
     }
 
-    fn served(&self, hosts: Vec<Option<String>>, settings: &ServedHost) -> Vec<ServedHost> {
-        let served = |host: Option<String>| {
-            let beside = self.surroundings.listeners.hosts_beside(self.listener);
-            ServedHost { excluded: narrower(host.as_deref(), beside), host, ..settings.clone() }
-        };
-        hosts.into_iter().map(served).collect()
+    /// Those hosts for which the route already has a rule at the port of the `settings`. A closed rule
+    /// stays closed, because a wider route would get its requests without it.
+    fn kept(&self, hosts: Vec<Option<String>>, settings: &ServedHost) -> Vec<ServedHost> {
+        let published = &self.surroundings.cluster.published;
+        let mut kept = Vec::new();
+        for host in hosts {
+            if self.is_published(host.as_ref(), &settings.port) {
+                kept.push(self.served(host, settings));
+            } else if published.has_closed_host(
+                &rule_names(self.route),
+                host.as_ref(),
+                &settings.port,
+            ) {
+                let gateway = self.listener.gateway.source();
+                let what =
+                    format!("it stays closed at an address where {gateway} takes no new routes");
+                let mut closed = self.served(host, settings);
+                closed.notes.push(Note::closing(what, "see the status of the Gateway"));
+                kept.push(closed);
+            }
+        }
+        kept
+    }
+
+    fn served(&self, host: Option<String>, settings: &ServedHost) -> ServedHost {
+        let beside = self.surroundings.listeners.hosts_beside(self.listener);
+        ServedHost { excluded: narrower(host.as_deref(), beside), host, ..settings.clone() }
     }
 }
 
@@ -374,6 +409,13 @@ fn names_tls_listener(reference: &ParentReference) -> bool {
     let section = reference.section_name.as_deref().unwrap_or_default();
     reference.port == Some(443)
         || section.split('-').any(|word| matches!(word, "https" | "websecure"))
+}
+
+fn held_back(listener: &Listener) -> Note {
+    Note::new(
+        format!("this fleet does not serve the listener at port {}", json!(listener.port)),
+        "name each port whose routes are public with --listener-port, or use --map-listener",
+    )
 }
 
 fn unknown_labels(route: &Route, cluster: &Cluster) -> Note {

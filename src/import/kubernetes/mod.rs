@@ -9,7 +9,6 @@ pub mod api;
 mod backend_tls;
 mod backends;
 mod cluster;
-mod condition;
 mod contents;
 mod endpoints;
 mod gateways;
@@ -39,12 +38,11 @@ mod traefik_objects;
 mod unreadable;
 
 pub use self::cluster::{Cluster, GATEWAY_GROUP};
-pub use self::condition::Condition;
 pub use self::contents::needed_contents;
 pub use self::endpoints::refresh_endpoints;
 pub use self::gateways::{Gateways, is_named};
 pub use self::listener_sets::{GatewayListener, Listeners, gateway_of};
-pub use self::listener_settings::{client_authorities, has_unknown_parameters};
+pub use self::listener_settings::{client_authorities, may_decide_access};
 pub use self::listeners::Parent;
 pub use self::nginx::{hsts_of_rule, is_of_controller};
 pub use self::policy_states::{PolicyState, policy_states};
@@ -53,6 +51,7 @@ pub use self::routes::RouteState;
 pub use self::served::{SecretName, Served, TlsReference};
 pub(crate) use self::traefik_objects::add_traefik_objects;
 use super::translation::Translation;
+pub use crate::condition::Condition;
 
 /// Adds the rules of all routes and ingresses.
 pub fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {

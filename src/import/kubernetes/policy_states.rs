@@ -6,8 +6,8 @@ use super::api::object::{Policy, Route, Service};
 use super::api::references::ObjectReference;
 use super::backend_tls::{BackendTls, authorities};
 use super::cluster::Cluster;
-use super::condition::Condition;
 use super::routes::RouteState;
+use crate::condition::Condition;
 
 pub struct PolicyState<'a> {
     pub policy: &'a Policy,

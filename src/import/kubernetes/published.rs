@@ -8,18 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::draft::Draft;
+use crate::draft::{Draft, NodePort};
 use crate::ids::id;
 use crate::input_state::StoredInput;
 
-/// The rules of a prefix, without those that are closed.
+/// The hosts of rules by their ids; none for all hosts.
+type HostsById = BTreeMap<String, Vec<String>>;
+
+/// The rules of a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
     pub prefix: String,
-    /// The hosts of each rule at the ordinary ports by its id; none for all hosts.
-    pub rules: BTreeMap<String, Vec<String>>,
-    /// The same for each named port. These rules never justify one at another port.
-    pub at_ports: BTreeMap<String, BTreeMap<String, Vec<String>>>,
+    /// The open rules at the ordinary ports.
+    pub rules: HostsById,
+    /// The open rules at each named port. They never justify one at another port.
+    pub at_ports: BTreeMap<String, HostsById>,
+    /// The closed rules at each port.
+    pub closed: BTreeMap<NodePort, HostsById>,
     /// The `Strict-Transport-Security` of each host that has a rule, even a closed one. The empty
     /// name stands for rules without hosts.
     pub hsts: BTreeMap<String, Option<String>>,
@@ -45,23 +50,38 @@ impl Published {
 
     /// Whether there is a rule for a draft of this name.
     pub(super) fn has(&self, name: &str) -> bool {
-        self.hosts_of(name, None).next().is_some()
+        self.hosts_of(name, &self.rules).next().is_some()
     }
 
     pub(super) fn has_any(&self, names: &[String]) -> bool {
         names.iter().any(|name| self.has(name))
     }
 
-    /// Whether one of these drafts has a rule for this host; `None` stands for all hosts.
+    /// Whether one of these drafts has an open rule for this host; `None` stands for all hosts.
     pub(super) fn has_host(
         &self,
         names: &[String],
         host: Option<&String>,
         port: Option<&str>,
     ) -> bool {
+        let rules = port.map_or(Some(&self.rules), |port| self.at_ports.get(port));
+        rules.is_some_and(|rules| self.is_among(rules, names, host))
+    }
+
+    /// Whether one of these drafts has a closed rule for this host.
+    pub(super) fn has_closed_host(
+        &self,
+        names: &[String],
+        host: Option<&String>,
+        port: &NodePort,
+    ) -> bool {
+        self.closed.get(port).is_some_and(|rules| self.is_among(rules, names, host))
+    }
+
+    fn is_among(&self, rules: &HostsById, names: &[String], host: Option<&String>) -> bool {
         let fits =
             |hosts: &Vec<String>| hosts.is_empty() || host.is_some_and(|it| hosts.contains(it));
-        names.iter().any(|name| self.hosts_of(name, port).any(fits))
+        names.iter().any(|name| self.hosts_of(name, rules).any(fits))
     }
 
     /// What follows this name and a dot in the ids of rules.
@@ -71,11 +91,14 @@ impl Published {
     }
 
     /// A draft may have become several rules, whose ids have suffixes.
-    fn hosts_of(&self, name: &str, port: Option<&str>) -> impl Iterator<Item = &Vec<String>> {
+    fn hosts_of<'a>(
+        &self,
+        name: &str,
+        rules: &'a HostsById,
+    ) -> impl Iterator<Item = &'a Vec<String>> {
         let first = id(&self.prefix, name, &mut BTreeSet::new());
         // A suffix begins with `-` or `.`, and `/` is the next character after these.
         let end = format!("{first}/");
-        let rules = port.map_or(Some(&self.rules), |port| self.at_ports.get(port));
-        rules.map(|it| it.range(first..end)).unwrap_or_default().map(|(_, hosts)| hosts)
+        rules.range(first..end).map(|(_, hosts)| hosts)
     }
 }

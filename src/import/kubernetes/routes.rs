@@ -10,7 +10,6 @@ use super::api::object::{Key, Route};
 use super::api::route::{ParentReference, RouteRule};
 use super::backends::Backends;
 use super::cluster::Cluster;
-use super::condition::Condition;
 use super::gateways::Gateways;
 use super::hosts::{self, HostGroup, ServedHost, TlsHosts, intersection};
 use super::http_route::Match;
@@ -22,6 +21,8 @@ use super::precedence::{self, Candidate};
 use super::route_rules::{rule_name, rules};
 use super::{grpc_route, http_route, regions, route_filters, route_mirrors};
 use crate::choices::NodePort;
+use crate::choices::gateway_verdict::Place;
+use crate::condition::Condition;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::order::Order;
@@ -33,8 +34,8 @@ use crate::{host_patterns, mirrors};
 pub struct RouteState {
     pub route: Key,
     pub parents: Vec<Parent>,
-    /// Its references to Gateways of this controller that another fleet may serve.
-    pub unserved: Vec<ParentReference>,
+    /// The Gateways of this controller that another fleet may serve, each with the route's reference.
+    pub unserved: Vec<(String, ParentReference)>,
     /// Whether all its references lead somewhere.
     pub references: Condition,
     /// The source of each of its rules, under which an `Import` has their notes.
@@ -56,9 +57,17 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     let attached: Vec<(&Route, Attachment)> =
         cluster.routes().map(|route| (route, Attachment::of(route, &surroundings))).collect();
     let tls_hosts = tls_hosts(&attached, &surroundings);
+
+    let stored = &mut all.input.stored;
     if all.input.hides_routes {
-        all.input.stored.granted.clone_from(&cluster.published.input.granted);
+        stored.granted.clone_from(&cluster.published.input.granted);
+        stored.shared_gateways.clone_from(&cluster.published.input.shared_gateways);
     }
+    if cluster.is_live() && attached.iter().any(|(_, it)| !it.hosts.is_empty()) {
+        let shared = surroundings.gateways.at_shared_address(cluster);
+        stored.shared_gateways.get_or_insert_default().extend(shared);
+    }
+
     let ages = positions_by_age(cluster);
     let mut candidates = Vec::new();
     let mut states = Vec::new();
@@ -66,17 +75,15 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     for (route, attachment) in attached {
         report_unserved_hosts(route, &attachment, cluster, all);
         let variants = variants(route, &attachment.hosts, &tls_hosts);
-        let (unserved_names, unserved): (Vec<String>, Vec<ParentReference>) =
-            attachment.unserved.into_iter().unzip();
         if attachment.hosts.is_empty() {
-            for gateway in unserved_names {
-                left_out.entry(gateway).or_default().push(route.full_name());
+            for (gateway, _) in &attachment.unserved {
+                left_out.entry(gateway.clone()).or_default().push(route.full_name());
             }
         }
         let mut state = RouteState {
             route: route.key.clone(),
             parents: attachment.parents,
-            unserved,
+            unserved: attachment.unserved,
             references: Condition::holds("ResolvedRefs"),
             sources: Vec::new(),
         };
@@ -91,6 +98,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         state.sources.dedup();
         states.push(state);
     }
+
     surroundings.gateways.report(&left_out, all);
     surroundings.gateways.report_unknown_listeners(cluster, all);
     for Candidate { mut draft, position, .. } in candidates.extract_if(.., |it| it.draft.passes()) {
@@ -142,7 +150,7 @@ fn tls_hosts(
     for GatewayListener { gateway, spec, .. } in listeners.all().filter(|it| it.spec.is_https()) {
         let (name, mapping) = (gateway.full_name(), gateways.choices.mapping(gateway, spec));
         let is_ordinary = mapping.is_none() && gateways.serves(&name)
-            || gateways.choices.still_shared.contains(&name);
+            || gateways.choices.verdict(&name).place == Place::OwnAndShared;
         for port in mapping.into_iter().chain(is_ordinary.then_some(&None)) {
             by_port.entry(port.clone()).or_default().0.insert(spec.host());
         }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::api::object::{ConfigMap, Key, Object, Secret};
 use super::cluster::Cluster;
-use super::condition::Condition;
+use crate::condition::Condition;
 
 /// The CAs in a ConfigMap or Secret, in PEM form.
 pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<String> {

@@ -11,13 +11,13 @@ use super::api::object::{Gateway, Ingress, Key, Object};
 use super::api::references::ObjectReference;
 use super::backends::is_granted;
 use super::cluster::Cluster;
-use super::condition::Condition;
 use super::gateways::Gateways;
 use super::hosts::intersection;
 use super::ingress::classes::{Admission, Classes};
 use super::ingress::spec::entries;
 use super::listener_sets::{GatewayListener, Listeners};
 use crate::choices::Choices;
+use crate::condition::Condition;
 
 /// The namespace and name of a Secret.
 pub type SecretName = (String, String);
@@ -28,7 +28,7 @@ pub struct Served<'a> {
     pub ingresses: Vec<&'a Ingress>,
     /// Those that are reached at the ordinary ports.
     pub gateways: Vec<&'a Gateway>,
-    /// The Gateways that have their own address, or ask for one.
+    /// The Gateways that have their own address, or an obstacle at the shared one.
     pub with_other_address: BTreeSet<&'a Key>,
     /// The listeners at the ordinary ports, and those at named ports.
     pub(super) listeners: Vec<GatewayListener<'a>>,
@@ -64,7 +64,8 @@ impl<'a> Served<'a> {
         let chosen = Gateways::of(cluster, choices);
         let has_other_address = |gateway: &&Gateway| {
             let name = gateway.full_name();
-            choices.own_addresses.contains(&name) || choices.missing_addresses.contains_key(&name)
+            let verdict = choices.verdict(&name);
+            verdict.has_own_address() || verdict.obstacle.is_some() && chosen.serves(&name)
         };
         let with_other_address =
             cluster.gateways().filter(has_other_address).map(|it| &it.key).collect();
@@ -82,7 +83,7 @@ impl<'a> Served<'a> {
             if is_ordinary {
                 served.gateways.push(gateway);
             }
-            if is_ordinary || mapping.is_some() || choices.own_addresses.contains(&name) {
+            if is_ordinary || mapping.is_some() || choices.verdict(&name).has_own_address() {
                 served.listeners.push(listener);
             }
         }

@@ -92,8 +92,10 @@ impl Api {
         self.patch(&format!("{path}{APPLY}"), object).await.map(drop)
     }
 
-    pub(super) async fn delete(&self, path: &str) -> Result<Value, Refused> {
-        self.json(Method::DELETE, path, None).await
+    /// Deletes an object, unless another one has taken its name.
+    pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<Value, Refused> {
+        let options = serde_json::json!({ "preconditions": { "uid": uid } });
+        self.json(Method::DELETE, path, Some(&options)).await
     }
 
     /// Creates an object.

@@ -238,7 +238,12 @@ pub(super) fn published(prefix: &str, documents: Documents) -> Published {
         let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
         let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
         let hosts: Vec<String> = hosts.map(str::to_owned).collect();
-        if let Some(port) = data["match"]["ports"][0].as_str().filter(|it| *it != DEFAULT_PORT) {
+        let port = data["match"]["ports"][0].as_str().filter(|it| *it != DEFAULT_PORT);
+        if is_closed {
+            let at_port = published.closed.entry(port.map(str::to_owned)).or_default();
+            at_port.insert(id.clone(), hosts.clone());
+        }
+        if let Some(port) = port {
             if !is_closed {
                 published.at_ports.entry(port.to_owned()).or_default().insert(id, hosts);
             }

@@ -381,7 +381,11 @@ impl Prefix {
         let is_due =
             |data: Option<&Bytes>| scope == Scope::All || data.is_some_and(|data| is_pool(data));
         let source = self.shared.source.kind;
+        let published = held.iter().filter_map(|it| Some((it.id.as_str(), it.data.as_ref()?)));
+        self.releases.keep_published(import, &published.collect());
+        self.releases.warn_of_closed(import, &self.shared);
         let left_out = self.releases.left_out(import);
+
         let rules = import.rules.iter().map(|one| (&one.rule, self.releases.data_of(one, source)));
         let marker = self.input_marker.iter().map(|rule| (rule, rule.data.clone()));
         let mut wanted: Vec<Wanted<'_>> = rules

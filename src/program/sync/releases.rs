@@ -4,6 +4,7 @@
 //! dry run of a protecting rule for each format: it refuses the rule unless it and all nodes know the
 //! format. With `--force`, only the orchestrator's release matters.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
 use tradewind_rules::filters::kinds::group_headers::GroupHeaders;
 use tradewind_rules::filters::{CertificateAuth, ForwardAuth, Mirror, kinds};
 use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::wire::protection::format_already_lacking;
 
 use super::fallbacks::{Refusal, closed, edited};
 use super::health::Activity;
@@ -55,12 +57,17 @@ const PORTS: u32 = kinds::tcp::KIND.format;
 const MIRROR: u32 = kinds::mirror::KIND.format;
 
 /// What is known about the releases in the fleet.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Releases {
     /// The last answer about each rule format that was needed.
     answers: BTreeMap<u32, Answer>,
+    /// The published rules that keep their format although a node lacks it, each with that format.
+    kept: BTreeMap<RuleId, u32>,
+    /// Whether the orchestrator is of 0.4.0 or earlier, and so refuses every update of such a rule.
+    has_older_orchestrator: bool,
 }
 
+#[derive(Clone, Copy)]
 struct Answer {
     is_known: bool,
     asked_at: Instant,
@@ -82,9 +89,42 @@ impl Releases {
         import: &Import,
         prefix: &SharedPrefix,
     ) -> Result<(), Failure> {
-        self.ask(import.rules.iter().flat_map(needed_formats).collect(), prefix).await?;
-        let closed =
-            import.rules.iter().find_map(|one| Some((one, self.obstacle(&one.rule.rule)?)));
+        self.ask(import.rules.iter().flat_map(needed_formats).collect(), prefix).await
+    }
+
+    /// Finds the published rules that their older form would take out of service at all nodes. An older
+    /// node that joins later goes without them instead.
+    pub(super) fn keep_published(&mut self, import: &Import, held: &BTreeMap<&str, &Bytes>) {
+        self.kept.clear();
+        if self.has_older_orchestrator
+            || self.has_older()
+            || self.answers.values().all(|it| it.is_known)
+        {
+            return;
+        }
+
+        for one in &import.rules {
+            let ParsedRule { id, rule, data, .. } = &one.rule;
+            let would_break = self.lacks(PORTS) && needs_ports(one)
+                || self.lacks(TARGET_TLS) && TargetTrust::of(rule).is_some()
+                || self.obstacle(rule).is_some();
+            if would_break && let Some(held) = held.get(id.as_str()) {
+                self.kept.insert(id.clone(), format_already_lacking(id, held, data));
+            }
+        }
+    }
+
+    /// The releases that one rule has to suit.
+    fn for_rule(&self, one: &Imported) -> Cow<'_, Releases> {
+        let Some(kept) = self.kept.get(&one.rule.id) else { return Cow::Borrowed(self) };
+        let answers = self.answers.clone().split_off(&(kept + 1));
+        Cow::Owned(Releases { answers, ..Releases::default() })
+    }
+
+    /// Reports a route that is closed because of earlier releases.
+    pub(super) fn warn_of_closed(&self, import: &Import, prefix: &SharedPrefix) {
+        let obstacle = |one: &Imported| self.for_rule(one).obstacle(&one.rule.rule);
+        let closed = import.rules.iter().find_map(|one| Some((one, obstacle(one)?)));
         let warning = closed.map(|(one, why)| SyncFailure {
             cause: format!(
                 "{}: closed, so clients get a 403: {why}, and the fleet has earlier releases",
@@ -95,7 +135,6 @@ impl Releases {
                     .to_owned(),
         });
         prefix.health.warn(Activity::Adapting, Vec::from_iter(warning));
-        Ok(())
     }
 
     /// Renews the answers about these formats, except recent ones.
@@ -110,6 +149,7 @@ impl Releases {
             return Ok(());
         }
         let lowest = prefix.client.writable_format().await?;
+        self.has_older_orchestrator = lowest.is_none();
         for format in formats {
             let refusal = match lowest {
                 Some(lowest) => (lowest < format).then(|| {
@@ -135,7 +175,7 @@ impl Releases {
         let why = "named ports and TCP need the current release at the orchestrator and at all \
                    nodes; upgrade them, or `tradewind forget` nodes that are gone";
         let is_left_out = |one: &&Imported| {
-            self.lacks(PORTS)
+            self.for_rule(one).lacks(PORTS)
                 && (port_of(&one.rule.rule).is_some() || one.is_pool() && needs_ports(one))
         };
         let rules = import.rules.iter().filter(is_left_out);
@@ -165,6 +205,10 @@ impl Releases {
 
     /// A rule in a form that the whole fleet knows. Without `targetTls`, nodes use their own CAs.
     pub(super) fn data_of(&self, one: &Imported, source: SourceKind) -> Bytes {
+        self.for_rule(one).known_form(one, source)
+    }
+
+    fn known_form(&self, one: &Imported, source: SourceKind) -> Bytes {
         let rule = match &one.substitute {
             Some(substitute) if self.has_older() => &substitute.rule,
             _ => &one.rule,
@@ -365,167 +409,5 @@ async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, F
 }
 
 #[cfg(test)]
-mod tests {
-    use tradewind_import::choices::Choices;
-    use tradewind_import::documents::Documents;
-    use tradewind_rules::wire::document::rule_data_to_json;
-    use tradewind_rules::wire::protection::StoredRules;
-
-    use super::*;
-    use crate::sync::disk::Disk;
-    use tradewind_model::rule::outline::OutlineReader;
-
-    /// The rule with this id as it is written for the current release, and without these formats.
-    fn forms(text: &str, id: &str, lacking: &[u32]) -> [Value; 2] {
-        let mut documents = Documents::default();
-        documents.read("all.yaml", text, &|_| None).unwrap();
-        let import = documents.translate_on(&Disk).unwrap().translation.finish("");
-        let one = import.rules.iter().find(|it| it.rule.id.as_str().contains(id)).unwrap();
-        let unknown = |format| (format, Answer { is_known: false, asked_at: Instant::now() });
-        let answers = needed_formats(one).filter(|it| lacking.contains(it)).map(unknown).collect();
-        [Releases::default(), Releases { answers }]
-            .map(|fleet| rule_data_to_json(&fleet.data_of(one, SourceKind::Kubernetes)).unwrap())
-    }
-
-    #[test]
-    fn earlier_releases_keep_the_authentication_that_they_had() {
-        let text = r#"
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  name: web
-  annotations:
-    nginx.ingress.kubernetes.io/auth-url: http://oauth.default.svcPATH
-    nginx.ingress.kubernetes.io/auth-signin: https://id.example/start
-    nginx.ingress.kubernetes.io/auth-tls-secret: ca
-    nginx.ingress.kubernetes.io/auth-tls-match-cn: CN=a
-spec:
-  rules:
-    - host: a.example
-      http: { paths: [{ path: /, pathType: Prefix, backend: { service: { name: web, port: { number: 80 } } } }] }
----
-apiVersion: v1
-kind: Secret
-metadata: { name: ca }
-stringData: { ca.crt: "-----BEGIN CERTIFICATE----- MAA= -----END CERTIFICATE-----" }
-"#;
-        let field = |data: &Value, pointer: &str| {
-            data["filters"].as_array().unwrap().iter().find_map(|it| it.pointer(pointer)).cloned()
-        };
-        let with_groups = "/oauth2/auth?allowed_groups=a";
-        for (path, older_path) in [("/oauth2/auth", "/"), (with_groups, with_groups)] {
-            let [current, older] = forms(&text.replace("PATH", path), ".ingress.", &[AUTH_FIELDS]);
-            for pointer in ["/forwardAuth/signInUrl", "/clientCertificate/commonNames"] {
-                assert!(field(&current, pointer).is_some(), "{current}");
-                assert_eq!(field(&older, pointer), None);
-            }
-            assert_eq!(field(&current, "/forwardAuth/path"), Some(json!(path)));
-            assert_eq!(field(&older, "/forwardAuth/path"), Some(json!(older_path)));
-            assert_eq!(field(&older, "/clientCertificate/names"), Some(json!(["a"])));
-            assert_eq!(field(&older, "/access"), None);
-        }
-    }
-
-    #[test]
-    fn earlier_releases_get_nothing_of_a_named_port_and_keep_the_other_rules() {
-        let text = r#"
-entryPoints:
-  web: { address: ":80", http: { redirections: { entryPoint: { to: websecure } } } }
-  websecure: { address: ":443" }
-  lan: { address: ":81" }
-tcp:
-  routers: { db: { rule: "HostSNI(`db.example`)", tls: {}, service: db } }
-  services: { db: { loadBalancer: { servers: [{ address: "db:1" }] } } }
-"#;
-        let mapped_entry_points =
-            [("lan".into(), Some("lan".into())), ("websecure".into(), None)].into();
-        let mut choices = Choices { mapped_entry_points, ..Choices::default() };
-        choices.placement.pools = Some("prod".to_owned());
-        let mut documents = Documents::new(choices);
-        documents.read("traefik.yaml", text, &|_| None).unwrap();
-        let import = documents.translate_on(&Disk).unwrap().translation.finish("");
-        assert!(import.rules.iter().all(needs_ports));
-        assert!(Releases::default().left_out(&import).is_empty());
-        let unknown = Answer { is_known: false, asked_at: Instant::now() };
-        let older = Releases { answers: [(PORTS, unknown)].into() };
-        let left_out = older.left_out(&import);
-        let mut written = Vec::new();
-        for one in import.rules.iter().filter(|one| !left_out.contains_key(&one.rule.id)) {
-            let data = older.data_of(one, SourceKind::Docker);
-            assert!(StoredRules.outline(&data).unwrap().format < PORTS, "{}", one.source);
-            written.push(one.rule.id.as_str());
-        }
-        assert_eq!(written, ["tcp-db", "entry-point-web"]);
-        assert_eq!(left_out.len(), 2);
-    }
-
-    #[test]
-    fn earlier_releases_get_no_health_check_that_would_ask_the_wrong_port() {
-        let text = r#"
-http:
-  routers: { web: { rule: "Host(`a.example`)", service: web } }
-  services:
-    web: { loadBalancer: { servers: [{ url: "http://web" }], healthCheck: { path: /up, port: 81 } } }
-"#;
-        let [current, older] = forms(text, "web", &[CHECK_OPTIONS]);
-        assert_eq!(current["health"]["active"]["port"], 81);
-        assert_eq!(older["health"]["active"], Value::Null);
-        assert_eq!(older["targets"], current["targets"]);
-        let [_, older] = forms(&text.replace(", port: 81", ""), "web", &[CHECK_OPTIONS]);
-        assert_eq!(older["health"]["active"]["path"], "/up");
-    }
-
-    #[test]
-    fn earlier_releases_get_closed_rules_in_place_of_those_that_check_peers() {
-        let text = r#"
-entryPoints: { web: { address: ":80", forwardedHeaders: { insecure: true } } }
-http:
-  services: { web: { loadBalancer: { servers: [{ url: "http://web" }] } } }
-  routers:
-    cdn: { rule: "Host(`a.example`) && ClientIP(`192.0.2.0/24`)", service: web }
-    others: { rule: "Host(`b.example`) && !ClientIP(`192.0.2.0/24`)", service: web }
-    plain: { rule: "Host(`c.example`)", service: web }
-"#;
-        let mut documents = Documents::default();
-        documents.read("traefik.yaml", text, &|_| None).unwrap();
-        let import = documents.translate_on(&Disk).unwrap().translation.finish("");
-        let unknown = |format| (format, Answer { is_known: false, asked_at: Instant::now() });
-        let older = Releases { answers: [PEERS, CLIENT_HEADERS].map(unknown).into() };
-        assert_eq!(import.rules.len(), 3);
-        for one in &import.rules {
-            assert_eq!(Releases::default().data_of(one, SourceKind::Docker), one.rule.data);
-            let data = older.data_of(one, SourceKind::Docker);
-            assert!(StoredRules.outline(&data).unwrap().format < 10, "{}", one.source);
-            let is_served = rule_data_to_json(&data).unwrap().get("targets").is_some();
-            assert_eq!(is_served, one.source.contains("plain"), "{}", one.source);
-        }
-    }
-
-    #[test]
-    fn earlier_releases_get_a_route_without_its_mirror_but_not_without_its_headers() {
-        let text = "
-apiVersion: gateway.networking.k8s.io/v1
-kind: HTTPRoute
-metadata: { name: web }
-spec:
-  rules:
-    - matches: [{ path: { value: /a } }]
-      filters: [{ type: RequestMirror, requestMirror: { backendRef: { name: copy, port: 80 } } }]
-      backendRefs: [{ name: web, port: 80 }]
-    - matches: [{ path: { value: /b } }]
-      filters: [{ type: RequestRedirect, requestRedirect: { hostname: b.example } }]
-    - backendRefs:
-        - { name: web, port: 80 }
-        - { name: new, port: 80, filters: [{ type: RequestHeaderModifier, requestHeaderModifier: { remove: [a] } }] }
-";
-        for (id, field, is_closed) in [
-            ("web.01", "mirror", false),
-            ("web.02", "keepPort", false),
-            ("web.03", "groupHeaders", true),
-        ] {
-            let [current, older] = forms(text, id, &[MIRROR]).map(|data| data.to_string());
-            assert!(current.contains(field) && !older.contains(field), "{current} {older}");
-            assert_eq!(older.contains("deny"), is_closed, "{older}");
-        }
-    }
-}
+#[path = "tests/releases.rs"]
+mod tests;

@@ -38,6 +38,9 @@ spec:
             {{- with $values.ingressClass.name }}
             - {{ printf "--ingress-class=%s" . | quote }}
             {{- end }}
+            {{- range prepend ($values.extraGatewayClasses | default list) $values.gatewayClass.name }}
+            - {{ printf "--gateway-class=%s" . | quote }}
+            {{- end }}
             {{- range $values.gateways }}
             - {{ printf "--gateway=%s" . | quote }}
             {{- end }}

@@ -11,6 +11,7 @@ use super::references::{ObjectReference, Selector};
 lenient! {
     pub struct GatewayClassSpec {
         pub controller_name: String,
+        pub parameters_ref: Option<ObjectReference>,
     }
 
     pub struct RequestedAddress {

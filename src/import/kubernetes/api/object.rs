@@ -136,6 +136,8 @@ lenient! {
         pub resource_version: Option<String>,
         pub generation: Option<u64>,
         pub managed_fields: Vec<ManagedFields>,
+        /// They are written back with all their fields.
+        pub owner_references: Vec<Value>,
     }
 
     pub struct ManagedFields {
@@ -234,6 +236,16 @@ impl Object {
 
     pub fn name(&self) -> &str {
         &self.key.2
+    }
+
+    /// Distinguishes the object from an earlier one with its name. It is empty in manifests.
+    pub fn uid(&self) -> &str {
+        self.metadata.uid.as_deref().unwrap_or_default()
+    }
+
+    /// Whether the object is deleted, and only waits for its finalizers.
+    pub fn is_terminating(&self) -> bool {
+        self.metadata.deletion_timestamp.is_some()
     }
 
     /// Whether another version of it differs at most in its status.

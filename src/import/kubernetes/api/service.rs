@@ -1,7 +1,7 @@
 //! Services and their EndpointSlices.
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 /// How a route refers to a port of a Service.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
@@ -14,10 +14,11 @@ pub enum Port {
 }
 
 lenient! {
+    #[derive(Serialize)]
     pub struct ServiceSpec {
         pub r#type: String,
         pub ports: Vec<ServicePort>,
-        pub selector: Option<IgnoredAny>,
+        pub selector: Option<Value>,
         pub external_name: Option<String>,
         #[serde(rename = "clusterIP")]
         pub cluster_ip: String,
@@ -25,13 +26,18 @@ lenient! {
         pub cluster_ips: Vec<String>,
         #[serde(rename = "externalIPs")]
         pub external_ips: Vec<String>,
+        /// The template for the Services of Gateways can have any field.
+        #[serde(flatten)]
+        pub rest: Map<String, Value>,
     }
 
     /// A port of a Service or of an EndpointSlice.
+    #[derive(Serialize)]
     pub struct ServicePort {
         pub name: String,
         pub port: Option<u64>,
         pub target_port: Port,
+        pub node_port: Option<u64>,
         pub protocol: Option<String>,
         pub app_protocol: Option<String>,
     }
@@ -72,7 +78,7 @@ impl ServiceSpec {
 }
 
 impl ServicePort {
-    pub(crate) fn is_tcp(&self) -> bool {
+    pub fn is_tcp(&self) -> bool {
         matches!(self.protocol.as_deref(), None | Some("TCP"))
     }
 }

@@ -27,6 +27,9 @@ pub(crate) struct IngressArguments {
         value_parser = address
     )]
     publish_address: Vec<Address>,
+    /// A GatewayClass of the controller that this fleet serves (repeatable) [default: all of them]
+    #[arg(long, env = "TRADEWIND_GATEWAY_CLASS", value_name = "NAME", value_delimiter = ',')]
+    pub(super) gateway_class: Vec<String>,
     /// Give each Gateway that --gateway and --map-listener do not name a Service of its own, made from
     /// this template
     #[arg(

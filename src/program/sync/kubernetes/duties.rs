@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::Key;
 use tradewind_import::kubernetes::{Cluster, Condition, SecretName, Served, TlsReference};
+use tradewind_import::missing::Note;
 use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Publish};
@@ -16,6 +17,7 @@ use super::certificates::CheckedSecrets;
 use super::gateway_addresses::{self, NOT_ASSIGNED};
 use super::gateway_services::plan::Plan;
 use super::gateway_services::{GatewayServices, writer};
+use super::gateway_verdicts;
 use super::outcome::Outcome;
 use super::patch::Patch;
 use super::secrets::{References, SecretSync};
@@ -67,7 +69,7 @@ impl Duties {
         let (references, newest_references) = watch::channel(None);
         let (newest_checked, checked) = watch::channel(CheckedSecrets::default());
         let (plans, newest_plans) = watch::channel(Plan::default());
-        let (newest_failures, failures) = watch::channel(writer::Failures::new());
+        let (newest_failures, failures) = watch::channel(writer::Failures::default());
         if self.gateway_services.is_some() {
             tasks.spawn(writer::run(api.clone(), newest_plans, newest_failures, changes.clone()));
         }
@@ -102,11 +104,11 @@ impl RunningDuties {
                 .is_some_and(|it| it.template.namespace == *namespace)
     }
 
-    /// Adds the address of each Gateway to the choices.
-    pub(super) fn choose_addresses(&self, cluster: &Cluster, choices: &mut Choices) {
+    /// Adds the verdict of each Gateway to the choices.
+    pub(super) fn add_verdicts(&self, cluster: &Cluster, choices: &mut Choices) {
         let Duties { publish, gateway_services, .. } = &self.duties;
         let shared = publish.as_ref().and_then(|it| it.addresses(cluster)).unwrap_or_default();
-        gateway_addresses::choose(choices, cluster, gateway_services.as_ref(), &shared);
+        gateway_verdicts::decide(choices, cluster, gateway_services.as_ref(), &shared);
     }
 
     /// The certificates that have been uploaded so far; none without `--secrets`.
@@ -145,17 +147,31 @@ impl RunningDuties {
         let Some(services) = &self.duties.gateway_services else { return Vec::new() };
         let plan = services.plan(cluster, &outcome.gateways.choices, now);
         outcome.unreachable.clone_from(&plan.obstacles);
-        for (name, why) in self.failures.borrow().iter().filter(|it| plan.writes.contains_key(it.0))
-        {
+        outcome.service_notes.clone_from(&plan.notes);
+
+        let failures = self.failures.borrow().clone();
+        for (name, why) in failures.gateways.iter().filter(|it| plan.writes.contains_key(it.0)) {
             let message = format!("its Service cannot be written: {why}");
             outcome.unreachable.insert(name.clone(), Condition::fails(NOT_ASSIGNED, message));
         }
-        if *self.plans.borrow() != plan {
-            self.plans.send_replace(plan);
+        if let Some(why) = failures.anchor
+            && plan.anchor.is_some()
+        {
+            let note = Note::fault(
+                format!("the anchor that keeps its Service cannot be written: {why}"),
+                "allow that Service, and do not replace the nodes' Service until then",
+            );
+            let affected =
+                cluster.gateways().filter(|it| services.service_of(it, cluster).is_some());
+            outcome.service_notes.extend(affected.map(|it| (it.full_name(), note.clone())));
         }
+
+        // A plan that comes again is not fulfilled, so it is sent again.
+        self.plans.send_replace(plan);
+
         let mut patches = Vec::new();
         for gateway in cluster.gateways() {
-            if !outcome.gateways.choices.own_addresses.contains(&gateway.full_name()) {
+            if !outcome.gateways.choices.verdict(&gateway.full_name()).updates_service() {
                 continue;
             }
             let service = services.service_of(gateway, cluster);

@@ -4,6 +4,7 @@
 //! service, or else the only entrance that there is. Invariant: neither a further entrance nor the
 //! deletion of the served one publishes anything, nor does the removal of a listener.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use tradewind_import::choices::Choices;
@@ -11,6 +12,7 @@ use tradewind_import::kubernetes::api::object::{Gateway, IngressClass};
 use tradewind_import::kubernetes::{Cluster, Gateways, Served, is_named};
 
 use super::gateway_choice::{has_private_mark, was_not_chosen};
+use super::gateway_classes;
 
 /// The entrances that this process serves.
 pub(super) struct Entrances {
@@ -42,6 +44,7 @@ impl Entrances {
     /// The choices for the cluster as it is now.
     pub(super) fn update(&mut self, cluster: &Cluster) -> Choices {
         self.update_mixed_gateways(cluster);
+        let candidates = self.candidates(cluster);
         let Entrances { flags, gateways, classes, mixed_gateways } = self;
         // With Services for Gateways, only a flag puts one at the shared address.
         let marked =
@@ -51,12 +54,9 @@ impl Entrances {
             cluster.all::<IngressClass>().filter(|it| it.spec.controller == cluster.controller);
         let class_names = ours.map(|it| it.name().to_owned());
         Choices {
-            gateways: gateways.update(
-                &Gateways::of(cluster, flags).names,
-                &marked,
-                &flags.gateways,
-                || Gateways::published(cluster, BTreeSet::new()),
-            ),
+            gateways: gateways.update(&candidates, &marked, &flags.gateways, || {
+                Gateways::published(cluster, BTreeSet::new())
+            }),
             ingress_classes: classes.update(
                 &class_names.collect(),
                 &BTreeSet::new(),
@@ -73,6 +73,28 @@ impl Entrances {
     pub(super) fn is_undecided(&self) -> bool {
         let is_open = |it: &Selection| it.served.is_empty() && !it.left_out.is_empty();
         is_open(&self.classes) || is_open(&self.gateways) && !self.flags.has_gateway_services
+    }
+
+    /// The Gateways that may be served at the shared address. One of an unlisted class needs a flag, or
+    /// has to be there already.
+    fn candidates(&self, cluster: &Cluster) -> BTreeSet<String> {
+        let published = LazyCell::new(|| Gateways::published(cluster, BTreeSet::new()));
+        let mut names = Gateways::of(cluster, &self.flags).names;
+        for gateway in cluster.gateways() {
+            let Some(class) = cluster.class_of(gateway) else { continue };
+            let name = gateway.full_name();
+            if gateway_classes::is_served(class, cluster, &self.flags)
+                || self.flags.gateways.iter().any(|flag| is_named(&name, flag))
+            {
+                continue;
+            }
+
+            let is_there = self.gateways.served.contains(&name) || published.contains(&name);
+            if !is_there || gateway_classes::is_from_chart(class) {
+                names.remove(&name);
+            }
+        }
+        names
     }
 
     fn update_mixed_gateways(&mut self, cluster: &Cluster) {

@@ -1,13 +1,14 @@
 //! The loop of `sync kubernetes`: it reads changes, writes the rules, and reports what became of the
 //! objects.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::sync::watch::{Sender, channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tradewind_import::choices::gateway_verdict::Verdict;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::Object;
 use tradewind_model::moment::WallTime;
@@ -54,8 +55,7 @@ struct Follower {
 struct Reliance {
     lacks_nginx_config_map: bool,
     mixed_gateways: BTreeSet<String>,
-    still_shared: BTreeSet<String>,
-    missing_addresses: BTreeSet<String>,
+    verdicts: BTreeMap<String, Verdict>,
 }
 
 impl Kubernetes {
@@ -179,8 +179,9 @@ impl Follower {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
             self.knows_published = true;
         }
+
         let mut choices = self.entrances.update(&self.objects.cluster);
-        self.duties.choose_addresses(&self.objects.cluster, &mut choices);
+        self.duties.add_verdicts(&self.objects.cluster, &mut choices);
         let unread = self.objects.fetch(&self.api, &choices).await;
         match &unread {
             None => health.works(Activity::Fetching),
@@ -193,17 +194,19 @@ impl Follower {
         else {
             return Ok(RETRY_INTERVAL);
         };
+
+        choices.verdicts.retain(|_, verdict| verdict.relies_on_published());
         let reliance = Reliance {
             lacks_nginx_config_map: outcome.import.input.lacks_nginx_config_map,
             mixed_gateways: choices.mixed_gateways,
-            still_shared: choices.still_shared,
-            missing_addresses: choices.missing_addresses.into_keys().collect(),
+            verdicts: choices.verdicts,
         };
         if reliance != self.reliance {
             self.reliance = reliance;
             self.knows_published = false;
             return Ok(Duration::ZERO);
         }
+
         health.rely_on(outcome.import.input.balancer);
         // First, so that nodes which have the rules in force have these certificates, too.
         outcome.secrets = self.duties.checked_secrets();
@@ -212,6 +215,7 @@ impl Follower {
         }
         write_rules(prefix, outcome).await?;
         let is_in_force = prefix.is_in_force().await.map_err(NotWritten::Failed)?;
+
         let now = (self.now)();
         self.duties.update(cluster, outcome, now);
         let warnings = Warnings::of(cluster, outcome);

@@ -1,8 +1,8 @@
 //! Whether this fleet takes a Gateway, and the conditions by which later processes know of that choice.
 
-use tradewind_import::choices::Choices;
+use tradewind_import::choices::gateway_verdict::{Obstacle, Place, Verdict};
 use tradewind_import::kubernetes::api::object::Gateway;
-use tradewind_import::kubernetes::{Condition, Gateways, has_unknown_parameters};
+use tradewind_import::kubernetes::{Condition, Gateways};
 
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
@@ -19,8 +19,6 @@ pub(super) const MAY_BE_PRIVATE: &str = "tradewind.dev/MayBePrivate";
 pub(super) const SHARED_ADDRESS: &str = "tradewind.dev/SharedAddress";
 /// With the value `false`, this annotation of a Gateway withdraws them there.
 pub(super) const SHARED_ADDRESS_ANNOTATION: &str = "tradewind.dev/shared-address";
-
-pub(super) const UNSUPPORTED_ADDRESS: &str = "UnsupportedAddress";
 
 pub(super) fn not_chosen() -> Condition {
     Condition::fails(NOT_CHOSEN_REASON, format!("{}; {}", NOT_CHOSEN.0, NOT_CHOSEN.1))
@@ -45,39 +43,58 @@ pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
 /// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
 /// status of its listeners. That of a Gateway which has lost its own address is only left over.
 pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
-    let had_own_address = gateway.status.conditions.iter().any(|it| it.r#type == SHARED_ADDRESS);
-    is_left_out(&gateway.full_name(), gateways)
-        && (gateway.status.listeners.is_empty() || had_own_address)
+    let name = gateway.full_name();
+    match gateways.choices.verdict(&name).obstacle {
+        Some(Obstacle::OtherRelease) => false,
+        Some(Obstacle::UnlistedClass(_)) => gateway.status.listeners.is_empty(),
+        _ => {
+            let had_own_address =
+                gateway.status.conditions.iter().any(|it| it.r#type == SHARED_ADDRESS);
+            is_left_out(&name, gateways) && (gateway.status.listeners.is_empty() || had_own_address)
+        }
+    }
 }
 
-/// A Gateway without a supported listener needs no choice, and neither do mapped listeners.
+/// Whether the status of a Gateway is left to other fleets. A Gateway without a supported listener
+/// needs no choice, and neither do mapped listeners.
 pub(super) fn is_left_out(name: &str, gateways: &Gateways) -> bool {
-    gateways.names.contains(name) && !gateways.serves(name) && !gateways.choices.maps_gateway(name)
+    gateways.choices.verdict(name).is_of_other_class()
+        || gateways.names.contains(name) && !is_served(name, gateways)
+}
+
+/// Whether this fleet has an address for the routes of a Gateway.
+pub(super) fn is_served(name: &str, gateways: &Gateways) -> bool {
+    gateways.serves(name) || gateways.choices.maps_gateway(name)
+}
+
+/// The condition `Accepted` of a Gateway that is left out, and of its routes, until another fleet
+/// replaces it. None if that fleet is known to exist.
+pub(super) fn left_out(verdict: &Verdict) -> Option<Condition> {
+    match &verdict.obstacle {
+        Some(Obstacle::OtherRelease) => None,
+        Some(unlisted @ Obstacle::UnlistedClass(_)) => {
+            let Condition { reason, message, .. } = unlisted.condition();
+            Some(Condition::fails(reason, format!("{message}; {}", unlisted.next_step())))
+        }
+        _ => Some(not_chosen()),
+    }
 }
 
 /// The condition `SHARED_ADDRESS`, if a Gateway has it. With the reason `NotChosen`, not even an earlier
 /// release publishes the Gateway at the shared address by itself.
-pub(super) fn shared_address(name: &str, choices: &Choices) -> Option<Condition> {
-    if choices.still_shared.contains(name) {
-        let message = format!(
-            "the routes that were published at the shared address stay there, until the Gateway \
-             has the annotation {SHARED_ADDRESS_ANNOTATION}: \"false\""
-        );
-        return Some(Condition { holds: true, reason: "StillPublished", message });
+pub(super) fn shared_address(place: Place) -> Option<Condition> {
+    match place {
+        Place::ByFlags => None,
+        Place::Own => {
+            let message = "its routes are served only at its own address";
+            Some(Condition::fails(NOT_CHOSEN_REASON, message))
+        }
+        Place::OwnAndShared => {
+            let message = format!(
+                "the routes that were published at the shared address stay there, until the Gateway \
+                 has the annotation {SHARED_ADDRESS_ANNOTATION}: \"false\""
+            );
+            Some(Condition { holds: true, reason: "StillPublished", message })
+        }
     }
-    let message = "its routes are served only at its own address";
-    choices.own_addresses.contains(name).then(|| Condition::fails(NOT_CHOSEN_REASON, message))
-}
-
-/// The condition `Accepted` of a Gateway whose own settings cannot be followed.
-pub(super) fn refusal(gateway: &Gateway, choices: &Choices) -> Option<Condition> {
-    let name = gateway.full_name();
-    // Parameters for another proxy may say that its load balancer is a private one.
-    let has_parameters = gateway.spec.infrastructure.parameters_ref.is_some();
-    if has_unknown_parameters(gateway) || has_parameters && choices.own_addresses.contains(&name) {
-        let message = "the kind of parametersRef is not supported";
-        return Some(Condition::fails("InvalidParameters", message));
-    }
-    let (reason, message) = choices.missing_addresses.get(&name)?;
-    (*reason == UNSUPPORTED_ADDRESS).then(|| Condition::fails(reason, message))
 }

@@ -7,7 +7,7 @@ use tradewind_import::kubernetes::api::object::{Gateway, Key, ListenerSet};
 use tradewind_import::kubernetes::{Cluster, Condition, GatewayListener, Listeners, gateway_of};
 
 use super::gateway_choice::{
-    SHARED_ADDRESS, is_left_out, is_unclaimed, not_chosen, refusal, shared_address,
+    SHARED_ADDRESS, is_left_out, is_unclaimed, left_out, shared_address, was_not_chosen,
 };
 use super::listener_status::{Context, PENDING, programmed};
 use super::outcome::Outcome;
@@ -36,10 +36,17 @@ pub(super) fn add_patches(
     let (context, listeners) = (Context::new(cluster, outcome, now), Listeners::of(cluster));
     let mut statuses = Statuses { context, listeners, is_in_force, patches };
     for gateway in cluster.gateways() {
-        if !is_left_out(&gateway.full_name(), &outcome.gateways) {
+        let name = gateway.full_name();
+        let verdict = outcome.gateways.choices.verdict(&name);
+        if !is_left_out(&name, &outcome.gateways) {
             statuses.add_gateway(gateway, &sets.remove(&gateway.key).unwrap_or_default());
-        } else if is_unclaimed(gateway, &outcome.gateways) {
-            let conditions = [("Accepted", not_chosen()), ("Programmed", not_chosen())];
+        } else if verdict.is_of_other_class() && was_not_chosen(gateway) {
+            // The fleet of its class has written this status, and would write it again.
+            continue;
+        } else if is_unclaimed(gateway, &outcome.gateways)
+            && let Some(condition) = left_out(verdict)
+        {
+            let conditions = [("Accepted", condition.clone()), ("Programmed", condition)];
             let Some(mut patch) = conditions_patch(gateway, &conditions, now) else { continue };
             if !gateway.status.listeners.is_empty() {
                 patch.status["listeners"] = json!([]);
@@ -53,7 +60,8 @@ pub(super) fn add_patches(
 impl Statuses<'_> {
     fn add_gateway(&mut self, gateway: &Gateway, sets: &[&ListenerSet]) {
         let choices = &self.context.outcome.gateways.choices;
-        let refusal = refusal(gateway, choices);
+        let verdict = choices.verdict(&gateway.full_name());
+        let refusal = verdict.refusal().cloned();
         let reached = refusal.clone().unwrap_or_else(|| self.reachability(&gateway.full_name()));
         let attached = sets.iter().filter(|set| self.add_set(set, &reached)).count();
         let (context, own) = (&self.context, self.listeners.of_owner(gateway));
@@ -67,7 +75,7 @@ impl Statuses<'_> {
         let ours = [
             ("Accepted", Some(accepted)),
             ("Programmed", Some(programmed)),
-            (SHARED_ADDRESS, shared_address(&gateway.full_name(), choices)),
+            (SHARED_ADDRESS, shared_address(verdict.place)),
         ];
         let held = &gateway.status;
         let conditions = context.conditions(gateway, &held.conditions, &ours);

@@ -56,7 +56,7 @@ impl<'a> Context<'a> {
             Some(_) => accepted.clone(),
             None => programmed(&[&accepted, &resolved, of_gateway]),
         };
-        let is_own = choices.own_addresses.contains(&gateway.full_name());
+        let is_own = choices.verdict(&gateway.full_name()).has_own_address();
         if programmed.holds && is_own && choices.mapping(gateway, spec).is_none() {
             programmed = Condition::fails(PENDING, "the Service does not have this port yet");
         }
@@ -147,7 +147,7 @@ impl<'a> Context<'a> {
         let (gateways, name) = (&self.outcome.gateways, gateway.full_name());
         let why = match gateways.choices.mapping(gateway, spec) {
             Some(port) => self.outcome.port_refusal(port.as_ref()?)?,
-            None if gateways.choices.own_addresses.contains(&name) => return None,
+            None if gateways.choices.verdict(&name).has_own_address() => return None,
             None if !gateways.serves(&name) => return Some(not_chosen()),
             None if gateways.serves_port(spec, gateway, self.cluster) || self.routes(one) > 0 => {
                 return None;

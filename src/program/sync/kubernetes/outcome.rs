@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_import::choices::gateway_verdict::Obstacle;
 use tradewind_import::kubernetes::{Condition, Gateways, RouteState, TlsReference};
+use tradewind_import::missing::Note;
 use tradewind_import::translation::{Import, Imported, SourceAtPort};
 
 use super::certificates::CheckedSecrets;
@@ -21,14 +23,15 @@ pub(super) struct Outcome {
     pub(super) refused: BTreeMap<SourceAtPort, Refusal>,
     /// The Gateways whose own address does not work yet, with their condition `Programmed`.
     pub(super) unreachable: BTreeMap<String, Condition>,
+    /// The Gateways whose Service works, but is not as it should be.
+    pub(super) service_notes: BTreeMap<String, Note>,
 }
 
 impl Outcome {
-    /// The condition `Programmed` of a Gateway that lacks an address, or whose address does not work.
+    /// The condition `Programmed` of a Gateway that has an obstacle, or whose address does not work.
     pub(super) fn address_problem(&self, gateway: &str) -> Option<Condition> {
-        let missing = self.gateways.choices.missing_addresses.get(gateway);
-        let missing = missing.map(|(reason, message)| Condition::fails(reason, message));
-        self.unreachable.get(gateway).cloned().or(missing)
+        let obstacle = self.gateways.choices.verdict(gateway).obstacle.as_ref();
+        self.unreachable.get(gateway).cloned().or(obstacle.map(Obstacle::condition))
     }
 
     /// Why no rule of a named port could be written, if that is so.

@@ -3,6 +3,8 @@
 //! It watches only the metadata of Secrets, and reads the content of a Secret when an object names
 //! it and its version has changed. Invariant: nothing is removed because the API server failed.
 
+mod placeholder;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,11 +15,11 @@ use tradewind_import::kubernetes::api::object::Secret;
 use tradewind_import::kubernetes::{SecretName, TlsReference};
 use tradewind_model::moment::WallTime;
 
+use super::access;
 use super::certificates::{CheckedSecrets, Content, content, plan, source};
 use super::contents::Contents;
 use super::resources::SECRETS;
 use super::watch::Change;
-use super::{access, placeholder};
 use crate::console::failure::Failure;
 use crate::sync::api::Api;
 use crate::sync::health::Activity;

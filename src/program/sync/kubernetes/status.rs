@@ -7,15 +7,16 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::{GatewayClass, Object};
 use tradewind_import::kubernetes::api::status::{ParentStatus, StatusCondition};
 use tradewind_import::kubernetes::{Cluster, Condition, Parent, RouteState};
 
 use super::acceptance::{Acceptance, ClosedRules};
-use super::gateway_choice::not_chosen;
+use super::gateway_choice::left_out;
 use super::outcome::Outcome;
 use super::patch::{Patch, conditions_patch, merged};
-use super::{features, gateway_status, policy_status};
+use super::{features, gateway_classes, gateway_status, policy_status};
 
 /// The patches after which every status is right.
 pub(super) fn patches(
@@ -30,17 +31,22 @@ pub(super) fn patches(
         return patches;
     }
     let controller = cluster.controller.as_deref().unwrap_or_default();
+    let choices = &outcome.gateways.choices;
     for class in cluster.all::<GatewayClass>().filter(|it| it.spec.controller_name == controller) {
-        patches.extend(conditions_patch(class, &[("Accepted", Condition::holds("Accepted"))], now));
-        patches.extend(features::patch(class, cluster, outcome));
+        if gateway_classes::is_served(class, cluster, choices) {
+            let accepted = gateway_classes::acceptance(class, choices);
+            patches.extend(conditions_patch(class, &[("Accepted", accepted)], now));
+            patches.extend(features::patch(class, cluster, outcome));
+        }
     }
+
     gateway_status::add_patches(cluster, outcome, is_in_force, now, &mut patches);
     patches.extend(policy_status::patches(cluster, outcome, now));
     let closed = ClosedRules::of(&outcome.import, &outcome.refused);
     for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
         let Some(route) = cluster.get(kind, namespace, name) else { continue };
-        let parents = route_parents(route, state, &closed, controller, now);
+        let parents = route_parents(route, state, &closed, choices, controller, now);
         if parents != route.status.parents {
             patches.push(Patch::of(route, json!({ "parents": parents })));
         }
@@ -54,6 +60,7 @@ fn route_parents(
     route: &Object,
     state: &RouteState,
     closed: &ClosedRules<'_>,
+    choices: &Choices,
     controller: &str,
     now: &str,
 ) -> Vec<ParentStatus> {
@@ -71,7 +78,7 @@ fn route_parents(
     let mut entries = Vec::new();
     for held in &route.status.parents {
         let is_meant = |reference| json!(reference) == held.parent_ref;
-        if held.controller_name != controller || state.unserved.iter().any(is_meant) {
+        if held.controller_name != controller || state.unserved.iter().any(|(_, it)| is_meant(it)) {
             entries.push(held.clone());
         } else if let Some(index) = missing.iter().position(|one| is_meant(&one.reference)) {
             entries.push(entry(missing.remove(index), &held.conditions));
@@ -79,14 +86,16 @@ fn route_parents(
     }
     entries.extend(missing.into_iter().map(|parent| entry(parent, &[])));
     // A fleet that serves such a Gateway replaces the entry.
-    for reference in &state.unserved {
-        if !entries.iter().any(|known| known.parent_ref == json!(reference)) {
+    for (gateway, reference) in &state.unserved {
+        if !entries.iter().any(|known| known.parent_ref == json!(reference))
+            && let Some(accepted) = left_out(choices.verdict(gateway))
+        {
             let parent = Parent {
                 reference: reference.clone(),
                 gateway: String::new(),
                 listeners: Vec::new(),
                 ports: BTreeSet::new(),
-                accepted: not_chosen(),
+                accepted,
             };
             entries.push(entry(&parent, &[]));
         }

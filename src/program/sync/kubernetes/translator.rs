@@ -110,6 +110,7 @@ pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcom
         tls_references: Vec::new(),
         secrets: None,
         unreachable: BTreeMap::new(),
+        service_notes: BTreeMap::new(),
         refused: BTreeMap::new(),
         unwritten: None,
     }

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_import::choices::gateway_verdict::Obstacle;
 use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::Gateway;
 use tradewind_import::missing::Note;
 use tradewind_model::protocol::sync_source::SyncFailure;
 
-use super::gateway_choice::{NOT_CHOSEN, is_left_out, is_unclaimed, refusal};
+use super::gateway_choice::{NOT_CHOSEN, is_left_out, is_served, is_unclaimed};
 use super::listener_status::PENDING;
 use super::outcome::Outcome;
 
@@ -40,17 +42,9 @@ impl Warnings {
                 warnings.add(&reference.object, Note::fault(fault, "create or correct the Secret"));
             }
         }
-        for gateway in cluster.gateways().filter(|it| is_unclaimed(it, &outcome.gateways)) {
-            warnings.add(&gateway.source(), Note::fault(NOT_CHOSEN.0, NOT_CHOSEN.1));
-        }
-        for gateway in
-            cluster.gateways().filter(|it| !is_left_out(&it.full_name(), &outcome.gateways))
-        {
-            let problem = outcome.address_problem(&gateway.full_name());
-            if let Some(problem) = problem.filter(|it| it.reason != PENDING) {
-                let cause = refusal(gateway, &outcome.gateways.choices).unwrap_or(problem).message;
-                let next = "see docs/guides/gateway-api.md#addresses";
-                warnings.add(&gateway.source(), Note::fault(cause, next));
+        for gateway in cluster.gateways() {
+            if let Some(note) = gateway_problem(gateway, outcome) {
+                warnings.add(&gateway.source(), note);
             }
         }
         warnings
@@ -70,6 +64,29 @@ impl Warnings {
             SyncFailure { cause: format!("{names}: {}", cause(note)), next: note.instead.clone() }
         };
         self.0.iter().filter(|(note, _)| note.closes || note.is_fault).map(warning).collect()
+    }
+}
+
+fn gateway_problem(gateway: &Gateway, outcome: &Outcome) -> Option<Note> {
+    let name = gateway.full_name();
+    let gateways = &outcome.gateways;
+    let is_unclaimed = is_unclaimed(gateway, gateways);
+
+    if let Some(unlisted @ Obstacle::UnlistedClass(_)) = &gateways.choices.verdict(&name).obstacle
+        && (is_unclaimed || is_served(&name, gateways))
+    {
+        let cause = format!("it takes no new routes, because {}", unlisted.condition().message);
+        return Some(Note::fault(cause, unlisted.next_step()));
+    }
+    if is_left_out(&name, gateways) {
+        return is_unclaimed.then(|| Note::fault(NOT_CHOSEN.0, NOT_CHOSEN.1));
+    }
+
+    match outcome.address_problem(&name) {
+        Some(problem) if problem.reason != PENDING => {
+            Some(Note::fault(problem.message, "see docs/guides/gateway-api.md#addresses"))
+        }
+        _ => outcome.service_notes.get(&name).cloned(),
     }
 }
 

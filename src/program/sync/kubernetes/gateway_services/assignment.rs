@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::{Gateway, Service};
-use tradewind_import::kubernetes::api::service::Port;
+use tradewind_import::kubernetes::api::service::{Port, ServicePort};
 
+use super::leases::Leases;
 use super::settings::GatewayServices;
 
 /// The labels of a Service with the name of its owner, and with the uid of its Gateway.
@@ -17,6 +18,8 @@ pub(super) const CONTAINER_PORT: &str = "gateway-";
 
 /// The uid of a Gateway, and one of its ports.
 pub(super) type Holder = (String, u16);
+/// The index of the spare port for each port of a Gateway.
+pub(super) type Ports = BTreeMap<u16, usize>;
 
 impl GatewayServices {
     /// The Services that `sync` has made, each with the uid of its Gateway.
@@ -28,22 +31,42 @@ impl GatewayServices {
         found
     }
 
-    /// The ports that these lead to, by their indexes. If two have the same one, the older keeps it.
-    pub(super) fn holders(&self, cluster: &Cluster) -> BTreeMap<usize, Holder> {
-        let mut holders = BTreeMap::new();
+    /// Each spare port that a Service leads to, with its holder. The oldest Service comes first.
+    fn claims(&self, cluster: &Cluster) -> Vec<(usize, Holder)> {
+        let mut claims = Vec::new();
         for (uid, service) in self.existing(cluster) {
             for (number, index) in ports(service).filter(|(_, index)| *index < self.ports.count) {
-                holders.entry(index).or_insert((uid.to_owned(), number));
+                claims.push((index, (uid.to_owned(), number)));
             }
         }
-        holders
+        claims
     }
 
-    /// Maps the listeners of the Gateways with their own addresses to these ports.
+    /// The leases, and the ports among them that the Services of their holders lead to.
+    pub(super) fn leases(&self, cluster: &Cluster) -> (Leases, BTreeMap<usize, Holder>) {
+        let claims = self.claims(cluster);
+        let mut leases = self.nodes_service(cluster).map(Leases::of).unwrap_or_default();
+        if let Some(anchor) = self.anchor(cluster) {
+            leases.restore(Leases::of(anchor), &claims);
+        }
+
+        let mut in_use = BTreeMap::new();
+        for (index, holder) in claims {
+            if leases.allows(index, &holder) {
+                in_use.entry(index).or_insert(holder);
+            }
+        }
+        (leases, in_use)
+    }
+
+    /// Maps the listeners of the Gateways with their own addresses to the ports that are in use.
     pub(crate) fn map_listeners(&self, cluster: &Cluster, choices: &mut Choices) {
-        let mut names = BTreeMap::from_iter(cluster.gateways().map(|it| (uid(it), it.full_name())));
-        names.retain(|_, name| choices.own_addresses.contains(name));
-        for (index, (uid, number)) in self.holders(cluster) {
+        let mut names =
+            BTreeMap::from_iter(cluster.gateways().map(|it| (it.uid(), it.full_name())));
+        names.retain(|_, name| choices.verdict(name).has_own_address());
+
+        let (_, in_use) = self.leases(cluster);
+        for (index, (uid, number)) in in_use {
             if let Some(name) = names.get(uid.as_str()) {
                 let port = Some(self.ports.name(index));
                 choices.mapped_listeners.insert((name.clone(), number), port);
@@ -54,7 +77,7 @@ impl GatewayServices {
     /// A Gateway that is created again gets another Service, because it may be private this time.
     pub(super) fn service_name(&self, gateway: &Gateway) -> String {
         let start: String = gateway.name().replace('.', "-").chars().take(40).collect();
-        let hash = blake3::hash(format!("{} {}", self.template.owner, uid(gateway)).as_bytes());
+        let hash = blake3::hash(format!("{} {}", self.template.owner, gateway.uid()).as_bytes());
         format!("gateway-{start}-{}", &hash.to_hex()[..10])
     }
 
@@ -67,14 +90,16 @@ impl GatewayServices {
     }
 }
 
-pub(super) fn uid(gateway: &Gateway) -> &str {
-    gateway.metadata.uid.as_deref().unwrap_or_default()
-}
-
 /// The ports of a Service, each with the index of the port that it leads to.
 pub(super) fn ports(service: &Service) -> impl Iterator<Item = (u16, usize)> {
-    service.spec.ports.iter().filter_map(|port| {
-        let Port::Name(target) = &port.target_port else { return None };
-        Some((port.port?.try_into().ok()?, target.strip_prefix(CONTAINER_PORT)?.parse().ok()?))
-    })
+    service.spec.ports.iter().filter_map(spare_port)
+}
+
+/// The number of a Service's port and the index of its spare port, if it leads to one.
+pub(super) fn spare_port(port: &ServicePort) -> Option<(u16, usize)> {
+    let Port::Name(target) = &port.target_port else { return None };
+    if !port.is_tcp() {
+        return None;
+    }
+    Some((port.port?.try_into().ok()?, target.strip_prefix(CONTAINER_PORT)?.parse().ok()?))
 }

@@ -4,9 +4,13 @@
 //! and the owner of a Gateway cannot point its Service to the port of another.
 
 mod assignment;
+mod change;
 mod leases;
+mod manifest;
+mod owners;
 pub(super) mod plan;
 mod settings;
+mod source_ranges;
 pub(super) mod writer;
 
 pub(crate) use self::settings::{GatewayServices, PortRange, Template};

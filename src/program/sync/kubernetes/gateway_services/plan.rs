@@ -4,43 +4,55 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::api::object::{Gateway, GatewayClass, Service};
+use tradewind_import::kubernetes::api::object::{Gateway, Service};
 use tradewind_import::kubernetes::{Cluster, Condition, Listeners};
+use tradewind_import::missing::Note;
 use tradewind_model::moment::WallTime;
 
-use super::assignment::{CONTAINER_PORT, OWNER_LABEL, UID_LABEL, ports, uid};
+use super::assignment::{Holder, Ports, ports};
+pub(crate) use super::change::ServiceChange;
 use super::leases::{self, Leases};
-use super::settings::GatewayServices;
-use crate::sync::kubernetes::gateway_choice::refusal;
+use super::manifest::{GATEWAY_ANNOTATION, corrected_ports, is_fulfilled};
+use super::owners::with_owners;
+use super::settings::{GatewayServices, Template};
 use crate::sync::kubernetes::resources::object_path;
 
-/// The annotations with the `NAMESPACE/NAME` of the Gateway, and with a hash of what `sync` has written.
-const GATEWAY_ANNOTATION: &str = "tradewind.dev/gateway";
-const DIGEST_ANNOTATION: &str = "tradewind.dev/digest";
-const MAX_LABEL_BYTES: usize = 63;
 const NO_PORT: &str = "the nodes have no spare port left, and a freed one rests for five minutes; \
                        raise sync.gatewayServices.ports in the chart, or --gateway-ports";
 
 /// What has to change at the API server.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Plan {
-    /// The path of the nodes' Service and its patch, which must succeed before the `writes`.
-    pub(crate) leases: Option<(String, Value)>,
-    /// The path and the content of a Service, by the `NAMESPACE/NAME` of its Gateway.
-    pub(crate) writes: BTreeMap<String, (String, Value)>,
+    /// The change of the nodes' Service, which must succeed before all others.
+    pub(crate) leases: Option<ServiceChange>,
+    pub(crate) anchor: Option<ServiceChange>,
+    /// The changes of Services, by the `NAMESPACE/NAME` of their Gateways.
+    pub(crate) writes: BTreeMap<String, ServiceChange>,
     pub(crate) removals: Vec<Removal>,
     /// The Gateways that cannot get all their ports, with their condition `Programmed`.
     pub(crate) obstacles: BTreeMap<String, Condition>,
+    /// The Gateways whose Service works, but cannot become what it should be.
+    pub(crate) notes: BTreeMap<String, Note>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Removal {
     pub(crate) path: String,
+    pub(crate) uid: String,
     /// The `NAMESPACE/NAME` and the uid of its Gateway, if that seems to be gone. It may only be so new
     /// that another replica has seen it first.
     pub(crate) missing: Option<(String, String)>,
+}
+
+impl Plan {
+    pub(super) fn changes_nothing(&self) -> bool {
+        self.leases.is_none()
+            && self.anchor.is_none()
+            && self.writes.is_empty()
+            && self.removals.is_empty()
+    }
 }
 
 impl GatewayServices {
@@ -50,41 +62,71 @@ impl GatewayServices {
             return plan;
         }
         let wanted = self.wanted_ports(cluster, choices);
-        let (namespace, name) = (&self.template.namespace, &self.template.owner);
-        let Some(owner) = cluster.find::<Service>(namespace, name) else {
-            let why = format!("--gateway-services: there is no Service {namespace}/{name}");
-            let obstacle = Condition::fails("AddressNotAssigned", why);
-            plan.obstacles.extend(wanted.iter().map(|(it, _)| (it.full_name(), obstacle.clone())));
+        let Some(nodes) = self.nodes_service(cluster).filter(|it| !it.is_terminating()) else {
+            plan.obstacles = self.waiting_for_nodes_service(&wanted, cluster);
             return plan;
         };
-        let stored = owner.annotation(leases::ANNOTATION).unwrap_or_default();
-        let stored: Leases = serde_json::from_str(stored).unwrap_or_default();
-        let holders = wanted.iter().flat_map(|(gateway, numbers)| {
-            numbers.iter().map(|number| (uid(gateway).to_owned(), *number))
-        });
-        let mut leases = stored.clone();
-        let assigned =
-            leases.assign(&Vec::from_iter(holders), &self.holders(cluster), self.ports.count, now);
-        if leases != stored {
-            let metadata = json!({
-                "resourceVersion": owner.metadata.resource_version,
-                "annotations": { leases::ANNOTATION: json!(leases).to_string() },
-            });
-            plan.leases = Some((object_path(&owner.key), json!({ "metadata": metadata })));
+
+        let mut holders: Vec<Holder> = Vec::new();
+        for (gateway, numbers) in &wanted {
+            holders.extend(numbers.iter().map(|number| (gateway.uid().to_owned(), *number)));
         }
+        let (mut leases, in_use) = self.leases(cluster);
+        let assigned = leases.assign(&holders, &in_use, self.ports.count, now);
+        if leases != Leases::of(nodes) {
+            let metadata = json!({ "annotations": { leases::ANNOTATION: leases.to_annotation() } });
+            plan.leases = Some(ServiceChange::merge(nodes, json!({ "metadata": metadata })));
+        }
+        plan.anchor = self.anchor_change(&leases, nodes, cluster);
+
+        let mut updated = BTreeSet::new();
         for (gateway, numbers) in wanted {
+            let name = gateway.full_name();
             let with_index =
-                |it: &u16| Some((*it, *assigned.get(&(uid(gateway).to_owned(), *it))?));
-            let ports = BTreeMap::from_iter(numbers.iter().filter_map(with_index));
+                |it: &u16| Some((*it, *assigned.get(&(gateway.uid().to_owned(), *it))?));
+            let ports = Ports::from_iter(numbers.iter().filter_map(with_index));
             if ports.len() < numbers.len() {
-                plan.obstacles
-                    .insert(gateway.full_name(), Condition::fails("NoResources", NO_PORT));
+                plan.obstacles.insert(name.clone(), Condition::fails("NoResources", NO_PORT));
             }
-            let write = self.write(gateway, &ports, owner, cluster);
-            plan.writes.extend(write.map(|write| (gateway.full_name(), write)));
+            if let Some(note) = self.service_of(gateway, cluster).and_then(|it| self.class_note(it))
+            {
+                plan.notes.insert(name.clone(), note);
+            }
+            if !ports.is_empty() {
+                updated.insert(gateway.uid());
+                plan.writes.extend(self.update(gateway, &ports, cluster).map(|it| (name, it)));
+            }
         }
+
+        // The other Services keep their ports, such as those of refused Gateways.
+        for gateway in cluster.all::<Gateway>().filter(|it| !updated.contains(it.uid())) {
+            let change =
+                self.maintain(gateway, &leases.of_gateway(gateway.uid()), cluster, choices);
+            plan.writes.extend(change.map(|it| (gateway.full_name(), it)));
+        }
+
         plan.removals = self.removals(cluster, choices);
         plan
+    }
+
+    /// The Gateways that need a new lease, which cannot be stored. All others keep working.
+    fn waiting_for_nodes_service(
+        &self,
+        wanted: &[(&Gateway, BTreeSet<u16>)],
+        cluster: &Cluster,
+    ) -> BTreeMap<String, Condition> {
+        let Template { namespace, owner, .. } = &self.template;
+        let why = format!("--gateway-services: there is no Service {namespace}/{owner}");
+
+        let mut obstacles = BTreeMap::new();
+        for (gateway, numbers) in wanted {
+            let held: Ports =
+                self.service_of(gateway, cluster).into_iter().flat_map(ports).collect();
+            if !held.keys().eq(numbers) || self.lacks_new_settings(gateway, cluster) {
+                obstacles.insert(gateway.full_name(), Condition::fails("AddressNotAssigned", &why));
+            }
+        }
+        obstacles
     }
 
     /// The valid Gateways with their own addresses, the oldest first, and the ports of their listeners.
@@ -99,9 +141,8 @@ impl GatewayServices {
             let (_, numbers) = entry.or_insert((one.gateway, BTreeSet::new()));
             numbers.extend(one.spec.port.and_then(|port| u16::try_from(port).ok()));
         }
-        by_name.retain(|name, (gateway, _)| {
-            choices.own_addresses.contains(name) && refusal(gateway, choices).is_none()
-        });
+        by_name.retain(|name, _| choices.verdict(name).updates_service());
+
         let mut wanted = Vec::from_iter(by_name.into_values());
         wanted.sort_by_key(|(gateway, _)| &gateway.metadata.creation_timestamp);
         if cluster.hides_listener_sets() {
@@ -113,87 +154,76 @@ impl GatewayServices {
         wanted
     }
 
-    /// The path and the content of a Gateway's Service, unless that is up to date.
-    fn write(
+    /// The next change that the Service of a Gateway needs.
+    fn update(
         &self,
         gateway: &Gateway,
-        assigned: &BTreeMap<u16, usize>,
-        owner: &Service,
+        assigned: &Ports,
         cluster: &Cluster,
-    ) -> Option<(String, Value)> {
-        let mut service = self.service(gateway, assigned, owner);
-        let digest = &blake3::hash(service.to_string().as_bytes()).to_hex()[..16];
-        service["metadata"]["annotations"][DIGEST_ANNOTATION] = json!(digest);
-        if let Some(held) = self.service_of(gateway, cluster) {
-            let has =
-                |(number, index): (&u16, &usize)| ports(held).any(|it| it == (*number, *index));
-            let is_current = held.annotation(DIGEST_ANNOTATION) == Some(digest);
-            if is_current && assigned.iter().all(has) || held.metadata.deletion_timestamp.is_some()
-            {
-                return None;
-            }
-            service["metadata"]["resourceVersion"] = json!(held.metadata.resource_version);
+    ) -> Option<ServiceChange> {
+        let manifest = self.manifest(gateway, assigned, cluster);
+        let Some(held) = self.service_of(gateway, cluster) else {
+            return Some(ServiceChange::apply(None, manifest));
+        };
+
+        // This comes first, because it also succeeds if the manifest is invalid.
+        if let Some(repair) = self.repair(held, assigned, cluster) {
+            return Some(repair);
         }
-        let key = ("Service".to_owned(), owner.namespace().to_owned(), self.service_name(gateway));
-        (!assigned.is_empty()).then(|| (object_path(&key), service))
+        if held.is_terminating() || is_fulfilled(held, &manifest) {
+            return None;
+        }
+        Some(ServiceChange::apply(Some(held), manifest))
     }
 
-    fn service(
+    /// The next change for the Service of a Gateway that gets no new ports, but may still be served.
+    fn maintain(
         &self,
         gateway: &Gateway,
-        assigned: &BTreeMap<u16, usize>,
-        owner: &Service,
-    ) -> Value {
-        let infrastructure = &gateway.spec.infrastructure;
-        let mut labels = json!(*infrastructure.labels);
-        labels[OWNER_LABEL] = json!(owner.name());
-        labels[UID_LABEL] = json!(uid(gateway));
-        if gateway.name().len() <= MAX_LABEL_BYTES {
-            labels["gateway.networking.k8s.io/gateway-name"] = json!(gateway.name());
+        leased: &Ports,
+        cluster: &Cluster,
+        choices: &Choices,
+    ) -> Option<ServiceChange> {
+        let held = self.service_of(gateway, cluster).filter(|it| !it.is_terminating())?;
+        if let Some(repair) = self.repair(held, leased, cluster) {
+            return Some(repair);
         }
-        let mut annotations = self.template.annotations.clone();
-        annotations.extend(BTreeMap::clone(&infrastructure.annotations));
-        annotations.insert(GATEWAY_ANNOTATION.to_owned(), gateway.full_name());
-        let port = |(number, index)| {
-            let (name, target) = (format!("port-{number}"), format!("{CONTAINER_PORT}{index}"));
-            json!({ "name": name, "protocol": "TCP", "port": number, "targetPort": target })
+        if leased.is_empty() || !choices.verdict(&gateway.full_name()).has_own_address() {
+            return None;
+        }
+        Some(ServiceChange::apply(Some(held), self.cautious_manifest(gateway, held, cluster)?))
+    }
+
+    /// The change after which a Service has both owners, and leads only to its own ports.
+    fn repair(&self, held: &Service, assigned: &Ports, cluster: &Cluster) -> Option<ServiceChange> {
+        if held.is_terminating() {
+            return None;
+        }
+        let patch = match with_owners(held, &self.owners(cluster)) {
+            Some(owners) => json!({ "metadata": { "ownerReferences": owners } }),
+            None => json!({ "spec": { "ports": corrected_ports(held, assigned)? } }),
         };
-        let mut spec = json!(self.template.spec);
-        spec["ports"] = assigned.iter().map(port).collect();
-        // With `externalIPs`, the owner of a Gateway could take the cluster's traffic to any address.
-        if let Some(address) = gateway.spec.addresses.iter().find(|it| !it.value.is_empty())
-            && spec["type"] == "LoadBalancer"
-        {
-            spec["loadBalancerIP"] = json!(address.value);
-        }
-        let metadata = json!({
-            "name": self.service_name(gateway),
-            "namespace": owner.namespace(),
-            "labels": labels,
-            "annotations": annotations,
-            "ownerReferences": [
-                { "apiVersion": "v1", "kind": "Service", "name": owner.name(), "uid": owner.metadata.uid },
-            ],
-        });
-        json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec })
+        Some(ServiceChange::merge(held, patch))
     }
 
     fn removals(&self, cluster: &Cluster, choices: &Choices) -> Vec<Removal> {
-        let gateways = BTreeMap::from_iter(cluster.all::<Gateway>().map(|it| (uid(it), it)));
+        let gateways = BTreeMap::from_iter(cluster.all::<Gateway>().map(|it| (it.uid(), it)));
         let keeps_service = |gateway: &Gateway| {
-            choices.own_addresses.contains(&gateway.full_name())
-                || cluster
-                    .find::<GatewayClass>("default", &gateway.spec.gateway_class_name)
-                    .is_none()
+            choices.verdict(&gateway.full_name()).has_own_address()
+                || cluster.class_of(gateway).is_none()
         };
         let removal = |(uid, service): (&str, &Service)| {
             let missing = match gateways.get(uid) {
-                _ if service.metadata.deletion_timestamp.is_some() => return None,
+                _ if service.is_terminating() => return None,
                 Some(gateway) if keeps_service(gateway) => return None,
                 Some(_) => None,
                 None => Some((service.annotation(GATEWAY_ANNOTATION)?.to_owned(), uid.to_owned())),
             };
-            Some(Removal { path: object_path(&service.key), missing })
+            Some(Removal {
+                path: object_path(&service.key),
+                uid: service.uid().to_owned(),
+                missing,
+            })
         };
         self.existing(cluster).into_iter().filter_map(removal).collect()
     }

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use tradewind_import::kubernetes::api::object::Object;
 use tradewind_model::rule::ports::{PORTS_PER_NODE, is_port_name};
 
 #[derive(Clone, Debug)]
@@ -17,7 +18,7 @@ pub(crate) struct GatewayServices {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Template {
-    /// The namespace and the name of the nodes' Service, which owns them.
+    /// The namespace and the name of the nodes' Service.
     pub(crate) namespace: String,
     pub(super) owner: String,
     #[serde(default)]
@@ -30,6 +31,22 @@ pub(crate) struct Template {
 pub(crate) struct PortRange {
     name: String,
     pub(super) count: usize,
+}
+
+impl Template {
+    /// Whether an object of the chart may be of the same Helm release as the nodes. `helm template` does
+    /// not record the namespace of a release.
+    pub(crate) fn may_share_release_with(&self, object: &Object) -> bool {
+        const RELEASE_LABEL: &str = "app.kubernetes.io/instance";
+        let namespace = object.annotation("meta.helm.sh/release-namespace");
+        self.selector()[RELEASE_LABEL].as_str() == object.label(RELEASE_LABEL)
+            && namespace.is_none_or(|it| it == self.namespace)
+    }
+
+    /// The selector for the pods of the nodes.
+    pub(super) fn selector(&self) -> &Value {
+        self.spec.get("selector").unwrap_or(&Value::Null)
+    }
 }
 
 impl PortRange {

@@ -1,21 +1,30 @@
 //! Writes and deletes the Services of Gateways in a task of its own, so that they never delay rules.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use http::StatusCode;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tradewind_import::kubernetes::api::object::Page;
 
-use super::plan::{Plan, Removal};
+use super::plan::{Plan, Removal, ServiceChange};
 use crate::sync::api::{Api, Refused};
 use crate::sync::docker::encoded;
 use crate::sync::kubernetes::backoff::Backoff;
 use crate::sync::kubernetes::resources::version_path;
 use crate::sync::kubernetes::watch::Change;
 
-/// Why the Service of a Gateway could not be written, by its `NAMESPACE/NAME`.
-pub(crate) type Failures = BTreeMap<String, String>;
+/// The pause after a plan. It bounds the requests while another controller keeps undoing them.
+const MIN_PAUSE: Duration = Duration::from_millis(200);
+
+/// Why Services could not be written.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Failures {
+    /// By the `NAMESPACE/NAME` of their Gateways.
+    pub(crate) gateways: BTreeMap<String, String>,
+    pub(crate) anchor: Option<String>,
+}
 
 /// Follows the newest plan until its sender is dropped. A change of the `failures` is also signalled to `wake`.
 pub(crate) async fn run(
@@ -26,61 +35,84 @@ pub(crate) async fn run(
 ) {
     let mut backoff = Backoff::default();
     let mut logged = String::new();
+    let mut failed_plan = None;
     while plans.changed().await.is_ok() {
         let plan = plans.borrow_and_update().clone();
-        let mut found = Failures::new();
+        let mut found = Failures::default();
         let written = write(&api, &plan, &mut found).await;
-        if failures.send_replace(found.clone()) != found {
+
+        // A conflict usually means that a newer plan is on its way. It is a failure only if none comes.
+        let is_repeated = failed_plan.take().as_ref() == Some(&plan);
+        let is_reported = is_repeated || !written.as_ref().is_err_and(may_be_outdated);
+        if is_reported && failures.send_replace(found.clone()) != found {
             // A full channel wakes its receiver anyway.
             let _ = wake.try_send(Change::DutyDone);
+        }
+        if !plan.changes_nothing() {
+            sleep(MIN_PAUSE).await;
         }
         let Err(refused) = written else {
             backoff = Backoff::default();
             continue;
         };
-        if refused.why != logged {
+        if is_reported && refused.why != logged {
             tracing::warn!(why = refused.why, "the Service of a Gateway cannot be changed yet");
             logged.clone_from(&refused.why);
         }
+
         // One team's wrong Gateway does not delay the next plan.
-        if let Ok(Err(_)) = timeout(backoff.after(&refused), plans.changed()).await {
+        if let Ok(Err(_)) = timeout(backoff.after(&refused), plans.wait_for(|it| *it != plan)).await
+        {
             return;
         }
+        failed_plan = Some(plan);
         plans.mark_changed();
     }
 }
 
 /// Tries every change, and returns the first failure.
 async fn write(api: &Api, plan: &Plan, failures: &mut Failures) -> Result<(), Refused> {
-    if let Some((path, patch)) = &plan.leases
-        && let Err(refused) = api.patch(path, patch).await
+    if let Some(change) = &plan.leases
+        && let Err(refused) = send(api, change).await
     {
-        return unless_outdated(refused).inspect_err(|refused| {
-            failures.extend(plan.writes.keys().map(|name| (name.clone(), refused.why.clone())));
-        });
+        failures
+            .gateways
+            .extend(plan.writes.keys().map(|name| (name.clone(), refused.why.clone())));
+        return Err(refused);
     }
+
     let mut result = Ok(());
-    for (gateway, (path, service)) in &plan.writes {
-        if let Err(refused) = api.apply(path, service).await.or_else(unless_outdated) {
-            failures.insert(gateway.clone(), refused.why.clone());
+    for (gateway, change) in &plan.writes {
+        if let Err(refused) = send(api, change).await {
+            failures.gateways.insert(gateway.clone(), refused.why.clone());
             result = result.and(Err(refused));
         }
     }
+    if let Some(change) = &plan.anchor
+        && let Err(refused) = send(api, change).await
+    {
+        failures.anchor = Some(refused.why.clone());
+        result = result.and(Err(refused));
+    }
     for removal in &plan.removals {
-        result = result.and(remove(api, removal).await.or_else(unless_outdated));
+        result = result.and(remove(api, removal).await);
     }
     result
 }
 
-/// An object that was changed or deleted meanwhile is no failure: its watch event leads to a new plan.
-fn unless_outdated(refused: Refused) -> Result<(), Refused> {
-    match refused.status {
-        Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND) => Ok(()),
-        _ => Err(refused),
+async fn send(api: &Api, change: &ServiceChange) -> Result<(), Refused> {
+    match change {
+        ServiceChange::Apply { path, manifest } => api.apply(path, manifest).await,
+        ServiceChange::Merge { path, patch } => api.patch(path, patch).await.map(drop),
     }
 }
 
-async fn remove(api: &Api, Removal { path, missing }: &Removal) -> Result<(), Refused> {
+/// Whether the object may have been changed or deleted meanwhile. A ResourceQuota causes conflicts too.
+fn may_be_outdated(refused: &Refused) -> bool {
+    matches!(refused.status, Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND))
+}
+
+async fn remove(api: &Api, Removal { path, uid, missing }: &Removal) -> Result<(), Refused> {
     if let Some((gateway, uid)) = missing {
         let name = gateway.rsplit('/').next().unwrap_or_default();
         let selector = encoded(&format!("metadata.name={name}")).to_string();
@@ -90,7 +122,7 @@ async fn remove(api: &Api, Removal { path, missing }: &Removal) -> Result<(), Re
             return Ok(());
         }
     }
-    api.delete(path).await?;
+    api.delete(path, uid).await?;
     tracing::info!(path, "the Service of a Gateway was deleted");
     Ok(())
 }

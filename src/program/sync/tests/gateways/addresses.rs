@@ -11,12 +11,6 @@ use super::world::{SHARED, World, listener};
 
 const MINUTE: u64 = 60_000;
 
-/// Adds a Gateway with a route of the same name.
-fn add(world: &mut World, name: &str) {
-    world.gateway(name, &[listener("http", 80, "")]);
-    world.route(name, json!({ "name": name }), &["a.example"]);
-}
-
 #[test]
 fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -31,7 +25,7 @@ fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
                 (0, _) => world.delete("Gateway", name),
                 (1, Some(service)) => world.delete("Service", service.as_str().unwrap()),
                 (2, _) => world.now.0 += 3 * MINUTE,
-                _ => add(&mut world, name),
+                _ => world.add(name),
             }
             world.sync();
             for name in NAMES {
@@ -57,11 +51,14 @@ fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
 #[test]
 fn a_gateway_waits_for_a_port_until_a_freed_one_has_rested() {
     let mut world = World::new().with_ports(1);
-    ["old", "new"].iter().for_each(|name| add(&mut world, name));
+    ["old", "new"].iter().for_each(|name| world.add(name));
     world.sync();
     // The Services still say who has a port if the leases are lost.
-    world.delete("Service", "nodes");
-    world.put("Service", "nodes", json!({}));
+    for (_, _, name) in
+        Vec::from_iter(world.documents.keys().filter(|it| it.2.starts_with("nodes")).cloned())
+    {
+        world.edit("Service", &name, |it| it["metadata"]["annotations"] = json!({}));
+    }
     world.sync();
     world.delete("Gateway", "old");
     world.sync();
@@ -74,7 +71,7 @@ fn a_gateway_waits_for_a_port_until_a_freed_one_has_rested() {
 #[test]
 fn a_service_outlives_a_missing_class_and_a_missing_permission() {
     let mut world = World::new().with_ports(2);
-    add(&mut world, "web");
+    world.add("web");
     world.sync();
     let before = world.service("web").cloned();
     world.delete("GatewayClass", "edge");
@@ -91,10 +88,10 @@ fn a_service_outlives_a_missing_class_and_a_missing_permission() {
 #[test]
 fn published_routes_stay_at_the_shared_address_until_their_gateway_leaves_it() {
     let mut world = World::new();
-    add(&mut world, "web");
+    world.add("web");
     world.sync();
     world = world.with_ports(4);
-    add(&mut world, "private");
+    world.add("private");
     world.route("later", json!({ "name": "web" }), &[]);
     let served = |world: &mut World, at| {
         world.sync();
@@ -121,7 +118,7 @@ fn published_routes_stay_at_the_shared_address_until_their_gateway_leaves_it() {
 #[test]
 fn a_route_that_is_published_at_port_80_does_not_make_another_port_seem_served() {
     let mut world = World::new();
-    add(&mut world, "web");
+    world.add("web");
     world.gateway("web", &[listener("http", 80, ""), listener("admin", 9000, "")]);
     world.sync();
     assert_eq!(world.condition("Gateway", "web", "/listeners/0/Accepted"), "True Accepted");
@@ -131,7 +128,7 @@ fn a_route_that_is_published_at_port_80_does_not_make_another_port_seem_served()
 #[test]
 fn a_gateway_takes_no_new_route_while_it_lacks_the_address_that_it_asks_for() {
     let mut world = World::new();
-    add(&mut world, "web");
+    world.add("web");
     world.sync();
     world.route("later", json!({ "name": "web" }), &[]);
     for (address, programmed) in
@@ -148,7 +145,7 @@ fn a_gateway_takes_no_new_route_while_it_lacks_the_address_that_it_asks_for() {
 #[test]
 fn the_service_asks_for_the_address_and_has_the_infrastructure_of_its_gateway() {
     let mut world = World::new().with_ports(1);
-    add(&mut world, "web");
+    world.add("web");
     world.edit("Gateway", "web", |it| {
         it["spec"]["addresses"] = json!([{ "value": "10.0.0.5" }]);
         let labels = json!({ "team": "a", "tradewind.dev/gateway-uid": "another" });
@@ -166,5 +163,27 @@ fn the_service_asks_for_the_address_and_has_the_infrastructure_of_its_gateway() 
         });
         world.sync();
         assert_eq!(world.serves("web", "http://a.example/web"), is_served);
+    }
+}
+
+#[test]
+fn a_route_that_moves_to_a_new_gateway_leaves_the_shared_address() {
+    for (has_services, has_record) in [(true, true), (true, false), (false, true)] {
+        let mut world = World::new();
+        world.add("web");
+        world.attach("admin", "web");
+        world.sync();
+        assert!(world.has_route(SHARED, "admin"));
+
+        if has_services {
+            world = world.with_ports(2);
+        }
+        if !has_record {
+            world.cluster.published.input.shared_gateways = None;
+        }
+        world.add("admin");
+        world.sync();
+        assert!(world.has_route(SHARED, "web") && !world.has_route(SHARED, "admin"));
+        assert_eq!(world.has_route("admin", "admin"), has_services);
     }
 }

@@ -1,6 +1,9 @@
 //! Gateways, from their objects to their Services, rules and statuses.
 
 mod addresses;
+mod classes;
 mod listeners;
+mod privacy;
 mod routes;
+mod services;
 mod world;

@@ -16,9 +16,11 @@ use crate::sync::inherited::published;
 use crate::sync::kubernetes::certificates::CheckedSecrets;
 use crate::sync::kubernetes::entrances::Entrances;
 use crate::sync::kubernetes::gateway_services::GatewayServices;
+use crate::sync::kubernetes::gateway_services::plan::ServiceChange;
 use crate::sync::kubernetes::resources::object_path;
 use crate::sync::kubernetes::tests::state;
-use crate::sync::kubernetes::{Address, gateway_addresses, status, translator};
+use crate::sync::kubernetes::warnings::Warnings;
+use crate::sync::kubernetes::{Address, gateway_verdicts, status, translator};
 
 pub(super) const SHARED: &str = "203.0.113.7";
 
@@ -29,8 +31,12 @@ pub(super) struct World {
     pub(super) now: WallTime,
     /// The Gateways that lack a port.
     pub(super) waiting: Vec<String>,
+    /// What `check` says.
+    pub(super) warnings: String,
+    /// How many more writes succeed before the API server refuses them.
+    pub(super) writes_left: usize,
     services: Option<GatewayServices>,
-    documents: BTreeMap<Key, Value>,
+    pub(super) documents: BTreeMap<Key, Value>,
     created: usize,
     table: Table<Value>,
 }
@@ -48,6 +54,8 @@ impl World {
             secrets: None,
             now: WallTime(1),
             waiting: Vec::new(),
+            warnings: String::new(),
+            writes_left: usize::MAX,
             services: None,
             documents: BTreeMap::new(),
             created: 0,
@@ -59,8 +67,13 @@ impl World {
         world
     }
 
-    pub(super) fn with_ports(mut self, count: usize) -> World {
-        let spec = json!({ "type": "LoadBalancer", "selector": { "app": "nodes" } });
+    pub(super) fn with_ports(self, count: usize) -> World {
+        self.with_template(count, json!({}))
+    }
+
+    /// Gives Gateways Services with these further fields in their `spec`.
+    pub(super) fn with_template(mut self, count: usize, mut spec: Value) -> World {
+        merge(&mut spec, &json!({ "type": "LoadBalancer", "selector": { "app": "nodes" } }));
         let template = json!({ "namespace": "default", "owner": "nodes", "spec": spec });
         let (template, ports) = (template.to_string().parse(), format!("spare:{count}").parse());
         self.services =
@@ -92,9 +105,67 @@ impl World {
         self.edit(kind, name, |it| it["spec"] = spec);
     }
 
+    /// Deletes an object, and then those that have no owner left.
     pub(super) fn delete(&mut self, kind: &str, name: &str) {
         self.documents.remove(&key(kind, name));
         self.cluster.remove(&key(kind, name));
+        while let Some(orphan) = self.orphan() {
+            self.documents.remove(&orphan);
+            self.cluster.remove(&orphan);
+        }
+    }
+
+    fn orphan(&self) -> Option<Key> {
+        let exists =
+            |owner: &Value| self.documents.values().any(|it| it["metadata"]["uid"] == owner["uid"]);
+        let is_orphan = |document: &Value| {
+            let owners = document["metadata"]["ownerReferences"].as_array();
+            owners.is_some_and(|all| !all.is_empty() && !all.iter().any(exists))
+        };
+        self.documents.iter().find(|(_, it)| is_orphan(it)).map(|(key, _)| key.clone())
+    }
+
+    /// Adds a Gateway with a route of the same name.
+    pub(super) fn add(&mut self, name: &str) {
+        self.gateway(name, &[listener("http", 80, "")]);
+        self.attach(name, name);
+    }
+
+    /// Adds a route of the host `a.example`, or moves it to this Gateway.
+    pub(super) fn attach(&mut self, route: &str, gateway: &str) {
+        self.route(route, json!({ "name": gateway }), &["a.example"]);
+    }
+
+    /// Whether such a route is served at the address of a Gateway, or at `SHARED`.
+    pub(super) fn has_route(&self, at: &str, route: &str) -> bool {
+        self.serves(at, &format!("http://a.example/{route}"))
+    }
+
+    /// Adds a GatewayClass as another release of the chart does.
+    pub(super) fn class_of_other_release(&mut self, name: &str) {
+        self.put("GatewayClass", name, json!({ "controllerName": "ours" }));
+        let labels = json!({
+            "app.kubernetes.io/name": "tradewind",
+            "app.kubernetes.io/instance": "other",
+            "app.kubernetes.io/component": "sync",
+        });
+        self.edit("GatewayClass", name, |it| it["metadata"]["labels"] = labels);
+    }
+
+    /// Merges fields into the `spec` of a Gateway.
+    pub(super) fn change_gateway(&mut self, name: &str, spec: Value) {
+        self.edit("Gateway", name, |it| merge(&mut it["spec"], &spec));
+    }
+
+    /// Merges fields into the Service of a Gateway, if it has one.
+    pub(super) fn change_service(&mut self, gateway: &str, patch: Value) {
+        if let Some(name) = self.service_name(gateway) {
+            self.edit("Service", &name, |it| merge(it, &patch));
+        }
+    }
+
+    pub(super) fn service_name(&self, gateway: &str) -> Option<String> {
+        Some(self.service(gateway)?["metadata"]["name"].as_str()?.to_owned())
     }
 
     pub(super) fn gateway(&mut self, name: &str, listeners: &[Value]) {
@@ -115,13 +186,9 @@ impl World {
 
     /// Runs `sync` until it changes nothing. Each round is that of a new process.
     pub(super) fn sync(&mut self) {
-        for _ in 0..5 {
+        for _ in 0..8 {
             let before = self.documents.clone();
-            let mut choices = Entrances::new(self.flags.clone()).update(&self.cluster);
-            let shared = [Address::parse(SHARED).unwrap()];
-            gateway_addresses::choose(&mut choices, &self.cluster, self.services.as_ref(), &shared);
-            self.write_rules_and_statuses(&choices);
-            self.write_services(&choices);
+            self.round(&mut Entrances::new(self.flags.clone()));
             if self.documents == before {
                 return;
             }
@@ -129,9 +196,29 @@ impl World {
         panic!("sync does not come to rest");
     }
 
+    /// Lets the process with these entrances write once.
+    pub(super) fn round(&mut self, entrances: &mut Entrances) {
+        let mut choices = entrances.update(&self.cluster);
+        let shared = [Address::parse(SHARED).unwrap()];
+        gateway_verdicts::decide(&mut choices, &self.cluster, self.services.as_ref(), &shared);
+        self.write_rules_and_statuses(&choices);
+        self.write_services(&choices);
+    }
+
+    fn may_write(&mut self) -> bool {
+        let may_write = self.writes_left > 0;
+        self.writes_left = self.writes_left.saturating_sub(1);
+        may_write
+    }
+
     fn write_rules_and_statuses(&mut self, choices: &Choices) {
         let mut outcome = translator::outcome(&self.cluster, choices, "");
         outcome.secrets.clone_from(&self.secrets);
+        self.warnings = Warnings::of(&self.cluster, &outcome)
+            .for_check()
+            .into_iter()
+            .map(|it| it.cause)
+            .collect();
         for patch in status::patches(&self.cluster, &outcome, true, "2026-01-01T00:00:00Z") {
             self.patch(patch.path.trim_end_matches("/status"), &json!({ "status": patch.status }));
         }
@@ -144,24 +231,37 @@ impl World {
             self.table.insert(Arc::new(route.unwrap()));
         }
         self.cluster.published = published("", rules);
+        self.cluster.published.input = outcome.import.input.stored;
     }
 
     fn write_services(&mut self, choices: &Choices) {
         let Some(services) = &self.services else { return };
         let plan = services.plan(&self.cluster, choices, self.now);
         self.waiting = plan.obstacles.into_keys().collect();
-        plan.leases.iter().for_each(|(path, patch)| self.patch(path, patch));
-        for (_, service) in plan.writes.values() {
-            self.edit("Service", service["metadata"]["name"].as_str().unwrap(), |it| {
-                merge(it, service)
-            });
+        self.warnings.extend(plan.notes.into_values().map(|it| it.what));
+
+        for change in plan.leases.iter().chain(plan.writes.values()).chain(&plan.anchor) {
+            match change {
+                ServiceChange::Merge { path, patch } => self.patch(path, patch),
+                ServiceChange::Apply { manifest, .. } => {
+                    if self.may_write() {
+                        let name = manifest["metadata"]["name"].as_str().unwrap();
+                        self.edit("Service", name, |it| merge(it, manifest));
+                    }
+                }
+            }
         }
-        plan.removals
-            .iter()
-            .for_each(|it| self.delete("Service", it.path.rsplit('/').next().unwrap()));
+        for removal in plan.removals {
+            if self.may_write() {
+                self.delete("Service", removal.path.rsplit('/').next().unwrap());
+            }
+        }
     }
 
     fn patch(&mut self, path: &str, patch: &Value) {
+        if !self.may_write() {
+            return;
+        }
         let (kind, _, name) =
             self.documents.keys().find(|it| object_path(it) == path).unwrap().clone();
         self.edit(&kind, &name, |it| merge(it, patch));

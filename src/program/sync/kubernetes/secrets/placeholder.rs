@@ -3,6 +3,7 @@
 //! CDNs and load balancers that encrypt without verifying depend on it.
 
 use bytes::Bytes;
+use rcgen::{CertificateParams, KeyPair};
 use tradewind_model::ledger::certificate::DEFAULT_SOURCE;
 
 use crate::console::client::UploadRow;
@@ -19,9 +20,12 @@ pub(super) async fn keep(prefix: &SharedPrefix, held: &mut Vec<UploadRow>) -> Re
         return Ok(());
     }
     let names = [NAME.to_owned()];
-    let made = rcgen::generate_simple_self_signed(names.clone())
-        .map_err(|error| Failure::failed(error.to_string()))?;
-    let chain = [Bytes::copy_from_slice(made.cert.der())];
-    let key = Bytes::from(made.signing_key.serialize_der());
+    let failed = |error: rcgen::Error| Failure::failed(error.to_string());
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
+    let parameters = CertificateParams::new(names.clone()).map_err(failed)?;
+    let certificate = parameters.self_signed(&pair).map_err(failed)?;
+
+    let chain = [Bytes::copy_from_slice(certificate.der())];
+    let key = Bytes::from(pair.serialize_der());
     prefix.client.put_certificate(&chain, &key, &names, &source).await.map(drop)
 }

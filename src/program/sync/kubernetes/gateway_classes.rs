@@ -1,0 +1,43 @@
+//! Which GatewayClasses of its controller this `sync` serves.
+//!
+//! A public and an internal release of the chart have the same controller, and differ in their classes.
+
+use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::api::object::GatewayClass;
+use tradewind_import::kubernetes::{Cluster, Condition, may_decide_access};
+
+pub(super) const INVALID_PARAMETERS: &str = "InvalidParameters";
+
+/// Whether the Gateways of a class are for this `sync`.
+pub(super) fn is_served(class: &GatewayClass, cluster: &Cluster, choices: &Choices) -> bool {
+    let is_listed =
+        |it: &GatewayClass| choices.gateway_classes.iter().any(|name| name == it.name());
+    if choices.gateway_classes.is_empty() || is_listed(class) {
+        return true;
+    }
+    if choices.has_gateway_services || is_from_chart(class) {
+        return false;
+    }
+
+    // The chart passes its default name even if the operator has made a class of another name.
+    let mut listed = cluster.all::<GatewayClass>().filter(|it| is_listed(it));
+    !listed.any(|it| it.spec.controller_name == class.spec.controller_name)
+}
+
+/// Whether a release of our chart has created a class.
+pub(super) fn is_from_chart(class: &GatewayClass) -> bool {
+    class.label("app.kubernetes.io/name") == Some("tradewind")
+        && class.label("app.kubernetes.io/component") == Some("sync")
+}
+
+/// The condition `Accepted` of a served class.
+pub(super) fn acceptance(class: &GatewayClass, choices: &Choices) -> Condition {
+    match &class.spec.parameters_ref {
+        Some(parameters) if choices.has_gateway_services || may_decide_access(parameters) => {
+            let message =
+                format!("the parametersRef of the GatewayClass {} is not supported", class.name());
+            Condition::fails(INVALID_PARAMETERS, message)
+        }
+        _ => Condition::holds("Accepted"),
+    }
+}
