@@ -38,6 +38,13 @@ fn neither_target_nor_service_gets_the_clients_user_in_any_spelling() {
 }
 
 #[test]
+fn the_service_is_told_a_query_with_text_outside_ascii() {
+    let bed = AuthBed::start(&[copying_user()]);
+    bed.forwarded("GET /?city=Zürich", BOB);
+    assert_eq!(field(&bed.service.next().1, "x-forwarded-uri"), Some("/?city=Zürich"));
+}
+
+#[test]
 fn an_exempt_request_loses_the_user_and_keeps_its_credentials() {
     for filter in [
         basic_auth(json!({ "userHeader": "remote_user" })),

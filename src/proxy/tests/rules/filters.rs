@@ -174,15 +174,6 @@ fn an_error_page_is_not_cached_longer_than_the_error() {
 }
 
 #[test]
-fn a_redirect_keeps_a_query_with_text_outside_ascii() {
-    let origin = Origin::start(ok);
-    let bed = Bed::start(rule(json!([{ "redirect": { "scheme": "https" } }]), origin.address));
-
-    let answer = request(&bed, "GET /?city=Zürich", "");
-    assert_eq!(field(&answer, "location"), Some("https://shop/?city=Zürich"), "{answer}");
-}
-
-#[test]
 fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
     let origin = Origin::start(ok);
     let below = |path: &str| json!([{ "path": { "prefix": path } }]);
