@@ -8,12 +8,15 @@ use std::io;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
+use tikv_jemalloc_ctl::{Access, AsName};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
 /// Every so many turns go to a task that another thread has woken. With Tokio's default of 31, a busy thread
 /// would receive megabytes for each stalled response that another thread has ended to free memory.
 const REMOTE_TURN: u32 = 2;
+/// The largest object that jemalloc caches for a traffic thread. It includes the parts of an upload.
+const CACHED_BYTES_MAX: usize = 128 << 10;
 
 /// The runtime of a traffic thread, and the sockets from which it accepts.
 pub(super) struct Reactor {
@@ -50,6 +53,8 @@ impl PreparedThread {
         let prepare = move || match Reactor::new(sockets) {
             Ok(reactor) => {
                 if report.send(Ok(())).is_ok() && started.recv().is_ok() {
+                    // Without the larger cache, the thread is only slower.
+                    let _ = b"thread.tcache.max\0".name().write(CACHED_BYTES_MAX);
                     serve(reactor);
                 }
             }

@@ -284,7 +284,7 @@ fn the_binary_contains_the_settings_of_its_allocator() {
     let output = binary().arg("version").env("_RJEM_MALLOC_CONF", "confirm_conf:true").output();
     let said = String::from_utf8(output.unwrap().stderr).unwrap();
     let own = said.lines().find(|line| line.contains("the global variable malloc_conf)"));
-    assert!(own.is_some_and(|line| line.contains("tcache_max:131072")), "{said}");
+    assert!(own.is_some_and(|line| line.contains("tcache_max:2048")), "{said}");
 }
 
 #[test]
