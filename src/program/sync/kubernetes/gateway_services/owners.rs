@@ -102,7 +102,7 @@ pub(super) fn with_owners(service: &Service, owners: &[&Service]) -> Option<Valu
     let held = &service.metadata.owner_references;
     let missing = owners.iter().filter(|owner| held.iter().all(|it| it["uid"] != owner.uid()));
     let all: Vec<Value> = held.iter().cloned().chain(missing.map(|it| reference(it))).collect();
-    (all.len() > held.len()).then(|| Value::Array(all))
+    (all.len() > held.len()).then_some(Value::Array(all))
 }
 
 fn reference(owner: &Service) -> Value {
