@@ -199,6 +199,7 @@ impl Orchestrator {
             tracing::warn!(%address, "closed an inherited socket: no flag has its address");
         }
         let (grpc_addr, http_addr) = (address(&grpc)?, address(&http)?);
+
         let clock = Clock::new();
         let storage = options.storage();
         let start = opening::open(storage.clone(), clock.wall()).await;
@@ -208,6 +209,7 @@ impl Orchestrator {
             let key = key.display();
             tracing::info!(%key, "created the cluster key: keep a copy of it in a safe place");
         }
+
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let (commits, tick) = (opened.held.commits.clone(), opened.held.tick);
         let commits_end = Some(commits.ledger().head().epoch);
@@ -221,12 +223,14 @@ impl Orchestrator {
         let state = State::with_index(commits, shared.records.view().hosts.clone());
         let driver = Driver::spawn(shared.clone(), state, sharing, tick, receiver)
             .map_err(OrchestratorError::Runtime)?;
+
         let is_of_former_key =
             commits_end < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
         if log.is_some() || is_of_former_key {
             // Nodes must not follow a copy that is not complete.
             drop(shared.records.ask(Command::CatchUp).await);
         }
+
         let access = Access::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
         let mut tasks = spawn_tasks(&shared, storage.data);
@@ -243,6 +247,7 @@ impl Orchestrator {
                 background::spawn(listen_to_all(shared.clone())),
             ]);
         }
+
         tracing::info!(%grpc_addr, %http_addr, cluster = %shared.cluster.id.short(), "serving");
         Ok(Orchestrator { shared, grpc_addr, http_addr, driver: Some(driver), tasks })
     }
@@ -324,12 +329,14 @@ fn share(
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
         tracing::error!(%fence, "the orchestrator is fenced and accepts no writes");
     }
+
     let cluster = commits.ledger().head().cluster;
     let advertised = options.advertise.as_deref().map(|at| with_port(at, grpc_addr.port()));
     let directories = (&*storage.data, &*storage.keys);
     let times = (identity::issue_time(commits.ledger()), clock.wall());
     let open = |at: &str| OwnIdentity::open(directories, (at, grpc_addr), &keys, times);
     let own = advertised.as_deref().map(open).transpose()?;
+
     let published =
         Arc::new(Published::new(View::new(&commits, &RulesByHost::of(commits.ledger()))));
     let verifier = Verifier {
@@ -338,6 +345,7 @@ fn share(
         current_key: keys.key.public(),
         published: published.clone(),
     };
+
     let token = Token::new(options.token.as_deref());
     let cluster = Arc::new(ClusterIdentity {
         id: cluster,
@@ -351,6 +359,7 @@ fn share(
         grpc_addr,
         clock,
     });
+
     let (purges, purge_writer) = Purges::open(&storage.data, cluster.clone());
     let rollouts = Rollouts::new(options.rollouts.clone());
     let records = Records::new(published, store, commands, changes, rollouts, clock);

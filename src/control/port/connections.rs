@@ -136,6 +136,7 @@ pub fn accept(
 
 async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: PortTls) {
     let Ok((stream, peer)) = stream::accept(stream, &tls).await else { return };
+
     let first_request = Arc::new(Notify::new());
     let received = first_request.clone();
     let (tcp, is_exposed, is_tls) = (stream.tcp(), stream.is_exposed(), stream.is_tls());
@@ -148,6 +149,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
         is_tls,
         has_certificate_files,
     });
+
     let service = hyper::service::service_fn(move |mut request: http::Request<_>| {
         received.notify_one();
         if let Some(addresses) = addresses {
@@ -158,6 +160,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
         }
         router.clone().oneshot(request.map(Body::new))
     });
+
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -172,6 +175,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
         .max_header_list_size(HEAD_BYTES as u32)
         .keep_alive_interval(bounds.head)
         .keep_alive_timeout(bounds.stalled);
+
     let stream = TokioIo::new(WriteTimeout::new(stream, bounds.stalled));
     let mut serving = std::pin::pin!(builder.serve_connection(stream, service));
     // Hyper applies no deadline until it knows the protocol.

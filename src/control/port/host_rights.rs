@@ -40,6 +40,7 @@ pub fn refuse_changes(
              allows that"
         ));
     }
+
     let named =
         Vec::from_iter(written.clone().flat_map(|data| NamedHosts::of_versions(data).pop()));
     let mut ports = named.iter().flat_map(|it| &it.ports);
@@ -48,15 +49,18 @@ pub fn refuse_changes(
             "{identity} may not write rules for the port {port}: a token with --port {port} allows that"
         ));
     }
+
     let mirrors: BTreeSet<String> = named.into_iter().flat_map(|it| it.mirrors).collect();
     if let Some(id) = mirrors.iter().find(|id| !identity.may_write(id)) {
         return Some(format!(
             "{identity} may not mirror to rule {id}: a token that may change that rule allows it"
         ));
     }
+
     if identity.has_all_hosts() {
         return None;
     }
+
     let mut hosts = Vec::new();
     for data in written.filter(|data| !is_pool(&newest(data))) {
         if identity.has_only_pools() {
@@ -76,6 +80,7 @@ pub fn refuse_changes(
         }
         hosts.extend(newest.patterns);
     }
+
     if !identity.has_unclaimed_hosts() {
         let mut changed: BTreeSet<&str> = changes.iter().map(|(id, _)| id.as_str()).collect();
         changed.extend(mirrors.iter().map(String::as_str));

@@ -146,12 +146,14 @@ impl Backends {
             );
             return self.fail("BackendNotFound", message);
         }
+
         let own = service.and_then(|service| service.port(port));
         let has_port = own.is_some() || is_external || service.is_none_or(|it| it.ports.is_empty());
         let Some(number) = own.map_or(port.number(), |own| own.port).filter(|_| has_port) else {
             let message = format!("{namespace}/{name} has no port {}", json!(port));
             return self.fail("BackendNotFound", message);
         };
+
         let own_scheme = match own.and_then(|own| own.app_protocol.as_deref()) {
             _ if server_name.is_some() || scheme == "tcp" => None,
             Some("kubernetes.io/h2c") => Some("h2c"),
@@ -165,6 +167,7 @@ impl Backends {
         }
         identity.extend(server_name.map(|name| format!("/{}", segment(name))));
         let scheme = own_scheme.unwrap_or(scheme);
+
         // Pods have certificates for the name of their Service, and not for their addresses.
         let has_pods = service.is_some_and(|one| one.selector.is_some());
         let own_name =
@@ -175,6 +178,7 @@ impl Backends {
             scheme: scheme.to_owned(),
             server_name: server_name.map(str::to_owned).or(own_name),
         };
+
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
         let mut set = Set { name: group, service: identity, weight, ..Set::default() };

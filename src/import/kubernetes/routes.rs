@@ -195,12 +195,14 @@ fn read_rule(
     if let Some(carried) = variant.carried {
         draft.carry(carried);
     }
+
     let read_match =
         if is_grpc || draft.passes() { grpc_route::read_match } else { http_route::read_match };
     let mut matches: Vec<Match> = rule.matches.iter().map(read_match).collect();
     if matches.is_empty() {
         matches.push(read_match(&Value::Null));
     }
+
     let mut notes = route.spec.notes("spec");
     notes.extend(rule.notes("spec.rules"));
     notes.extend(policy_notes(rule, route, &surroundings.policies));
@@ -208,6 +210,7 @@ fn read_rule(
         notes.push(surroundings.gateways.choice_note());
         draft.order = Some(precedence::last());
     }
+
     let mut conditions = Vec::new();
     for one in matches {
         draft.alternatives.push(one.alternative);
@@ -215,6 +218,7 @@ fn read_rule(
         notes.extend(one.notes);
     }
     notes.into_iter().for_each(|note| draft.note(note));
+
     regions::read(route, &mut draft);
     route_filters::apply(&rule.filters, &mut draft);
     if let [only] = &rule.backend_refs[..] {

@@ -52,11 +52,13 @@ impl ControlClients {
         let tls = options.joined.as_ref().map(|joined| joined.tls.clone());
         // With a token, there may be nodes without certificates.
         let connector = connector.with_tls(tls, options.token.is_some());
+
         let bearer = options.token.as_ref().map(|token| format!("Bearer {token}"));
         let metadata = bearer.as_ref().and_then(|text| MetadataValue::try_from(text).ok());
         let header =
             bearer.as_ref().and_then(|text| http::HeaderValue::from_bytes(text.as_bytes()).ok());
         let urls = options.orchestrator_urls();
+
         let mut relays =
             FleetRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
         let of_cluster = options.joined.as_ref().map(|joined| {
@@ -69,9 +71,11 @@ impl ControlClients {
         if let Some(address) = own_relay {
             relays.update(|directory, _| directory.set_own_address(address));
         }
+
         proxy.relaying = relays.for_traffic(&options.region, listen);
         proxy.relaying.tunnels = (!options.traffic.without_detours).then(Arc::default);
         proxy.relaying.distance.clone_from(&proxy.distance);
+
         ControlClients {
             peers: PeerClient::new(
                 connector.clone().until_revoked(options.port_token(view, clock)),

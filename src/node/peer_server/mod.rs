@@ -55,6 +55,7 @@ fn router(server: Arc<PeerState>) -> Router {
         server.access.clone(),
         Arc::new(move |selection| shown.page.text(selection, &shown.orchestrators)),
     );
+
     Router::new()
         .route("/v1/configuration", get(configuration::many).post(write::many))
         .route(

@@ -133,6 +133,7 @@ impl State {
                 Reply::Write(self.write(write, claim.as_deref(), shared, turn))
             }
             Command::HandIn(overrides, _) => Reply::HandIn(self.hand_in(overrides, shared, turn)),
+
             Command::Greeted(node, hello) => {
                 // A node of a group may have left, and been forgotten, before its turn came.
                 let is_known = || shared.fleet.followers().get(node).is_some();
@@ -145,6 +146,7 @@ impl State {
                 }
                 Reply::Done
             }
+
             Command::ShutDown(node) => {
                 if shared.fleet.followers().get(node).is_some() {
                     turn.is_dirty = true;
@@ -152,6 +154,7 @@ impl State {
                 }
                 Reply::Done
             }
+
             Command::Forget(node, _) => {
                 let forgetting = shared.fleet.followers().may_forget(node);
                 if forgetting == Forgetting::Done {
@@ -161,21 +164,26 @@ impl State {
                 }
                 Reply::Forget(Ok(forgetting))
             }
+
             Command::Discard(rule, number, _) => {
                 Reply::Discard(discard(rule, *number, &shared.records, turn))
             }
+
             Command::Saw(node, signed, _) => {
                 self.saw(node, signed, newest, turn);
                 Reply::Done
             }
+
             Command::CatchUp(_) => {
                 turn.is_in_doubt |= newest == Newest::Perhaps;
                 Reply::Done
             }
+
             Command::Offer(offer, asked) => {
                 self.take_offer(offer, asked, shared, turn);
                 Reply::Done
             }
+
             Command::Recover(offers, request, _) => {
                 Reply::Recover(Ok(self.recover(offers, *request, shared, turn)))
             }

@@ -195,10 +195,12 @@ async fn rollback(
         let detail = format!("{caller} may not write rule {id}");
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
     }
+
     if to == 0 && from.is_some() {
         let intents = vec![Intent { id, body: Body::Retired, expected: from, version: None }];
         return incident::write(&shared, &caller, intents, "roll back its creation").await;
     }
+
     let entries = match versions(&shared.records, &id).await {
         Ok(entries) => entries,
         Err(response) => return *response,
@@ -212,6 +214,7 @@ async fn rollback(
         let detail = format!("version {to} deleted the rule: use `tradewind rule delete {id}`");
         return problem::response(StatusCode::CONFLICT, "not_done", &detail);
     }
+
     let body = without_rollout(body);
     let rights = Rights::new(Some(caller.clone()));
     let claim = match rights.check_rollback(&shared.records, &id, &body).await {
@@ -220,6 +223,7 @@ async fn rollback(
             return problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message());
         }
     };
+
     let intents = vec![Intent { id, body, expected: from, version: None }];
     let note = incident::note(&caller, &format!("roll back to version {to}")).forced(force);
     incident::commit(&shared, intents, claim, note).await

@@ -237,6 +237,7 @@ impl std::fmt::Display for CertificateError {
             CertificateError::NoCertificate(others) => {
                 write!(f, "contains no certificate, only: {}", others.join(", "))
             }
+
             CertificateError::NoKey => f.write_str(
                 "has no private key: put it in the same file, or beside it in a file of the same \
                  name that ends in .key",
@@ -262,6 +263,7 @@ impl std::fmt::Display for CertificateError {
                  requested with",
                 path.display()
             ),
+
             CertificateError::Version => {
                 f.write_str("has a certificate that is not of X.509 version 3")
             }

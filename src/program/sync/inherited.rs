@@ -60,6 +60,7 @@ impl Inherited {
             self.0 = None;
             return Vec::new();
         }
+
         let formers =
             self.0.get_or_insert_with(|| held.iter().filter_map(|it| Former::of(it)).collect());
         let mut by_host: BTreeMap<Option<HostPattern>, BTreeSet<usize>> = BTreeMap::new();
@@ -68,6 +69,7 @@ impl Inherited {
                 by_host.entry(host).or_default().insert(index);
             }
         }
+
         let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
         let mut routes = Vec::new();
         for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
@@ -89,6 +91,7 @@ impl Inherited {
             }
             routes.push((one, own, beside));
         }
+
         for (one, own, beside) in routes {
             // A new path may take requests from any route of its host.
             let is_same_route = !own.is_empty();

@@ -215,6 +215,7 @@ impl Releases {
         };
         let everywhere = if self.lacks(PORTS) { site_for_every_port(rule) } else { None };
         let rule = everywhere.as_ref().unwrap_or(rule);
+
         let lacks_headers = self.lacks(CLIENT_HEADERS);
         let lacks_tls = self.lacks(TARGET_TLS) && TargetTrust::of(&rule.rule).is_some();
         let lacks_log = self.lacks(ACCESS_LOG) && has_filter::<AccessLog>(&one.rule.rule);
@@ -229,6 +230,7 @@ impl Releases {
                 Vec::from_iter((!lacks_tls || filter.get("targetTls").is_none()).then_some(filter))
             }
         };
+
         let older = if self.obstacle(&rule.rule).is_some() {
             let wider = edited(&rule.id, &rule.data, match_all_peers);
             closed(&rule.id, wider.as_ref().map_or(&rule.data, |it| &it.data))

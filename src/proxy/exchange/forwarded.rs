@@ -61,6 +61,7 @@ impl TrustedForwarding {
             *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes())
         };
         let peer_text = peer.text.to_str().ok().filter(|_| headers.keys().any(tells))?;
+
         let [addresses, schemes] =
             [X_FORWARDED_FOR, X_FORWARDED_PROTO].map(|it| texts(headers, &it));
         // A proxy that writes X-Forwarded-For may pass on Forwarded as its client sent it.
@@ -75,6 +76,7 @@ impl TrustedForwarding {
         if peer.announced && adds_peer {
             hops.push(Hop { text: peer_text, scheme: None });
         }
+
         let mut first = None;
         for (behind, hop) in hops.iter().rev().enumerate() {
             // What stands before an entry that is no address may come from anywhere.
@@ -86,6 +88,7 @@ impl TrustedForwarding {
         }
         let client = first.and_then(|(it, ..)| HeaderValue::try_from(it.to_string()).ok());
         let client_address = first.map_or(peer.address, |(address, ..)| address);
+
         // Proxies append to both lists, so that these correspond from their ends. Where a proxy
         // replaces the scheme, or leaves it as it is, there are fewer schemes.
         let without_scheme = usize::from(peer.announced && adds_peer);
@@ -93,6 +96,7 @@ impl TrustedForwarding {
         let said = schemes.iter().rev().nth(behind).or(schemes.first());
         let said = said.and_then(|scheme| known_scheme(scheme));
         let scheme = said.or(first.and_then(|(_, scheme, _)| scheme)).unwrap_or(peer.scheme);
+
         let own = (!peer.announced).then_some(peer_text);
         let addresses: Vec<&str> = hops.iter().map(|hop| hop.text).chain(own).collect();
         let forwarded_for = HeaderValue::try_from(addresses.join(", ")).ok()?;
@@ -105,6 +109,7 @@ impl TrustedForwarding {
             let all: Vec<&str> = elements.iter().copied().chain(own.as_deref()).collect();
             HeaderValue::try_from(all.join(", ").into_bytes()).ok()
         });
+
         let client = client.unwrap_or_else(|| peer.text.clone());
         let host = headers.get(X_FORWARDED_HOST).cloned();
         let forwarded = forwarded.flatten();

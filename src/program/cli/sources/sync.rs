@@ -122,6 +122,7 @@ pub(crate) struct SyncArguments {
 pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
     logs::begin("info");
     let mut signals = Signals::new()?;
+
     let follow = async {
         match command {
             SyncCommand::Docker {
@@ -166,6 +167,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
             }
         }
     };
+
     tokio::select! {
         ended = follow => ended,
         () = signals.ended() => Ok(()),

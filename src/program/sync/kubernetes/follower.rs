@@ -118,6 +118,7 @@ impl Kubernetes {
                 prefix.shared().health.clone(),
             ));
         }
+
         let [statuses, optional_statuses] = std::array::from_fn(|_| {
             let (patches, newest_patches) = channel(Vec::new());
             tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
@@ -125,6 +126,7 @@ impl Kubernetes {
         });
         let (events, newest_events) = channel(Events::new());
         tasks.spawn(events::create(self.api.clone(), newest_events));
+
         let mut cluster = Cluster::for_controller(Some(self.controller.clone()));
         cluster.allows_external_names = self.allows_external_names;
         Follower {

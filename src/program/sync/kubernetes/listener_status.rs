@@ -50,6 +50,7 @@ impl<'a> Context<'a> {
         let name = spec.name.clone().unwrap_or_default();
         let held = owner.status.listeners.iter().find(|held| held.name == name);
         let held = held.map_or(&[][..], |it| &it.conditions);
+
         let accepted = self.acceptance(one);
         let mut resolved = self.references(one);
         let mut programmed = match conflict {
@@ -60,11 +61,13 @@ impl<'a> Context<'a> {
         if programmed.holds && is_own && choices.mapping(gateway, spec).is_none() {
             programmed = Condition::fails(PENDING, "the Service does not have this port yet");
         }
+
         let kinds = supported_kinds(spec, choices.route_kinds(gateway, spec));
         if kinds.len() < spec.allowed_routes.kinds.len() {
             let message = "the listener does not support one of these kinds";
             resolved = Condition::fails("InvalidRouteKinds", message);
         }
+
         let conflicted = conflict.map(|_| Condition { holds: true, ..accepted.clone() });
         let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
         let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
@@ -72,6 +75,7 @@ impl<'a> Context<'a> {
                 "this port takes new routes only if --listener-port or --map-listener names it";
             Condition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
         });
+
         let ours = [
             ("Accepted", Some(accepted)),
             ("ResolvedRefs", Some(resolved)),

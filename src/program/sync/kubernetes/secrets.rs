@@ -184,10 +184,12 @@ impl SecretSync {
             warnings
                 .insert(format!("hosts without a certificate refuse HTTPS: {}", failure.summary()));
         }
+
         let mut plan = plan(&references.all, &self.contents, &held, prefix, (self.now)());
         if references.are_incomplete {
             plan.removals.clear();
         }
+
         let mut result = Ok(());
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
@@ -215,6 +217,7 @@ impl SecretSync {
                 }
             }
         }
+
         for (source, mut names) in std::mem::take(&mut plan.removals) {
             names.retain(|name| !refused_names.contains(name));
             if names.is_empty() {
@@ -226,6 +229,7 @@ impl SecretSync {
             }
             result = result.and(removed);
         }
+
         warnings.extend(plan.warnings);
         let references = references.all.iter().cloned().collect();
         self.checked = CheckedSecrets { references, faults: plan.faults };

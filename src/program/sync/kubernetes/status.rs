@@ -74,6 +74,7 @@ fn route_parents(
         let parent_ref = json!(parent.reference);
         ParentStatus { parent_ref, controller_name: controller.to_owned(), conditions }
     };
+
     let mut missing: Vec<&Parent> = state.parents.iter().collect();
     let mut entries = Vec::new();
     for held in &route.status.parents {
@@ -85,6 +86,7 @@ fn route_parents(
         }
     }
     entries.extend(missing.into_iter().map(|parent| entry(parent, &[])));
+
     // A fleet that serves such a Gateway replaces the entry.
     for (gateway, reference) in &state.unserved {
         if !entries.iter().any(|known| known.parent_ref == json!(reference))
