@@ -45,7 +45,7 @@ impl HostClaim {
     }
 
     fn written(&self) -> impl Iterator<Item = NamedHosts> {
-        self.changes.iter().filter_map(|(_, data)| NamedHosts::of_versions(data.as_ref()?).pop())
+        self.changes.iter().filter_map(|(_, data)| data.as_ref()).map(NamedHosts::of_newest)
     }
 }
 

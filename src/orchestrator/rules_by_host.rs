@@ -156,10 +156,7 @@ fn entries_of(record: &Record) -> BTreeSet<Entry> {
         |listing, key: &str| Entry { listing, key: key.into(), id: Some(record.id.clone()) };
 
     for version in NamedHosts::of_versions(data) {
-        let mut keys: Vec<String> = version.patterns.iter().map(|it| key(Some(it))).collect();
-        if keys.is_empty() {
-            keys.push(key(None));
-        }
+        let keys: Vec<String> = version.indexed_patterns().into_iter().map(key).collect();
         for (listing, is_listed) in [
             (Listing::All, true),
             (Listing::Sites, version.is_site),

@@ -41,8 +41,7 @@ pub fn refuse_changes(
         ));
     }
 
-    let named =
-        Vec::from_iter(written.clone().flat_map(|data| NamedHosts::of_versions(data).pop()));
+    let named = Vec::from_iter(written.clone().map(NamedHosts::of_newest));
     let mut ports = named.iter().flat_map(|it| &it.ports);
     if let Some(port) = ports.find(|port| !identity.has_port(port)) {
         return Some(format!(
@@ -71,7 +70,7 @@ pub fn refuse_changes(
             ));
         }
         // The old version of a rollout is in force already.
-        let newest = NamedHosts::of_versions(data).pop().unwrap_or_default();
+        let newest = NamedHosts::of_newest(data);
         if newest.patterns.is_empty() && !newest.takes_whole_ports || newest.takes_precedence {
             return Some(format!(
                 "{identity} may write no maintenance or ready rule, and no rule without hosts: a \

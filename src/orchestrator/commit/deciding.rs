@@ -20,6 +20,7 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::delta::Refusal;
 use tradewind_model::ledger::head::{Head, SignedHead};
 use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::protocol::follow::Settled;
 
@@ -106,13 +107,18 @@ impl State {
             Some(delta) if delta.is_replace() => {
                 self.read_all_rules();
             }
-            Some(delta) => {
-                delta.records.iter().for_each(|one| self.expressions.set(&one.id, &one.body));
-                self.hosts.follow(self.commits.ledger());
-            }
+            Some(delta) => self.index(delta.records.iter().map(|it| (&it.id, &it.body))),
             None => {}
         }
         Ok(forgotten)
+    }
+
+    /// Updates the indexes after the ledger has taken these rules.
+    fn index<'r>(&mut self, changed: impl Iterator<Item = (&'r RuleId, &'r Body)>) {
+        for (id, body) in changed {
+            self.expressions.set(id, body);
+        }
+        self.hosts.follow(self.commits.ledger());
     }
 
     /// Builds the indexes again, after the ledger was replaced or merged.
@@ -208,12 +214,8 @@ impl State {
         self.note_change(&before, adopted_note(&adoption), turn);
         turn.take_adoption(&adoption);
 
-        self.hosts.follow(self.commits.ledger());
-        for Filed { record, kind, .. } in &adoption.filed {
-            if *kind == FiledKind::Adopted {
-                self.expressions.set(&record.id, &record.body);
-            }
-        }
+        let adopted = adoption.filed.iter().filter(|it| it.kind == FiledKind::Adopted);
+        self.index(adopted.map(|it| (&it.record.id, &it.record.body)));
         [adoption.settled, refused].concat()
     }
 

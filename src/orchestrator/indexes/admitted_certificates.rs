@@ -2,13 +2,16 @@
 //!
 //! The filter may stay in its rule, or pass to a site or to another rule of the same write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use tradewind_engine::fleet::problem::named;
-use tradewind_engine::protection::host_index::{including_keys, key};
+use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::protection::{CertificateLimits, certificate_limits, is_site};
 
@@ -17,44 +20,56 @@ pub(super) fn warnings(
     before: &BTreeMap<&RuleId, Bytes>,
     after: &BTreeMap<&RuleId, Bytes>,
 ) -> Vec<Warning> {
-    let mut successors: BTreeMap<String, CertificateLimits> = BTreeMap::new();
-    for (id, data) in after {
-        if (is_site(data) || before.get(id) != Some(data))
-            && let Some(limits) = certificate_limits(data)
-        {
-            for host in host_keys(data) {
-                add(successors.entry(host).or_default(), &limits);
-            }
-        }
-    }
+    let successors = LazyCell::new(|| successors(before, after));
 
     let mut warnings = Vec::new();
     for (id, data) in before.iter().filter(|(id, data)| after.get(*id) != Some(data)) {
         let Some(old) = certificate_limits(data) else { continue };
-        let mut passed_on = host_keys(data);
+        let hosts = NamedHosts::of_newest(data);
+        let mut passed_on = hosts.indexed_patterns();
         let mut text = None;
         if let Some(data) = after.get(id)
             && let Some(new) = certificate_limits(data)
         {
-            passed_on = &passed_on - &host_keys(data);
+            let new_hosts = NamedHosts::of_newest(data);
+            let kept = new_hosts.indexed_patterns();
+            passed_on.retain(|host| !kept.contains(host));
             text = losses(&old, &new);
         }
 
-        let at_successors = |host: &String| losses(&old, &limits_at(host, &successors)?);
-        let text = text.or_else(|| passed_on.iter().find_map(at_successors));
+        let at_successors = |host| losses(&old, &limits_at(host, &successors)?);
+        let text = text.or_else(|| passed_on.into_iter().find_map(at_successors));
         warnings.extend(text.map(|text| (RuleId::clone(id), text)));
     }
     warnings
 }
 
+/// The limits of the sites and of the written rules, which may take over those of a changed rule.
+fn successors(
+    before: &BTreeMap<&RuleId, Bytes>,
+    after: &BTreeMap<&RuleId, Bytes>,
+) -> HostIndex<Rc<CertificateLimits>> {
+    let mut successors = HostIndex::default();
+    for (id, data) in after {
+        if (is_site(data) || before.get(id) != Some(data))
+            && let Some(limits) = certificate_limits(data).map(Rc::new)
+        {
+            for host in NamedHosts::of_newest(data).indexed_patterns() {
+                successors.insert(host, limits.clone());
+            }
+        }
+    }
+    successors
+}
+
 /// The sum of the limits that apply to a host; none if no certificate is checked there.
 fn limits_at(
-    host: &str,
-    by_host: &BTreeMap<String, CertificateLimits>,
+    host: Option<&HostPattern>,
+    by_host: &HostIndex<Rc<CertificateLimits>>,
 ) -> Option<CertificateLimits> {
     let mut sum = None;
-    for limits in including_keys(host).into_iter().filter_map(|key| by_host.get(key)) {
-        add(sum.get_or_insert_default(), limits);
+    for limits in by_host.including(host) {
+        add(sum.get_or_insert_default(), &limits);
     }
     sum
 }
@@ -77,12 +92,4 @@ fn losses(old: &CertificateLimits, new: &CertificateLimits) -> Option<String> {
     }
     (!losses.is_empty())
         .then(|| format!("in clientCertificate, this change {}", losses.join(", and ")))
-}
-
-fn host_keys(data: &Bytes) -> BTreeSet<String> {
-    let patterns = NamedHosts::of_versions(data).pop().unwrap_or_default().patterns;
-    if patterns.is_empty() {
-        return BTreeSet::from([key(None)]);
-    }
-    patterns.iter().map(|host| key(Some(host))).collect()
 }

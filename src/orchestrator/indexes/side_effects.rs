@@ -38,12 +38,12 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
         // A site may take over the check of client certificates.
         if let Some(held) = held.filter(|it| certificate_limits(&newest(it)).is_some()) {
             related.extend(rules.with_pattern(Listing::Sites, None).cloned());
-            for host in hosts_of(held).patterns {
+            for host in NamedHosts::of_newest(held).patterns {
                 related.extend(rules.naming(Listing::Sites, Some(&host)).map(|(_, id)| id.clone()));
             }
         }
 
-        let Some(written) = data.map(hosts_of) else {
+        let Some(written) = data.map(NamedHosts::of_newest) else {
             related.extend(rules.mirroring_to(&intent.id).cloned());
             continue;
         };
@@ -131,7 +131,7 @@ impl Conflict {
 
 fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<Conflict> {
     let named: Vec<(&RuleId, NamedHosts)> =
-        rules.iter().map(|(id, data)| (*id, hosts_of(data))).collect();
+        rules.iter().map(|(id, data)| (*id, NamedHosts::of_newest(data))).collect();
     let mut terminating: BTreeMap<&HostPattern, Vec<&RuleId>> = BTreeMap::new();
     for (id, rule) in named.iter().filter(|(_, rule)| rule.terminates_tls) {
         for host in &rule.patterns {
@@ -167,8 +167,4 @@ fn share_clients(one: &Bytes, other: &Bytes) -> bool {
         return false;
     };
     one.nodes.overlaps(&other.nodes) && one.ports().overlaps(&other.ports())
-}
-
-fn hosts_of(data: &Bytes) -> NamedHosts {
-    NamedHosts::of_versions(data).pop().unwrap_or_default()
 }

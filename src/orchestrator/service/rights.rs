@@ -70,7 +70,7 @@ impl Rights {
         earlier: &Body,
     ) -> Result<Option<Box<HostClaim>>, Status> {
         let hosts = |body: &Body| {
-            let named = NamedHosts::of_versions(body.data()?).pop()?;
+            let named = NamedHosts::of_newest(body.data()?);
             // These two need no right.
             Some(NamedHosts { is_sticky: false, terminates_tls: false, ..named })
         };

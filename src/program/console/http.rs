@@ -138,7 +138,7 @@ impl Http {
         check_url(&self.base, "http://HOST:7500")?;
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
         if let Some(token) = self.token.current() {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         for (name, value) in headers {
             request = request.header(name, value.into_bytes());

@@ -3,6 +3,8 @@
 //! Reads nothing else of a rule and compiles nothing, so it also works for rules that this release
 //! rejects.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use tradewind_model::rule::HostPattern;
@@ -39,6 +41,19 @@ impl NamedHosts {
     /// Those of each version in the data of a rule, the newest last. A rollout has up to two.
     pub fn of_versions(data: &Bytes) -> Vec<NamedHosts> {
         rollout_proto::versions(data).iter().map(NamedHosts::of).collect()
+    }
+
+    /// The hosts of the newest version in the data of a rule.
+    pub fn of_newest(data: &Bytes) -> NamedHosts {
+        rollout_proto::versions(data).last().map(NamedHosts::of).unwrap_or_default()
+    }
+
+    /// The patterns under which an index of hosts lists the rule. `None` stands for every host.
+    pub fn indexed_patterns(&self) -> BTreeSet<Option<&HostPattern>> {
+        if self.patterns.is_empty() {
+            return BTreeSet::from([None]);
+        }
+        self.patterns.iter().map(Some).collect()
     }
 
     fn of(version: &Bytes) -> NamedHosts {
