@@ -7,7 +7,9 @@
 //! | module | decision |
 //! |---|---|
 //! | [`matching`] | Which rule takes a request, and which rules protect it. |
-//! | [`balance`] | Which target gets it, and whether it is retried or hedged. |
+//! | [`balance`] | Which target gets it, and whether it is hedged. |
+//! | [`plan`] | Where it goes after a failure, or why it goes nowhere. |
+//! | [`path_health`] | Whether the direct path, a relay or a parent reaches a target. |
 //! | [`cache`] | What may be stored and reused, and which parent a miss goes to. |
 //! | [`pools`] | Which targets a rule has once its pools are filled in. |
 //! | [`rate_limit`] | Whether a client may send another request. |
@@ -20,6 +22,8 @@
 pub mod balance;
 pub mod cache;
 pub mod matching;
+pub mod path_health;
+pub mod plan;
 pub mod pools;
 pub mod rate_limit;
 pub mod readiness;

@@ -1,0 +1,299 @@
+//! Whether a path reaches a target: the direct path, a relay, a detour or a parent.
+//!
+//! Each target has one store, which is empty while nothing fails. It does not know whether this node reaches
+//! a relay at all, which probes decide for all targets together, or whether the target itself is well.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+
+/// After this time one request tries a relay again, which may cost it `timeouts.connect`.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a parent is not asked for a target that it has not served.
+const UNSERVED_TTL: Duration = Duration::from_secs(30);
+/// How long a refusal by all relays is reported: as long as failed requests are shown.
+const REFUSAL_TTL: Duration = Duration::from_secs(10);
+/// A path that no request has tried for so long after its avoidance is forgotten, as its node may be gone.
+const FORGET_AFTER: Duration = Duration::from_secs(3_600);
+/// After a recovery, no failure is logged for this long, so that a flapping path cannot fill the log.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
+/// Beyond so many entries, the one whose avoidance ends first gives way.
+const MAX_ENTRIES: usize = 1_024;
+
+/// A way from this node to a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Path {
+    /// This node connects to the target.
+    Direct,
+    /// The relay at this address connects to it.
+    Relay(SocketAddr),
+    /// A tunnel leads to a relay: the address of the transit relay, and the generation of the detour.
+    Detour(SocketAddr, u32),
+    /// The parent with this hash of its name answers from its cache, or connects to the target.
+    Parent(u64),
+}
+
+/// The requests that a failed path concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// All requests for the target.
+    Target,
+    /// The requests of the rule with this hash of its id.
+    Rule(u64),
+    /// The requests of the rules that use the health check with this number.
+    Check(u64),
+}
+
+/// Why a path does not seem to reach its target. This decides for how long the path is avoided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Evidence {
+    /// A request has got no answer. That may have been a long poll, so the next request or probe decides.
+    NoAnswer,
+    /// There was no connection to the target.
+    NoConnection,
+    /// A parent lacks the rule, or has not reached a target that answered on another path.
+    Unserved,
+    /// The target fails its health check at the relay, whose statement is valid for this long.
+    CheckFails(Duration),
+}
+
+/// Whether requests should take a path, the best first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PathStanding {
+    /// Nothing is known against the path.
+    #[default]
+    Clear,
+    /// Since this moment, a request may find out whether the path works again.
+    DueForTrial(Moment),
+    /// Until this moment, other paths take precedence.
+    Avoided(Moment),
+}
+
+/// Why the last attempt has ended before the target. Reports need this, so that they do not blame a
+/// target for its relays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blockage {
+    /// There was no relay, or the connection to it failed.
+    Unreachable,
+    /// At this moment no relay forwarded the request, although some were reachable.
+    Refused(Moment),
+}
+
+/// The paths that have failed to reach one target.
+#[derive(Clone, Debug, Default)]
+pub struct PathHealth {
+    failed: BTreeMap<(Subject, Path), Entry>,
+    /// Present if the last attempt has ended at the relays.
+    pub blockage: Option<Blockage>,
+    next_log: Moment,
+    next_sweep: Moment,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    avoided_until: Moment,
+    is_logged: bool,
+}
+
+impl PathHealth {
+    /// Whether nothing is known against any path.
+    pub fn is_clear(&self) -> bool {
+        self.failed.is_empty() && self.blockage.is_none()
+    }
+
+    /// Whether the direct path has failed, and has not passed a probe since.
+    pub fn avoids_direct(&self) -> bool {
+        self.failed.contains_key(&(Subject::Target, Path::Direct))
+    }
+
+    /// Whether the last attempt was refused by all relays, and is recent.
+    pub fn is_refused(&self, now: Moment) -> bool {
+        matches!(self.blockage, Some(Blockage::Refused(at)) if now.since(at) < REFUSAL_TTL)
+    }
+
+    /// Whether requests should take this path.
+    pub fn standing(&self, subject: Subject, path: Path, now: Moment) -> PathStanding {
+        match self.failed.get(&(subject, path)) {
+            None => PathStanding::Clear,
+            Some(entry) if now < entry.avoided_until => PathStanding::Avoided(entry.avoided_until),
+            Some(entry) => PathStanding::DueForTrial(entry.avoided_until),
+        }
+    }
+
+    /// The paths that are avoided for a subject.
+    pub fn avoided(&self, subject: Subject, now: Moment) -> Vec<Path> {
+        let mut avoided = Vec::new();
+        for ((of, path), entry) in &self.failed {
+            if *of == subject && now < entry.avoided_until {
+                avoided.push(*path);
+            }
+        }
+        avoided
+    }
+
+    /// Records that a path has not reached the target.
+    pub fn failed(&mut self, subject: Subject, path: Path, evidence: Evidence, now: Moment) {
+        let avoidance = match evidence {
+            // Probes test the direct path, so no request has to.
+            _ if path == Path::Direct => Duration::MAX,
+            Evidence::NoAnswer => Duration::ZERO,
+            Evidence::NoConnection => TRIAL_INTERVAL,
+            Evidence::Unserved => UNSERVED_TTL,
+            Evidence::CheckFails(validity) => validity,
+        };
+        let avoided_until = now + avoidance;
+
+        match self.failed.get_mut(&(subject, path)) {
+            Some(_) if evidence == Evidence::NoAnswer => {}
+            Some(entry) => entry.avoided_until = avoided_until,
+            None => {
+                self.make_room();
+                self.failed.insert((subject, path), Entry { avoided_until, is_logged: false });
+            }
+        }
+    }
+
+    /// Whether the caller shall log that this path is avoided. That is true once until it works again.
+    pub fn claim_log(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
+        let Some(entry) = self.failed.get_mut(&(subject, path)) else { return false };
+        if entry.is_logged || entry.avoided_until <= now || now < self.next_log {
+            return false;
+        }
+        entry.is_logged = true;
+        true
+    }
+
+    /// A request takes this relay. If that is its trial, other requests stay away until it succeeds.
+    pub fn begin_request(&mut self, relay: Path, now: Moment) {
+        if let Some(entry) = self.failed.get_mut(&(Subject::Target, relay))
+            && entry.avoided_until <= now
+        {
+            entry.avoided_until = now + TRIAL_INTERVAL;
+        }
+    }
+
+    /// Records that a path has reached the target. Returns whether its failure was logged.
+    pub fn reached(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
+        let was_logged = self.failed.remove(&(subject, path)).is_some_and(|entry| entry.is_logged);
+        if was_logged {
+            self.next_log = now + LOG_PAUSE;
+        }
+
+        if now >= self.next_sweep {
+            self.next_sweep = now + TRIAL_INTERVAL;
+            self.failed.retain(|_, entry| now.since(entry.avoided_until) < FORGET_AFTER);
+        }
+        was_logged
+    }
+
+    fn make_room(&mut self) {
+        if self.failed.len() >= MAX_ENTRIES
+            && let Some((&first, _)) = self.failed.iter().min_by_key(|(_, it)| it.avoided_until)
+        {
+            self.failed.remove(&first);
+        }
+    }
+}
+
+impl Path {
+    /// Whether the path leads through a third region.
+    pub fn is_detour(self) -> bool {
+        matches!(self, Path::Detour(..))
+    }
+}
+
+impl PathStanding {
+    /// Whether other paths take precedence.
+    pub fn is_avoided(self) -> bool {
+        matches!(self, PathStanding::Avoided(_))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use super::Subject::{Check, Rule, Target};
+    use super::*;
+
+    const RELAY: Path = Path::Relay(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7600));
+
+    fn at(seconds: u64) -> Moment {
+        Moment::START + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_relay_gets_one_trial_a_minute_until_it_works() {
+        let mut paths = PathHealth::default();
+        paths.failed(Target, RELAY, Evidence::NoConnection, at(0));
+
+        let mut trials = Vec::new();
+        for second in 0..150 {
+            if !paths.standing(Target, RELAY, at(second)).is_avoided() {
+                paths.begin_request(RELAY, at(second));
+                trials.push(second);
+            }
+        }
+        assert_eq!(trials, [60, 120]);
+
+        paths.reached(Target, RELAY, at(150));
+        assert!(paths.is_clear());
+    }
+
+    #[test]
+    fn one_unanswered_request_is_neither_avoided_nor_logged() {
+        let mut paths = PathHealth::default();
+        paths.failed(Target, RELAY, Evidence::NoAnswer, at(0));
+        assert_eq!(paths.standing(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
+        assert!(!paths.claim_log(Target, RELAY, at(0)));
+        assert!(!paths.reached(Target, RELAY, at(1)));
+    }
+
+    #[test]
+    fn evidence_expires_and_concerns_only_its_subject() {
+        let mut paths = PathHealth::default();
+        paths.failed(Rule(1), Path::Parent(7), Evidence::Unserved, at(0));
+        paths.failed(Check(1), RELAY, Evidence::CheckFails(Duration::from_secs(2)), at(0));
+        paths.blockage = Some(Blockage::Refused(at(0)));
+
+        assert_eq!(paths.avoided(Rule(1), at(29)), [Path::Parent(7)]);
+        assert_eq!(paths.avoided(Check(1), at(1)), [RELAY]);
+        for (subject, second) in [(Rule(1), 30), (Check(1), 2), (Rule(2), 0), (Target, 0)] {
+            assert_eq!(paths.avoided(subject, at(second)), []);
+        }
+        assert!(paths.is_refused(at(9)) && !paths.is_refused(at(10)));
+    }
+
+    #[test]
+    fn a_lasting_failure_is_logged_once_and_a_flapping_path_rarely() {
+        let logged = |is_flapping: bool| {
+            let mut paths = PathHealth::default();
+            let mut lines = 0;
+            for second in 0..100 {
+                paths.failed(Target, RELAY, Evidence::NoConnection, at(second));
+                lines += u32::from(paths.claim_log(Target, RELAY, at(second)));
+                if is_flapping {
+                    paths.reached(Target, RELAY, at(second));
+                }
+            }
+            lines
+        };
+        assert_eq!([logged(false), logged(true)], [1, 10]);
+    }
+
+    #[test]
+    fn old_entries_give_way_but_the_direct_path_waits_for_its_probe() {
+        let mut paths = PathHealth::default();
+        paths.failed(Target, Path::Direct, Evidence::NoAnswer, at(0));
+        for rule in 0..2_000 {
+            paths.failed(Rule(rule), Path::Parent(7), Evidence::Unserved, at(rule));
+        }
+        assert_eq!(paths.failed.len(), MAX_ENTRIES);
+        assert!(paths.standing(Rule(1_999), Path::Parent(7), at(2_000)).is_avoided());
+
+        paths.reached(Target, RELAY, at(10_000));
+        assert!(paths.avoids_direct() && paths.failed.len() == 1);
+    }
+}

@@ -1,0 +1,111 @@
+//! What a plan asks about its request and its node, and what it reports back.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+
+use super::failure::SendFailure;
+use crate::balance::levels::Level;
+use crate::path_health::{Path, PathStanding};
+
+/// The state of a node as one request sees it. Targets are indexes in the rule's list, which has an entry
+/// for each replica. No method blocks.
+pub trait Environment {
+    /// The length of the rule's list.
+    fn target_count(&self) -> usize;
+
+    /// All replicas of the same host name as this target, including itself.
+    fn replicas_of(&self, target: usize) -> Range<usize>;
+
+    /// The priority and the regional step of a target.
+    fn level(&self, target: usize) -> Level;
+
+    /// What binds the request to this target.
+    fn binding(&self, target: usize) -> Binding;
+
+    /// The target that load balancing chooses. It is among the `tried` ones only if no other is usable.
+    fn pick_target(&self, tried: &[usize]) -> Option<usize>;
+
+    /// Like `pick_target`, among the replicas of this target.
+    fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize>;
+
+    /// Which paths lead to a target, apart from parents.
+    fn reach(&self, target: usize) -> Reach;
+
+    /// The relays and detours of the target's region, in the order in which this thread prefers them.
+    fn relays(&self, target: usize) -> Vec<RelayCandidate>;
+
+    /// The usable parents for a fetch of the cache, the best first. Other requests have none.
+    fn parents(&self, target: usize) -> Vec<Path>;
+
+    /// Whether the node's rules have changed so recently that relays may still lack the change.
+    fn has_new_rules(&self) -> bool;
+
+    /// A random number in [0, 1).
+    fn random(&self) -> f64;
+
+    /// Applies a verdict at once, because the plan's next choice depends on it.
+    fn record(&mut self, verdict: Verdict);
+}
+
+/// What a plan concludes from failures, which concerns other requests too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The relay or parent of the last send is unreachable until it passes a probe.
+    RelayUnreachable,
+    /// No relay is left at which the target may pass its health check.
+    TargetDown,
+    /// The attempt is over, and this failure has its final blame.
+    AttemptFailed(SendFailure),
+}
+
+/// The time at which a plan decides.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// The present.
+    pub now: Moment,
+    /// How long the request has waited for targets and relays so far.
+    pub waited: Duration,
+    /// The time until the response head is due.
+    pub left: Duration,
+}
+
+/// What keeps a request at one target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Binding {
+    /// Any target of the same level is as good.
+    Free,
+    /// The policy `hash` or `first`.
+    Policy,
+    /// A sticky cookie.
+    Cookie,
+}
+
+/// The paths from a node to a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// The node connects to the target itself.
+    Direct,
+    /// `via: region`, at a node of another region.
+    Relays,
+    /// `via: fallback`, while the direct path works.
+    DirectFirst,
+    /// `via: fallback`, after the direct path has failed.
+    RelaysFirst,
+}
+
+/// A relay or a detour as a path to one target.
+#[derive(Clone, Copy, Debug)]
+pub struct RelayCandidate {
+    /// Identifies the relay or detour.
+    pub path: Path,
+    /// Whether this node reaches it, by its probes and requests.
+    pub is_reachable: bool,
+    /// Whether it is a detour that requests take only if the relays fail.
+    pub is_reserve: bool,
+    /// Whether the target fails the rule's health check there.
+    pub fails_check: bool,
+    /// Whether earlier requests have reached the target through it.
+    pub standing: PathStanding,
+}

@@ -1,0 +1,190 @@
+//! How a send has failed: what happened, who is to blame, and how far the request has come.
+
+use std::time::Duration;
+
+use http::StatusCode;
+
+/// A send that has brought no response, or one that the rule may not accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SendFailure {
+    /// What has happened.
+    pub cause: Cause,
+    /// At first the smallest part that explains the cause. The plan widens it if that part has no alternative.
+    pub blame: Blame,
+    /// How far the request has come.
+    pub delivery: Delivery,
+    /// Whether the node can send the request body again.
+    pub body: BodyState,
+    /// The status that the client would get, which `retry.on` may name.
+    pub status: StatusCode,
+    /// The status that a gRPC caller would get, which `retry.grpcStatuses` may name.
+    pub grpc_status: Option<u16>,
+    /// Whether a timeout came sooner than the rule says, because the request had no more time.
+    pub is_cut_short: bool,
+}
+
+/// Who is at fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blame {
+    /// The client.
+    Client,
+    /// This node.
+    Node,
+    /// One connection; a new one may work.
+    Connection,
+    /// The direct path, a relay, a detour or a parent; another path may reach the same address.
+    Path,
+    /// One address of the target.
+    Replica,
+    /// The target as a whole.
+    Target,
+}
+
+/// How far a request has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// The target has certainly not processed it.
+    Unsent,
+    /// The target may have processed it.
+    PossiblyDelivered,
+    /// There is a response.
+    Answered,
+}
+
+/// What the node has left of a request body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyState {
+    /// The body is empty, unread or copied.
+    Kept,
+    /// A part was sent without a copy.
+    Lost,
+}
+
+/// What has ended a send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The request body broke off, or was too slow or too large.
+    BadUpload,
+    /// This node lacks memory or file descriptors.
+    Overloaded,
+
+    /// A kept connection has broken. The other side may have closed it just before the request.
+    StaleConnection,
+    /// The other side has refused the HTTP/2 stream, as it does while it closes a connection.
+    RefusedStream,
+
+    /// The connection to a relay or a parent has failed, or that node fails its probe.
+    RelayBroken,
+    /// A relay or a parent has accepted no connection, or has acknowledged nothing, until a timeout.
+    RelaySilent,
+    /// A relay or a parent lacks the rule, or is overloaded.
+    RelayRefused,
+    /// The transit relay of a detour has no room for another tunnel.
+    DetourFull,
+    /// A parent cannot serve the request, and another parent is not worth asking.
+    ParentUnusable,
+    /// The target fails its health check at the relay.
+    CheckFails,
+    /// The target has refused the connection of this node or of the relay.
+    ConnectRefused,
+    /// The target has not accepted the connection of this node or of the relay in time.
+    ConnectTimeout,
+    /// The target's host name has no address at this node or at the relay.
+    NameUnknown,
+
+    /// The replica with this index has accepted a connection first.
+    LostRace(usize),
+    /// The address is forbidden, or the TLS handshake with it has failed.
+    AddressUnusable,
+
+    /// Only relays reach the target, and none is left.
+    NoPath,
+    /// The target has closed the connection or the stream without a response.
+    Closed,
+    /// The response is malformed.
+    BadResponse,
+    /// No response has come in time.
+    ResponseTimeout,
+    /// The response has a status 5xx, or one that the rule retries.
+    Status(Pushback),
+    /// A parent has sent a stale response because this target fails.
+    StaleResponse,
+}
+
+/// What a gRPC server says about a retry (gRFC A6).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pushback {
+    /// The server says nothing.
+    None,
+    /// The retry has to wait this long.
+    Pause(Duration),
+    /// There must be no retry.
+    Forbidden,
+}
+
+impl SendFailure {
+    /// A failure after which the node still has the request body.
+    pub fn new(cause: Cause, delivery: Delivery, status: StatusCode) -> SendFailure {
+        SendFailure {
+            cause,
+            blame: cause.first_blame(),
+            delivery,
+            body: BodyState::Kept,
+            status,
+            grpc_status: None,
+            is_cut_short: false,
+        }
+    }
+
+    /// The failure of an attempt that has no path to its target.
+    pub fn no_path() -> SendFailure {
+        const UNAVAILABLE: u16 = 14;
+        let failure = SendFailure::new(Cause::NoPath, Delivery::Unsent, StatusCode::BAD_GATEWAY);
+        SendFailure { grpc_status: Some(UNAVAILABLE), ..failure }
+    }
+
+    /// Whether the request is unsent and complete, so that it can go elsewhere whatever its method.
+    pub fn is_intact(&self) -> bool {
+        self.delivery == Delivery::Unsent && self.body == BodyState::Kept
+    }
+
+    /// Whether there was no connection to the target, which another node might get.
+    pub fn is_unreached(&self) -> bool {
+        matches!(self.cause, Cause::ConnectRefused | Cause::ConnectTimeout | Cause::NameUnknown)
+    }
+
+    /// Whether the target may still work on the request, so that a retry adds to its load.
+    pub(super) fn is_timeout_under_load(&self) -> bool {
+        self.status == StatusCode::GATEWAY_TIMEOUT && self.delivery != Delivery::Unsent
+    }
+
+    pub(super) fn blaming(self, blame: Blame) -> SendFailure {
+        SendFailure { blame, ..self }
+    }
+}
+
+impl Cause {
+    fn first_blame(self) -> Blame {
+        match self {
+            Cause::BadUpload => Blame::Client,
+            Cause::Overloaded => Blame::Node,
+            Cause::StaleConnection | Cause::RefusedStream => Blame::Connection,
+            Cause::RelayBroken
+            | Cause::RelaySilent
+            | Cause::RelayRefused
+            | Cause::DetourFull
+            | Cause::ParentUnusable
+            | Cause::CheckFails
+            | Cause::ConnectRefused
+            | Cause::ConnectTimeout
+            | Cause::NameUnknown => Blame::Path,
+            Cause::LostRace(_) | Cause::AddressUnusable => Blame::Replica,
+            Cause::NoPath
+            | Cause::Closed
+            | Cause::BadResponse
+            | Cause::ResponseTimeout
+            | Cause::Status(_)
+            | Cause::StaleResponse => Blame::Target,
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Where a request goes next: to which target and by which path, or why it goes nowhere.
+//!
+//! Each request has a [`Plan`]. The proxy sends the request as the plan says, and gives it each
+//! [`SendFailure`]. The plan answers with a [`Step`]: send, wait or stop. It reads the node's state through
+//! an [`Environment`], so tests run it without sockets or clocks.
+//!
+//! A **send** uses one connection. An **attempt** is all sends in a row to one address of a target.
+//! The plan replaces the smallest part that may have failed. If it cannot, the [`Blame`] passes to the next:
+//!
+//! | blame | remedy | uses a retry | file |
+//! |---|---|---|---|
+//! | connection | another connection on the same path | only if the target may have got the request | `paths`, `targets` |
+//! | path | another parent, relay or detour, or the direct path | no | `paths`, `relays` |
+//! | replica | another address of the same host name | no | `targets` |
+//! | target | another target, or the same one after a pause | yes | `targets`, `retries` |
+//!
+//! # Invariants
+//!
+//! `tests/sequences.rs` checks these for every sequence of up to four failures.
+//!
+//! - A request is sent at most `retry.attempts` + [`MAX_FREE_SENDS`] times.
+//! - A request that may have been delivered is repeated only if its method or its rule allows that.
+//! - A standby gets the request only after each primary has failed it.
+
+mod environment;
+mod failure;
+mod paths;
+mod relays;
+mod request_plan;
+mod retries;
+mod step;
+mod targets;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::environment::{Binding, Environment, Reach, RelayCandidate, Timing, Verdict};
+pub use self::failure::{Blame, BodyState, Cause, Delivery, Pushback, SendFailure};
+pub use self::relays::MAX_FAILED_RELAYS;
+pub use self::request_plan::Plan;
+pub use self::retries::{MAX_FREE_SENDS, RequestKind, Retries, RetryRule};
+pub use self::step::{Connection, NextSend, Purpose, Step, StopReason};
+pub use self::targets::Scope;

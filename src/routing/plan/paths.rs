@@ -1,0 +1,248 @@
+//! How one attempt goes on after its connection or its path has failed. None of this uses a retry.
+//!
+//! A fetch of the cache asks its parents first. After them, or without any, the request takes the direct
+//! path or the relays. With `via: fallback` it takes both, so the target fails only if both do.
+
+use super::environment::{Environment, Reach, Timing, Verdict};
+use super::failure::{Blame, Cause, SendFailure};
+use super::relays::RelayChoice;
+use super::retries::Retries;
+use super::step::{Connection, PathStep};
+use crate::cache::parents::TRIED_PARENTS;
+use crate::path_health::Path;
+
+/// How often a stream may be refused on one path. A connection that closes costs one refusal, and the next
+/// connection may be as old as that one.
+const MAX_REFUSED_STREAMS: u8 = 3;
+
+/// The paths of one attempt.
+#[derive(Clone, Debug)]
+pub(super) struct AttemptPaths {
+    pub(super) target: usize,
+    /// The path of the last send.
+    pub(super) path: Option<Path>,
+    pub(super) connection: Connection,
+    refused_streams: u8,
+    /// Boxed, as most attempts have one send.
+    failed: Option<Box<FailedPaths>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct FailedPaths {
+    parents: Vec<Path>,
+    relays: RelayChoice,
+    direct: Option<SendFailure>,
+}
+
+impl AttemptPaths {
+    #[inline]
+    pub(super) fn new(target: usize, connection: Connection) -> AttemptPaths {
+        AttemptPaths { target, path: None, connection, refused_streams: 0, failed: None }
+    }
+
+    #[inline]
+    pub(super) fn choose_first_path(&mut self, env: &impl Environment) {
+        self.path = match env.parents(self.target).first() {
+            Some(parent) => Some(*parent),
+            None => self.path_without_parents(env),
+        };
+    }
+
+    pub(super) fn change_path(&mut self, path: Path, connection: Connection) {
+        self.path = Some(path);
+        self.connection = connection;
+        self.refused_streams = 0;
+    }
+
+    pub(super) fn has_used(&self, path: Path) -> bool {
+        self.path == Some(path) || self.failed.as_ref().is_some_and(|it| it.relays.has_failed(path))
+    }
+
+    pub(super) fn after_failure(
+        &mut self,
+        mut failure: SendFailure,
+        retries: &Retries<'_>,
+        time: Timing,
+        env: &mut impl Environment,
+    ) -> PathStep {
+        let Some(path) = self.path else { return PathStep::Failed(failure) };
+
+        if failure.blame == Blame::Connection {
+            if retries.may_resend(&failure) && self.replace_connection(path, &failure) {
+                return PathStep::SamePath;
+            }
+            failure = blame_beyond_connection(path, failure, retries);
+        }
+        if failure.blame != Blame::Path {
+            return PathStep::Failed(failure);
+        }
+
+        match path {
+            Path::Parent(_) => self.after_parent(path, failure, retries, env),
+            Path::Direct => self.after_direct(failure, retries, time, env),
+            Path::Relay(_) | Path::Detour(..) => {
+                self.after_relay(path, failure, retries, time, env)
+            }
+        }
+    }
+
+    /// The next relay or detour. If none is left, a target with `via: fallback` has its direct path.
+    pub(super) fn next_relay(&mut self, env: &mut impl Environment) -> PathStep {
+        let target = self.target;
+        let failed = self.failed();
+        if let Some(step) = failed.relays.next(&env.relays(target), env) {
+            return step;
+        }
+
+        match failed.direct {
+            Some(failure) => PathStep::Failed(failure.blaming(Blame::Replica)),
+            None if env.reach(target) == Reach::Relays => PathStep::Failed(SendFailure::no_path()),
+            None => PathStep::NextPath(Path::Direct),
+        }
+    }
+
+    #[inline]
+    fn path_without_parents(&self, env: &impl Environment) -> Option<Path> {
+        let reach = env.reach(self.target);
+        if matches!(reach, Reach::Direct | Reach::DirectFirst) {
+            return Some(Path::Direct);
+        }
+
+        match RelayChoice::default().best(&env.relays(self.target)) {
+            Some(relay) if relay.is_reachable => Some(relay.path),
+            _ if reach == Reach::RelaysFirst => Some(Path::Direct),
+            unreachable => unreachable.map(|relay| relay.path),
+        }
+    }
+
+    /// Prepares another send on the same path. Returns false if that is not free, or has been tried.
+    fn replace_connection(&mut self, path: Path, failure: &SendFailure) -> bool {
+        if failure.cause == Cause::RefusedStream {
+            self.refused_streams += 1;
+            return self.refused_streams <= MAX_REFUSED_STREAMS;
+        }
+
+        // The request itself may have made the target close, so repeating it needs the budget.
+        if path == Path::Direct && !failure.is_intact() {
+            return false;
+        }
+        if self.connection == Connection::New {
+            return false;
+        }
+        self.connection = Connection::New;
+        true
+    }
+
+    /// A parent is only a shortcut. A fetch has no body and a safe method, so it can always go on.
+    fn after_parent(
+        &mut self,
+        parent: Path,
+        failure: SendFailure,
+        retries: &Retries<'_>,
+        env: &mut impl Environment,
+    ) -> PathStep {
+        if matches!(failure.cause, Cause::RelayBroken | Cause::RelaySilent) {
+            env.record(Verdict::RelayUnreachable);
+        }
+        if !retries.has_free_send() {
+            return PathStep::Failed(failure);
+        }
+
+        let usable = env.parents(self.target);
+        let asked = &mut self.failed().parents;
+        asked.push(parent);
+        if failure.cause != Cause::ParentUnusable
+            && asked.len() < TRIED_PARENTS
+            && let Some(other) = usable.iter().find(|other| !asked.contains(other))
+        {
+            return PathStep::NextPath(*other);
+        }
+
+        match self.path_without_parents(env) {
+            Some(path) => PathStep::NextPath(path),
+            None => PathStep::Failed(SendFailure::no_path()),
+        }
+    }
+
+    /// This node could not connect to the target.
+    fn after_direct(
+        &mut self,
+        failure: SendFailure,
+        retries: &Retries<'_>,
+        time: Timing,
+        env: &mut impl Environment,
+    ) -> PathStep {
+        let target = self.target;
+        if env.reach(target) == Reach::Direct
+            || !self.failed().relays.can_replace_direct_path(&env.relays(target))
+        {
+            return PathStep::Failed(failure.blaming(Blame::Replica));
+        }
+        if !self.may_take_next_path(&failure, retries, time, env) {
+            return PathStep::Failed(failure);
+        }
+
+        self.failed().direct = Some(failure);
+        self.next_relay(env)
+    }
+
+    fn after_relay(
+        &mut self,
+        relay: Path,
+        failure: SendFailure,
+        retries: &Retries<'_>,
+        time: Timing,
+        env: &mut impl Environment,
+    ) -> PathStep {
+        let candidates = env.relays(self.target);
+        if let Some(last) = self.failed().relays.add_failure(relay, failure, &candidates, env) {
+            return PathStep::Failed(last);
+        }
+        if !self.may_take_next_path(&failure, retries, time, env) {
+            return PathStep::Failed(failure);
+        }
+
+        self.next_relay(env)
+    }
+
+    /// Whether the request may use a further path. If not, the blame stays with the last one.
+    fn may_take_next_path(
+        &self,
+        failure: &SendFailure,
+        retries: &Retries<'_>,
+        time: Timing,
+        env: &impl Environment,
+    ) -> bool {
+        if !retries.may_resend(failure) {
+            return false;
+        }
+        if !failure.is_unreached() && failure.cause != Cause::CheckFails {
+            return !time.left.is_zero();
+        }
+
+        // A target that accepts no connection may simply be dead, and another target then needs time too.
+        let has_other_target = env.replicas_of(self.target).len() < env.target_count();
+        if failure.cause == Cause::ConnectTimeout && has_other_target {
+            let two_timeouts = retries.rule.connect_timeout.saturating_mul(2);
+            return time.waited < two_timeouts && time.left > two_timeouts;
+        }
+        true
+    }
+
+    fn failed(&mut self) -> &mut FailedPaths {
+        self.failed.get_or_insert_default()
+    }
+}
+
+/// Says who is at fault when a failed connection is not replaced within the attempt.
+fn blame_beyond_connection(path: Path, failure: SendFailure, retries: &Retries<'_>) -> SendFailure {
+    if path != Path::Direct {
+        return SendFailure { cause: Cause::RelayBroken, blame: Blame::Path, ..failure };
+    }
+
+    // A target may close a connection that it is not using. That is excused if the request can go on.
+    if failure.cause == Cause::StaleConnection && retries.is_safe_after(&failure) {
+        return failure;
+    }
+    failure.blaming(Blame::Replica)
+}

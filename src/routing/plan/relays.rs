@@ -1,0 +1,207 @@
+//! Which relay or detour an attempt uses next.
+//!
+//! A relay may fail itself, or report that it does not reach the target. After such a report the target is
+//! probably down, so the attempt only asks further relays that have nothing against them.
+
+use std::time::Duration;
+
+use super::environment::{Environment, RelayCandidate, Verdict};
+use super::failure::{Blame, Cause, SendFailure};
+use super::step::PathStep;
+use crate::path_health::{Path, PathStanding};
+
+/// After so many relays have failed or refused, only detours are left. This bounds how long a request waits
+/// for a region that is down.
+pub const MAX_FAILED_RELAYS: usize = 4;
+/// How often an attempt connects again to the last address of a region. The address may be a load balancer
+/// (`--relay-advertise`), which can send the new connection to another relay.
+const MAX_RECONNECTS: u8 = 3;
+/// The pauses before relays that lack the rule are asked again. Most changes reach all nodes within them.
+const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
+/// Further pauses, just after the rules of this node have changed.
+const PAUSES_AFTER_CHANGE: [Duration; 6] = [Duration::from_millis(500); 6];
+
+/// The relays and detours that one attempt has tried.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RelayChoice {
+    failed: Vec<(Path, SendFailure)>,
+    /// What relays have reported about the target.
+    report: Option<SendFailure>,
+    reconnects: u8,
+    pauses: usize,
+}
+
+impl RelayChoice {
+    /// Records a failure. Returns the failure of the whole attempt if no other path is worth trying.
+    pub(super) fn add_failure(
+        &mut self,
+        relay: Path,
+        failure: SendFailure,
+        candidates: &[RelayCandidate],
+        env: &mut impl Environment,
+    ) -> Option<SendFailure> {
+        self.failed.push((relay, failure));
+
+        match failure.cause {
+            Cause::RelayRefused => None,
+            // A request that had little time left says nothing about the relay.
+            Cause::RelaySilent if failure.is_cut_short => None,
+            Cause::RelayBroken | Cause::RelaySilent => {
+                if self.is_worth_reconnecting(relay, failure.cause, candidates) {
+                    self.reconnects += 1;
+                    self.failed.pop();
+                } else {
+                    env.record(Verdict::RelayUnreachable);
+                }
+                None
+            }
+            // The tunnels that are open work, so the target stays in service.
+            Cause::DetourFull => match self.best(candidates) {
+                Some(other) if other.is_reachable => None,
+                _ => Some(failure),
+            },
+            _ => self.add_report(relay, failure, candidates, env),
+        }
+    }
+
+    /// The next step among the relays; none if all have failed without a report on the target.
+    pub(super) fn next(
+        &mut self,
+        candidates: &[RelayCandidate],
+        env: &mut impl Environment,
+    ) -> Option<PathStep> {
+        let best = self.best(candidates);
+        if let Some(relay) = best
+            && relay.is_reachable
+        {
+            return Some(PathStep::NextPath(relay.path));
+        }
+        if let Some(report) = self.report {
+            return Some(PathStep::Failed(confirm(report, env)));
+        }
+
+        // The rule may be new here, and on its way to the relays that have refused the request.
+        if self.failed.iter().any(|(_, failure)| failure.cause == Cause::RelayRefused)
+            && let Some(pause) = self.next_pause(env)
+        {
+            self.pauses += 1;
+            self.failed.retain(|(_, failure)| failure.cause != Cause::RelayRefused);
+            return Some(PathStep::Wait(pause));
+        }
+
+        best.map(|unreachable| PathStep::NextPath(unreachable.path))
+    }
+
+    /// The best of the relays that this attempt may still try.
+    pub(super) fn best<'c>(&self, candidates: &'c [RelayCandidate]) -> Option<&'c RelayCandidate> {
+        // Only a request can show that the thread's usual relay reaches the target again.
+        let usual = candidates.first()?;
+        if matches!(usual.standing, PathStanding::DueForTrial(_))
+            && !usual.fails_check
+            && self.may_try(usual)
+        {
+            return Some(usual);
+        }
+
+        let left = candidates.iter().filter(|relay| self.may_try(relay));
+        left.min_by_key(|it| (!it.is_reachable, it.fails_check, it.is_reserve, it.standing))
+    }
+
+    /// Whether the relays have not been tried yet, and one of them may reach the target.
+    pub(super) fn can_replace_direct_path(&self, candidates: &[RelayCandidate]) -> bool {
+        self.failed.is_empty() && candidates.iter().any(may_connect)
+    }
+
+    pub(super) fn has_failed(&self, relay: Path) -> bool {
+        self.failed.iter().any(|(path, _)| *path == relay)
+    }
+
+    /// A relay has reported that it cannot connect to the target, or that the target fails its check.
+    fn add_report(
+        &mut self,
+        relay: Path,
+        failure: SendFailure,
+        candidates: &[RelayCandidate],
+        env: &mut impl Environment,
+    ) -> Option<SendFailure> {
+        // The target has passed its check at a relay that tried to connect, so it is not down everywhere.
+        let report = match self.report {
+            Some(earlier) if !failure.is_unreached() => {
+                SendFailure { body: failure.body, ..earlier }
+            }
+            _ => failure,
+        };
+        self.report = Some(report);
+
+        // The transit relay of a detour chooses the relay, so another path may lead to the same one.
+        if relay.is_detour() && failure.is_unreached() || self.best(candidates).is_none() {
+            return Some(confirm(report, env));
+        }
+        None
+    }
+
+    fn may_try(&self, relay: &RelayCandidate) -> bool {
+        if self.has_failed(relay.path) {
+            return false;
+        }
+        if !relay.path.is_detour() && self.failed_relay_count() >= MAX_FAILED_RELAYS {
+            return false;
+        }
+
+        match self.report {
+            Some(report) if report.is_unreached() => may_connect(relay),
+            Some(_) => relay.is_reachable && !relay.fails_check,
+            // A detour that is not known to work would only delay the failover from a dead region.
+            None => relay.is_reachable || !relay.path.is_detour(),
+        }
+    }
+
+    /// Failures to connect to the target do not count, because the time of the request limits those.
+    fn failed_relay_count(&self) -> usize {
+        self.failed.iter().filter(|(path, it)| !path.is_detour() && !it.is_unreached()).count()
+    }
+
+    fn is_worth_reconnecting(
+        &self,
+        relay: Path,
+        cause: Cause,
+        candidates: &[RelayCandidate],
+    ) -> bool {
+        if relay.is_detour() || self.report.is_some() || self.reconnects >= MAX_RECONNECTS {
+            return false;
+        }
+
+        let mut others = candidates.iter().filter(|it| it.is_reachable && self.may_try(it));
+        if cause == Cause::RelayBroken {
+            // Another node behind the same address is better than a detour.
+            return others.all(|other| other.path.is_detour());
+        }
+
+        // A timeout delays the request, so only the first is repeated, and not at a relay known to be down.
+        let is_reachable = candidates.iter().any(|it| it.path == relay && it.is_reachable);
+        self.reconnects == 0 && is_reachable && others.next().is_none()
+    }
+
+    fn next_pause(&self, env: &impl Environment) -> Option<Duration> {
+        if let Some(pause) = PAUSES.get(self.pauses) {
+            return Some(*pause);
+        }
+        if !env.has_new_rules() {
+            return None;
+        }
+        PAUSES_AFTER_CHANGE.get(self.pauses - PAUSES.len()).copied()
+    }
+}
+
+/// Whether a relay is in use, and has not just failed to connect to the target.
+fn may_connect(relay: &RelayCandidate) -> bool {
+    relay.is_reachable && !relay.is_reserve && !relay.standing.is_avoided()
+}
+
+/// Blames the target for what relays have reported, because no relay is left that might disagree.
+fn confirm(report: SendFailure, env: &mut impl Environment) -> SendFailure {
+    if report.cause == Cause::CheckFails {
+        env.record(Verdict::TargetDown);
+    }
+    report.blaming(Blame::Target)
+}

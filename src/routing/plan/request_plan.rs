@@ -1,0 +1,144 @@
+//! The plan of one request. It asks `paths` whether the attempt can go on, and otherwise `targets` whether
+//! another attempt follows.
+
+use super::environment::{Environment, Timing, Verdict};
+use super::failure::SendFailure;
+use super::paths::AttemptPaths;
+use super::retries::Retries;
+use super::step::{NextSend, PathStep, Purpose, Step, StopReason};
+use super::targets::{FailedAttempt, Scope, TargetChoice};
+use crate::path_health::Path;
+
+/// Decides where a request goes next, and owns all of its counts.
+#[derive(Clone, Debug)]
+pub struct Plan<'r> {
+    retries: Retries<'r>,
+    targets: TargetChoice,
+    attempt: AttemptPaths,
+    /// The target of the attempt that begins after the current wait.
+    after_backoff: Option<usize>,
+}
+
+impl<'r> Plan<'r> {
+    /// The plan of a request whose first attempt goes to this target.
+    #[inline]
+    pub fn new(retries: Retries<'r>, scope: Scope, target: usize) -> Plan<'r> {
+        let targets = TargetChoice::new(scope);
+        let attempt = AttemptPaths::new(target, targets.connection);
+        Plan { retries, targets, attempt, after_backoff: None }
+    }
+
+    /// The first step, which is always a send.
+    #[inline]
+    pub fn first(&mut self, env: &impl Environment) -> Step {
+        self.attempt.choose_first_path(env);
+        self.send(Purpose::First)
+    }
+
+    /// The step after a failed send.
+    pub fn next(&mut self, failure: SendFailure, time: Timing, env: &mut impl Environment) -> Step {
+        let step = self.attempt.after_failure(failure, &self.retries, time, env);
+        self.continue_attempt(step, time, env)
+    }
+
+    /// The step after a wait.
+    pub fn resume(&mut self, time: Timing, env: &mut impl Environment) -> Step {
+        if let Some(target) = self.after_backoff.take() {
+            return self.begin_attempt(target, env);
+        }
+
+        let step = self.attempt.next_relay(env);
+        self.continue_attempt(step, time, env)
+    }
+
+    /// The step after an attempt that has no path left. A hedged request enters its plan here, because
+    /// its racing attempts have plans of their own.
+    pub fn after_attempt(
+        &mut self,
+        failure: SendFailure,
+        time: Timing,
+        env: &mut impl Environment,
+    ) -> Step {
+        if self.scope() == Scope::Attempt {
+            return Step::Stop(StopReason::LeftToSender, failure);
+        }
+        env.record(Verdict::AttemptFailed(failure));
+
+        let failed =
+            FailedAttempt { target: self.attempt.target, path: self.attempt.path, failure };
+        match self.targets.next(&failed, &mut self.retries, time, env) {
+            Ok(next) if next.pause.is_zero() => self.begin_attempt(next.target, env),
+            Ok(next) => {
+                self.after_backoff = Some(next.target);
+                Step::Wait(next.pause)
+            }
+            Err(reason) => {
+                // A request that had no retry to ask for says nothing about the use of retries.
+                if failure.is_timeout_under_load() && !self.tried().is_empty() {
+                    let rule = self.retries.rule;
+                    rule.budget.timed_out(&rule.retry.budget, time.now);
+                }
+                Step::Stop(reason, failure)
+            }
+        }
+    }
+
+    /// A copy of the request goes to this target. It uses a retry, but hedging has its own budget.
+    pub fn count_hedge(&mut self, target: usize) {
+        self.retries.take();
+        self.targets.mark_tried(self.attempt.target);
+        self.targets.mark_tried(target);
+    }
+
+    /// The retries that the request has left.
+    #[inline]
+    pub fn retries(&self) -> &Retries<'r> {
+        &self.retries
+    }
+
+    /// How far the plan may move the request.
+    #[inline]
+    pub fn scope(&self) -> Scope {
+        self.targets.scope
+    }
+
+    /// The targets that further attempts avoid.
+    pub fn tried(&self) -> &[usize] {
+        &self.targets.tried
+    }
+
+    /// Whether the current attempt uses this path, or has given it up.
+    pub fn has_used(&self, path: Path) -> bool {
+        self.attempt.has_used(path)
+    }
+
+    fn continue_attempt(
+        &mut self,
+        step: PathStep,
+        time: Timing,
+        env: &mut impl Environment,
+    ) -> Step {
+        match step {
+            PathStep::SamePath => self.send(Purpose::SamePath),
+            PathStep::NextPath(path) => {
+                self.attempt.change_path(path, self.targets.connection);
+                self.send(Purpose::NextPath)
+            }
+            PathStep::Wait(pause) => Step::Wait(pause),
+            PathStep::Failed(failure) => self.after_attempt(failure, time, env),
+        }
+    }
+
+    fn begin_attempt(&mut self, target: usize, env: &impl Environment) -> Step {
+        self.attempt = AttemptPaths::new(target, self.targets.connection);
+        self.attempt.choose_first_path(env);
+        self.send(Purpose::NextAttempt)
+    }
+
+    #[inline]
+    fn send(&mut self, purpose: Purpose) -> Step {
+        self.retries.count_send();
+        let AttemptPaths { target, path, connection, .. } = self.attempt;
+        Step::Send(NextSend { target, path, connection, purpose })
+    }
+}

@@ -1,0 +1,200 @@
+//! Whether a request may be sent again: by its method, the rule's `retry`, and the rule's budget.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Retry, RetryOn};
+
+use super::failure::{BodyState, Cause, Delivery, Pushback, SendFailure};
+use super::step::StopReason;
+use crate::balance::budget::Budget;
+use crate::path_health::Path;
+
+/// After so many sends, each further one uses a retry. That leaves room for the longest ordinary case, in
+/// which four relays and three detours are asked nine times for a rule that has yet to reach them.
+pub const MAX_FREE_SENDS: u32 = 64;
+
+/// The maximum of the first pause, as in other proxies: a crashed target is not back sooner.
+const FIRST_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
+/// The settings of a rule that a plan goes by.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryRule<'r> {
+    /// `retry.attempts`, `retry.on` and `retry.budget`.
+    pub retry: &'r Retry,
+    /// Whether neither the rule nor one of its sites has `retry.on`.
+    pub has_default_on: bool,
+    /// `retry.grpcStatuses` for a gRPC call, and empty for other requests.
+    pub grpc_statuses: &'r [u16],
+    /// `timeouts.connect`.
+    pub connect_timeout: Duration,
+    /// The retries that all requests of the rule share.
+    pub budget: &'r Budget,
+}
+
+/// Whether a request may be repeated after a target may have processed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestKind {
+    /// The request is never repeated, like a POST.
+    Write,
+    /// The request is repeated after a stale connection and after what `retry.on` names, like a PUT.
+    Idempotent,
+    /// The request is also repeated by default if its connection breaks: a GET, or a method in
+    /// `retry.methods`.
+    Read,
+}
+
+/// The sends and retries that one request has left.
+#[derive(Clone, Debug)]
+pub struct Retries<'r> {
+    pub(super) rule: RetryRule<'r>,
+    kind: RequestKind,
+    left: u32,
+    sends: u32,
+}
+
+impl<'r> Retries<'r> {
+    /// All retries that the rule allows.
+    #[inline]
+    pub fn new(rule: RetryRule<'r>, kind: RequestKind) -> Retries<'r> {
+        Retries { rule, kind, left: rule.retry.attempts.saturating_sub(1), sends: 0 }
+    }
+
+    /// Leaves the request only the sends that use no retry.
+    #[must_use]
+    pub fn used_up(self) -> Retries<'r> {
+        Retries { left: 0, ..self }
+    }
+
+    /// Whether `retry.attempts` allows another attempt.
+    #[inline]
+    pub fn has_any(&self) -> bool {
+        self.left > 0
+    }
+
+    /// Whether the request may be sent again although a target may have processed it, if its body is kept.
+    #[inline]
+    pub fn may_repeat(&self) -> bool {
+        self.has_any() && self.kind != RequestKind::Write
+    }
+
+    /// Whether `retry.on` or `retry.grpcStatuses` names one of these statuses.
+    #[inline]
+    pub fn names(&self, status: StatusCode, grpc_status: Option<u16>) -> bool {
+        self.rule.retry.on.contains(&RetryOn::Status(status.as_u16()))
+            || grpc_status.is_some_and(|code| self.rule.grpc_statuses.contains(&code))
+    }
+
+    /// Whether a retry would follow if the next response did not come in time.
+    #[inline]
+    pub fn covers_timeout(&self, now: Moment) -> bool {
+        self.may_repeat()
+            && self.names(StatusCode::GATEWAY_TIMEOUT, None)
+            && self.rule.budget.allows_timeout(&self.rule.retry.budget, now)
+    }
+
+    #[inline]
+    pub(super) fn count_send(&mut self) {
+        self.sends += 1;
+    }
+
+    pub(super) fn has_free_send(&self) -> bool {
+        self.sends < MAX_FREE_SENDS
+    }
+
+    /// Whether a further send after this failure would be complete, and could do no harm.
+    pub(super) fn is_safe_after(&self, failure: &SendFailure) -> bool {
+        failure.body == BodyState::Kept
+            && (failure.delivery == Delivery::Unsent || self.may_repeat())
+    }
+
+    /// Whether the attempt may go on with a send that uses no retry.
+    pub(super) fn may_resend(&self, failure: &SendFailure) -> bool {
+        self.is_safe_after(failure) && self.has_free_send()
+    }
+
+    /// Checks that the request and the rule allow a retry after this failure on this path.
+    pub(super) fn check(
+        &self,
+        failure: &SendFailure,
+        path: Option<Path>,
+    ) -> Result<(), StopReason> {
+        if failure.delivery != Delivery::Unsent && self.kind == RequestKind::Write {
+            return Err(StopReason::NotIdempotent);
+        }
+        if !self.is_named(failure, path) && !self.is_retried_by_default(failure) {
+            return Err(StopReason::NotInRetryOn);
+        }
+        if failure.cause == Cause::Status(Pushback::Forbidden) {
+            return Err(StopReason::Pushback);
+        }
+        if !self.has_any() {
+            return Err(StopReason::NoAttemptsLeft);
+        }
+        if failure.body == BodyState::Lost {
+            return Err(StopReason::BodyNotKept);
+        }
+        Ok(())
+    }
+
+    /// Whether the rule asks for a retry after this failure on this path.
+    pub(super) fn is_named(&self, failure: &SendFailure, path: Option<Path>) -> bool {
+        let on = &self.rule.retry.on;
+        if failure.delivery == Delivery::Unsent {
+            // A relay does not report whether a connection or a stream was refused.
+            let may_be_refused_stream =
+                failure.cause == Cause::RefusedStream || path.is_some_and(|it| it != Path::Direct);
+            if on.contains(&RetryOn::ConnectFailure)
+                || may_be_refused_stream && on.contains(&RetryOn::RefusedStream)
+            {
+                return true;
+            }
+        }
+
+        // A status also stands for the failures to which this node would respond with it.
+        let has_status = self.names(failure.status, failure.grpc_status);
+        self.kind != RequestKind::Write && (has_status || failure.cause == Cause::StaleResponse)
+    }
+
+    /// Whether a rule without `retry.on` repeats the request at another target, as nginx does.
+    pub(super) fn is_retried_by_default(&self, failure: &SendFailure) -> bool {
+        matches!(failure.cause, Cause::Closed | Cause::StaleConnection | Cause::RelayBroken)
+            && self.kind == RequestKind::Read
+            && self.rule.has_default_on
+    }
+
+    /// Takes a retry after this failure from the rule's budget.
+    pub(super) fn spend_budget(
+        &self,
+        failure: &SendFailure,
+        now: Moment,
+    ) -> Result<(), StopReason> {
+        let RetryRule { retry, budget, .. } = self.rule;
+        if failure.is_timeout_under_load() && !budget.allows_timeout(&retry.budget, now) {
+            return Err(StopReason::NoBudgetLeft);
+        }
+        if !budget.spend(&retry.budget, now) {
+            return Err(StopReason::NoBudgetLeft);
+        }
+        Ok(())
+    }
+
+    /// Uses up one of `retry.attempts`.
+    pub(super) fn take(&mut self) {
+        self.left = self.left.saturating_sub(1);
+    }
+
+    pub(super) fn refund(&mut self) {
+        self.left += 1;
+    }
+
+    /// The pause before a target that has just failed. It is random, so that requests which failed together
+    /// do not come back together, and its maximum doubles with each retry.
+    pub(super) fn backoff(&self, random: f64) -> Duration {
+        let doublings = self.rule.retry.attempts.saturating_sub(self.left + 1);
+        let longest = FIRST_BACKOFF.saturating_mul(1 << doublings.min(8)).min(MAX_BACKOFF);
+        longest.mul_f64(random)
+    }
+}

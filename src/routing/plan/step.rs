@@ -1,0 +1,90 @@
+//! The answers of a plan.
+
+use std::time::Duration;
+
+use tradewind_model::words;
+
+use super::failure::SendFailure;
+use crate::path_health::Path;
+
+/// What the proxy does next with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Send the request.
+    Send(NextSend),
+    /// Wait this long, and then resume the plan.
+    Wait(Duration),
+    /// Give up with the failure of the last attempt.
+    Stop(StopReason, SendFailure),
+}
+
+/// Where a request is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NextSend {
+    /// The index of the target, or of its replica, in the rule's list.
+    pub target: usize,
+    /// `None` if the target needs a relay and has none. The send then fails at once.
+    pub path: Option<Path>,
+    /// Whether a kept connection may be used.
+    pub connection: Connection,
+    /// What differs from the send before.
+    pub purpose: Purpose,
+}
+
+/// Which connection a send may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Connection {
+    /// A kept connection, if there is one.
+    Any,
+    /// A new connection, because a kept one has broken and the others may be as stale.
+    New,
+}
+
+/// What a send changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// This is the request's first send.
+    First,
+    /// The attempt goes on over another connection or stream.
+    SamePath,
+    /// The attempt goes on over the next path.
+    NextPath,
+    /// A further attempt begins.
+    NextAttempt,
+}
+
+words! {
+    /// Why a request gets no further attempt. The access log has the word in `no_retry`.
+    pub enum StopReason {
+        /// The client's upload has failed.
+        ClientError = "client_error",
+        /// The target may have processed the request, and its method allows no repetition.
+        NotIdempotent = "not_idempotent",
+        /// The rule does not retry this failure.
+        NotInRetryOn = "not_in_retry_on",
+        /// The gRPC server has forbidden a retry.
+        Pushback = "pushback",
+        /// `retry.attempts` is used up.
+        NoAttemptsLeft = "no_attempts_left",
+        /// A part of the request body was sent without a copy.
+        BodyNotKept = "body_not_kept",
+        /// All targets are down, or the failure is retried only at another target and there is none.
+        NoOtherTarget = "no_other_target",
+        /// The request's timeout is over, or would be after the pause.
+        NoTimeLeft = "no_time_left",
+        /// `retry.budget` is used up.
+        NoBudgetLeft = "no_budget_left",
+        /// Another plan decides: that of the node which has sent the request, or that of a hedged request.
+        LeftToSender = "left_to_sender",
+    }
+}
+
+/// How an attempt goes on.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PathStep {
+    SamePath,
+    NextPath(Path),
+    Wait(Duration),
+    /// The attempt is over, and this failure has its final blame.
+    Failed(SendFailure),
+}

@@ -1,0 +1,266 @@
+//! Which target gets the next attempt after one has failed.
+
+use std::time::Duration;
+
+use super::environment::{Binding, Environment, Timing};
+use super::failure::{Blame, Cause, Pushback, SendFailure};
+use super::retries::Retries;
+use super::step::{Connection, StopReason};
+use crate::path_health::Path;
+
+/// After so many replicas that refuse a connection, or two that do not answer, their name has failed.
+const MAX_REPLICA_FAILURES: u8 = 16;
+
+/// How far a plan may move its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The request may go to any target of the rule.
+    Rule,
+    /// The request stays among the replicas of its target, which another node has chosen.
+    Target,
+    /// The request has a single attempt, which races with another one.
+    Attempt,
+}
+
+/// The targets that one request has tried.
+#[derive(Clone, Debug)]
+pub(super) struct TargetChoice {
+    pub(super) scope: Scope,
+    pub(super) tried: Vec<usize>,
+    /// `New` once the request has been repeated for a broken connection.
+    pub(super) connection: Connection,
+    /// What the current attempt has cost.
+    cost: Cost,
+    /// What the replicas of the current name have used of `MAX_REPLICA_FAILURES`.
+    replica_failures: u8,
+    /// How many targets were replaced because relays reported them as down.
+    replaced: u8,
+}
+
+pub(super) struct FailedAttempt {
+    pub(super) target: usize,
+    pub(super) path: Option<Path>,
+    pub(super) failure: SendFailure,
+}
+
+pub(super) struct NextAttempt {
+    pub(super) target: usize,
+    pub(super) pause: Duration,
+    cost: Cost,
+}
+
+/// What an attempt uses of `retry.attempts`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cost {
+    Free,
+    /// The retry is returned if the attempt finds its target gone, so that another target can be tried.
+    RefundableRetry,
+    Retry,
+}
+
+impl TargetChoice {
+    #[inline]
+    pub(super) fn new(scope: Scope) -> TargetChoice {
+        TargetChoice {
+            scope,
+            tried: Vec::new(),
+            connection: Connection::Any,
+            cost: Cost::Free,
+            replica_failures: 0,
+            replaced: 0,
+        }
+    }
+
+    /// Chooses the next attempt and pays for it.
+    pub(super) fn next(
+        &mut self,
+        failed: &FailedAttempt,
+        retries: &mut Retries<'_>,
+        time: Timing,
+        env: &impl Environment,
+    ) -> Result<NextAttempt, StopReason> {
+        let failure = &failed.failure;
+        if failure.blame == Blame::Client {
+            return Err(StopReason::ClientError);
+        }
+
+        if failure.is_intact() {
+            if self.cost == Cost::RefundableRetry {
+                retries.refund();
+            }
+            if retries.has_free_send()
+                && let Some(target) = self.replacement(failed, env)
+            {
+                self.cost = Cost::Free;
+                return Ok(NextAttempt::at_once(target, Cost::Free));
+            }
+        }
+
+        let next = if self.is_worth_new_connection(failed, retries, env) {
+            self.connection = Connection::New;
+            self.after_broken_connection(failed, retries, env)
+        } else {
+            self.retry(failed, retries, time, env)?
+        };
+
+        retries.spend_budget(failure, time.now)?;
+        if next.cost != Cost::Free {
+            retries.take();
+        }
+        self.cost = next.cost;
+        Ok(next)
+    }
+
+    pub(super) fn mark_tried(&mut self, target: usize) {
+        if !self.tried.contains(&target) {
+            self.tried.push(target);
+        }
+    }
+
+    /// The target that takes an unsent request without a retry.
+    fn replacement(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
+        // A node in the target's region would not have chosen a target that fails its check.
+        if failed.failure.cause == Cause::CheckFails
+            && usize::from(self.replaced) < env.target_count()
+        {
+            self.replaced += 1;
+            return env.pick_target(&self.tried);
+        }
+
+        self.other_replica(failed, env)
+    }
+
+    /// A host name is one target to its rule. If no replica is left, all of them count as tried.
+    fn other_replica(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
+        let replicas = env.replicas_of(failed.target);
+        if replicas.len() == 1 {
+            return None;
+        }
+        self.mark_tried(failed.target);
+
+        self.replica_failures += match failed.failure.cause {
+            Cause::LostRace(winner) => return Some(winner),
+            Cause::ConnectTimeout | Cause::RelaySilent if failed.failure.is_cut_short => {
+                MAX_REPLICA_FAILURES
+            }
+            Cause::ConnectTimeout | Cause::RelaySilent => MAX_REPLICA_FAILURES / 2,
+            Cause::NameUnknown | Cause::Overloaded | Cause::DetourFull => MAX_REPLICA_FAILURES,
+            _ => 1,
+        };
+        if self.replica_failures < MAX_REPLICA_FAILURES
+            && let Some(other) = env.pick_replica(failed.target, &self.tried)
+            && !self.tried.contains(&other)
+        {
+            return Some(other);
+        }
+
+        self.replica_failures = 0;
+        for replica in replicas {
+            self.mark_tried(replica);
+        }
+        None
+    }
+
+    /// Whether a possibly delivered request may have lost only its connection, and not its target.
+    fn is_worth_new_connection(
+        &self,
+        failed: &FailedAttempt,
+        retries: &Retries<'_>,
+        env: &impl Environment,
+    ) -> bool {
+        let FailedAttempt { target, failure, .. } = failed;
+        if failure.is_intact() || !retries.is_safe_after(failure) {
+            return false;
+        }
+
+        // A second broken connection is the target's fault, and no longer bad luck.
+        if self.connection == Connection::New {
+            return false;
+        }
+        if failure.blame == Blame::Connection {
+            return true;
+        }
+
+        // A retry would lose the visitor's session, or leave a name of which only one replica has stopped.
+        retries.is_retried_by_default(failure)
+            && (env.binding(*target) == Binding::Cookie || env.replicas_of(*target).len() > 1)
+    }
+
+    /// Repeats the request without a pause. A stale connection moves no bound request, and opens no standby.
+    fn after_broken_connection(
+        &mut self,
+        failed: &FailedAttempt,
+        retries: &Retries<'_>,
+        env: &impl Environment,
+    ) -> NextAttempt {
+        let FailedAttempt { target: own, path, failure } = *failed;
+        let is_stale = failure.blame == Blame::Connection;
+        let binding = env.binding(own);
+        let replicas = env.replicas_of(own);
+        // A request that is kept from the rule's other targets saves its retry for them.
+        let cost_of_staying =
+            if replicas.len() < env.target_count() { Cost::Free } else { Cost::RefundableRetry };
+
+        if is_stale && binding != Binding::Free {
+            return NextAttempt::at_once(own, cost_of_staying);
+        }
+        if binding == Binding::Cookie || retries.check(&failure, path).is_err() {
+            return NextAttempt::at_once(own, Cost::RefundableRetry);
+        }
+
+        self.mark_tried(own);
+        let other = match env.pick_replica(own, &self.tried) {
+            Some(sibling) if sibling != own => sibling,
+            _ if self.scope == Scope::Rule => env.pick_target(&self.tried).unwrap_or(own),
+            _ => own,
+        };
+
+        if other == own {
+            NextAttempt::at_once(own, Cost::RefundableRetry)
+        } else if replicas.contains(&other) {
+            NextAttempt::at_once(other, cost_of_staying)
+        } else if is_stale && env.level(other) > env.level(own) {
+            NextAttempt::at_once(own, cost_of_staying)
+        } else {
+            NextAttempt::at_once(other, Cost::Retry)
+        }
+    }
+
+    /// The rule's retry goes to another target at once. If there is none, it returns to one after a pause.
+    fn retry(
+        &mut self,
+        failed: &FailedAttempt,
+        retries: &Retries<'_>,
+        time: Timing,
+        env: &impl Environment,
+    ) -> Result<NextAttempt, StopReason> {
+        if self.scope != Scope::Rule {
+            return Err(StopReason::LeftToSender);
+        }
+        retries.check(&failed.failure, failed.path)?;
+
+        self.mark_tried(failed.target);
+        let target = env.pick_target(&self.tried).ok_or(StopReason::NoOtherTarget)?;
+        let has_failed = self.tried.contains(&target);
+        if has_failed && !retries.is_named(&failed.failure, failed.path) {
+            return Err(StopReason::NoOtherTarget);
+        }
+
+        let pause = match failed.failure.cause {
+            Cause::Status(Pushback::Pause(pause)) => pause,
+            _ if has_failed => retries.backoff(env.random()),
+            _ => Duration::ZERO,
+        };
+        // Without time left, the next target would be blamed for the slowness of the last one.
+        if pause >= time.left {
+            return Err(StopReason::NoTimeLeft);
+        }
+        Ok(NextAttempt { target, pause, cost: Cost::Retry })
+    }
+}
+
+impl NextAttempt {
+    fn at_once(target: usize, cost: Cost) -> NextAttempt {
+        NextAttempt { target, pause: Duration::ZERO, cost }
+    }
+}

@@ -1,0 +1,142 @@
+//! What a plan does in typical cases. The invariants alone would allow one that always stops.
+
+use std::time::Duration;
+
+use tradewind_model::rule::RetryOn;
+
+use super::node::{PLAIN, Request, Rule, Setup, detour, relay};
+use crate::path_health::Path::{self, Direct, Parent};
+use crate::plan::Delivery::{Answered, PossiblyDelivered, Unsent};
+use crate::plan::*;
+
+const RELAYED: Setup = Setup { reach: Reach::Relays, relays: 2, ..PLAIN };
+
+/// Lets the next send fail, and returns the target and the path of the one after it.
+#[track_caller]
+fn after(request: &mut Request<'_>, cause: Cause, delivery: Delivery) -> (usize, Path) {
+    request.fail(cause, delivery);
+    let Step::Send(next) = request.step else { panic!("{:?}", request.step) };
+    (next.target, next.path.unwrap())
+}
+
+/// Who was blamed for each attempt so far.
+fn blames(request: &Request<'_>) -> Vec<Blame> {
+    let mut blames = Vec::new();
+    for verdict in &request.node.verdicts {
+        if let Verdict::AttemptFailed(failure) = verdict {
+            blames.push(failure.blame);
+        }
+    }
+    blames
+}
+
+#[test]
+fn an_unsent_post_tries_connections_then_paths_then_replicas_and_then_the_standby() {
+    let targets = &[(0, 2), (1, 1)];
+    let rule = Rule::new(Setup {
+        targets,
+        reach: Reach::DirectFirst,
+        kind: RequestKind::Write,
+        ..RELAYED
+    });
+    let request = &mut rule.request();
+
+    assert_eq!(after(request, Cause::StaleConnection, Unsent), (0, Direct));
+    for next in
+        [(0, relay(0)), (0, relay(1)), (1, Direct), (1, relay(0)), (1, relay(1)), (2, Direct)]
+    {
+        assert_eq!(after(request, Cause::ConnectRefused, Unsent), next);
+    }
+}
+
+#[test]
+fn a_stale_connection_is_excused_and_leaves_the_retry_for_the_standby() {
+    let rule = Rule::new(PLAIN);
+    let request = &mut rule.request();
+
+    assert_eq!(after(request, Cause::StaleConnection, PossiblyDelivered), (0, Direct));
+    assert_eq!(after(request, Cause::Closed, PossiblyDelivered), (1, Direct));
+    assert_eq!(blames(request), [Blame::Connection, Blame::Target]);
+}
+
+#[test]
+fn the_last_relay_gets_three_new_connections_before_a_detour() {
+    let rule = Rule::new(Setup { detours: 1, ..RELAYED });
+    let request = &mut rule.request();
+
+    for next in [relay(1), relay(1), relay(1), relay(1), detour(0)] {
+        assert_eq!(after(request, Cause::RelayBroken, Unsent), (0, next));
+    }
+    assert_eq!(request.node.verdicts, [Verdict::RelayUnreachable; 2]);
+}
+
+#[test]
+fn relays_that_lack_a_new_rule_are_asked_again_for_three_seconds() {
+    let rule = Rule::new(Setup { relays: 4, detours: 3, ..RELAYED });
+    let request = &mut rule.request();
+
+    while after(request, Cause::RelayRefused, Unsent).0 == 0 {}
+    assert_eq!(request.node.waited, Duration::from_millis(3_300));
+    assert_eq!(request.node.verdicts, [Verdict::AttemptFailed(SendFailure::no_path())]);
+}
+
+#[test]
+fn a_target_that_all_relays_report_as_down_is_replaced_without_a_retry() {
+    let rule = Rule::new(Setup { attempts: 1, ..RELAYED });
+    let request = &mut rule.request();
+    assert_eq!(after(request, Cause::CheckFails, Unsent), (0, relay(1)));
+    assert_eq!(after(request, Cause::CheckFails, Unsent), (1, relay(0)));
+
+    let mut disputed = rule.request();
+    disputed.fail(Cause::ConnectRefused, Unsent);
+    disputed.fail(Cause::CheckFails, Unsent);
+    assert!(!disputed.node.verdicts.contains(&Verdict::TargetDown));
+}
+
+#[test]
+fn a_target_is_not_blamed_while_a_path_to_it_is_untried() {
+    let rule = Rule::new(Setup { relays: 3, ..RELAYED });
+    let request = &mut rule.request();
+
+    assert_eq!(after(request, Cause::ConnectTimeout, Unsent), (0, relay(1)));
+    assert_eq!(after(request, Cause::ConnectTimeout, Unsent), (1, relay(0)));
+    assert_eq!(blames(request), [Blame::Path]);
+}
+
+#[test]
+fn a_fetch_asks_two_parents_and_then_the_target() {
+    let rule = Rule::new(Setup { parents: 3, attempts: 1, ..PLAIN });
+    let request = &mut rule.request();
+
+    assert_eq!(after(request, Cause::RelayBroken, PossiblyDelivered), (0, Parent(1)));
+    assert_eq!(after(request, Cause::RelayRefused, Unsent), (0, Direct));
+    assert_eq!(after(&mut rule.request(), Cause::ParentUnusable, Unsent), (0, Direct));
+}
+
+#[test]
+fn a_plan_says_why_it_stops() {
+    let on_503 = Setup { on: &[RetryOn::Status(503)], ..PLAIN };
+    let closed = (Cause::Closed, PossiblyDelivered);
+    let status = |pushback| (Cause::Status(pushback), Answered);
+    let cases = [
+        (PLAIN, (Cause::BadUpload, PossiblyDelivered)),
+        (Setup { kind: RequestKind::Write, ..PLAIN }, closed),
+        (PLAIN, status(Pushback::None)),
+        (on_503, status(Pushback::Forbidden)),
+        (Setup { attempts: 1, ..PLAIN }, closed),
+        (Setup { body: BodyState::Lost, ..on_503 }, status(Pushback::None)),
+        (Setup { targets: &[(0, 1)], ..PLAIN }, closed),
+        (on_503, status(Pushback::Pause(Duration::from_secs(60)))),
+        (Setup { retries_per_second: 0, ..PLAIN }, closed),
+        (Setup { scope: Scope::Target, ..PLAIN }, closed),
+    ];
+
+    let reasons = cases.map(|(setup, (cause, delivery))| {
+        let rule = Rule::new(setup);
+        let mut request = rule.request();
+        request.fail(cause, delivery);
+        let Step::Stop(reason, _) = request.step else { panic!("{setup:?} goes on") };
+        reason
+    });
+    assert_eq!(reasons, StopReason::ALL);
+}

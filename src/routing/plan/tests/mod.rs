@@ -1,0 +1,5 @@
+//! Runs plans against a model of a node, with the real target selection and the real store of paths.
+
+mod examples;
+mod node;
+mod sequences;

@@ -1,0 +1,356 @@
+//! The model of a node that forwards one request. A test says how each send fails.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use http::StatusCode;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Balance, Outlier, Retry, RetryBudget, RetryOn};
+
+use crate::balance::budget::Budget;
+use crate::balance::levels::{Level, Levels};
+use crate::balance::pick::{Candidate, Criteria, Picked, Steering, pick};
+use crate::balance::{Selector, TargetCell};
+use crate::path_health::{Evidence, Path, PathHealth, Subject};
+use crate::plan::*;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A kind of rule and request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    /// The priority of each target, and the number of its replicas.
+    pub(super) targets: &'static [(u8, usize)],
+    pub(super) reach: Reach,
+    pub(super) relays: u8,
+    pub(super) detours: u8,
+    pub(super) parents: u64,
+    pub(super) attempts: u32,
+    /// `retry.on`; empty for the default.
+    pub(super) on: &'static [RetryOn],
+    pub(super) retries_per_second: u32,
+    pub(super) kind: RequestKind,
+    /// What is left of the body once a connection has taken it.
+    pub(super) body: BodyState,
+    pub(super) binding: Binding,
+    pub(super) scope: Scope,
+}
+
+/// A GET under a default rule with a primary and a standby.
+pub(super) const PLAIN: Setup = Setup {
+    targets: &[(0, 1), (1, 1)],
+    reach: Reach::Direct,
+    relays: 0,
+    detours: 0,
+    parents: 0,
+    attempts: 2,
+    on: &[],
+    retries_per_second: u32::MAX,
+    kind: RequestKind::Read,
+    body: BodyState::Kept,
+    binding: Binding::Free,
+    scope: Scope::Rule,
+};
+
+/// The state of a rule, which outlives its requests.
+pub(super) struct Rule {
+    pub(super) setup: Setup,
+    retry: Retry,
+    budget: Budget,
+    selector: Selector,
+    cells: Vec<TargetCell>,
+    replicas: Vec<Range<usize>>,
+    levels: Levels,
+    /// The choices so far, by the targets that were tried and down. Choosing is most of the work.
+    picked: RefCell<BTreeMap<[Vec<usize>; 2], Option<usize>>>,
+}
+
+/// What the node learns during one request.
+#[derive(Clone)]
+pub(super) struct Node<'r> {
+    pub(super) rule: &'r Rule,
+    pub(super) sends: Vec<NextSend>,
+    pub(super) failures: Vec<SendFailure>,
+    pub(super) verdicts: Vec<Verdict>,
+    pub(super) waited: Duration,
+    unreachable: Vec<Path>,
+    down: Vec<usize>,
+    paths: Vec<PathHealth>,
+}
+
+/// A request with its next step, which is never a wait.
+#[derive(Clone)]
+pub(super) struct Request<'r> {
+    plan: Plan<'r>,
+    pub(super) node: Node<'r>,
+    pub(super) step: Step,
+}
+
+pub(super) fn relay(number: u8) -> Path {
+    Path::Relay(([192, 0, 2, number], 7600).into())
+}
+
+pub(super) fn detour(number: u8) -> Path {
+    Path::Detour(([198, 51, 100, number], 7600).into(), 0)
+}
+
+impl Rule {
+    pub(super) fn new(setup: Setup) -> Rule {
+        let mut cells = Vec::new();
+        let mut replicas = Vec::new();
+        let mut levels = Vec::new();
+        for &(priority, count) in setup.targets {
+            let name = TargetCell::new(None);
+            let range = cells.len()..cells.len() + count;
+            for _ in 0..count {
+                cells.push(name.new_replica());
+                replicas.push(range.clone());
+                levels.push(Level { priority, ..Level::default() });
+            }
+        }
+
+        let retry = Retry {
+            attempts: setup.attempts,
+            on: if setup.on.is_empty() { Retry::default().on } else { setup.on.to_vec() },
+            budget: RetryBudget {
+                min_per_second: setup.retries_per_second,
+                ..RetryBudget::default()
+            },
+        };
+        let levels = Levels { of_target: levels.into(), spill_below: 0.0, first: Level::default() };
+        Rule {
+            setup,
+            retry,
+            budget: Budget::default(),
+            selector: Selector::default(),
+            cells,
+            replicas,
+            levels,
+            picked: RefCell::default(),
+        }
+    }
+
+    fn pick(&self, tried: &[usize], down: &[usize]) -> Option<usize> {
+        let Rule { cells, levels, selector, .. } = self;
+        let mut candidates: Vec<_> = cells.iter().map(Candidate::new).collect();
+        for target in down {
+            candidates[*target].down = true;
+        }
+
+        let criteria =
+            Criteria { balance: &Balance::First, outlier: &Outlier::default(), key: None };
+        let steering = Steering { levels: Some(levels), ..Steering::default() };
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        match pick(criteria, steering, &candidates, selector, Moment::START, rng, tried) {
+            Picked::Target(target) => Some(target),
+            Picked::NoneReady(_) => None,
+        }
+    }
+
+    /// A request whose first attempt goes to the first target.
+    pub(super) fn request(&self) -> Request<'_> {
+        let settings = RetryRule {
+            retry: &self.retry,
+            has_default_on: self.setup.on.is_empty(),
+            grpc_statuses: &[],
+            connect_timeout: CONNECT_TIMEOUT,
+            budget: &self.budget,
+        };
+        let node = Node {
+            rule: self,
+            sends: Vec::new(),
+            failures: Vec::new(),
+            verdicts: Vec::new(),
+            waited: Duration::ZERO,
+            unreachable: Vec::new(),
+            down: Vec::new(),
+            paths: vec![PathHealth::default(); self.cells.len()],
+        };
+        let mut plan = Plan::new(Retries::new(settings, self.setup.kind), self.setup.scope, 0);
+        let step = plan.first(&node);
+        Request { plan, node, step }
+    }
+}
+
+impl Request<'_> {
+    /// Lets the next send fail in this way, and goes on to the next send or to the end.
+    pub(super) fn fail(&mut self, cause: Cause, delivery: Delivery) {
+        let Step::Send(send) = self.step else { panic!("the plan has stopped: {:?}", self.step) };
+        let failure = self.node.send(send, cause, delivery);
+
+        self.step = self.plan.next(failure, self.node.timing(), &mut self.node);
+        while let Step::Wait(pause) = self.step {
+            self.node.waited += pause;
+            self.step = self.plan.resume(self.node.timing(), &mut self.node);
+        }
+    }
+
+    /// Every way in which the proxy can report that the next send has failed.
+    pub(super) fn possible_failures(&self) -> Vec<(Cause, Delivery)> {
+        let Step::Send(send) = self.step else { return Vec::new() };
+        let Some(path) = send.path else { return vec![(Cause::NoPath, Delivery::Unsent)] };
+
+        let mut unsent = vec![Cause::RefusedStream];
+        let mut unknown = vec![Cause::Closed, Cause::BadResponse, Cause::ResponseTimeout];
+        let mut answered = vec![Cause::Status(Pushback::None)];
+        if send.connection == Connection::Any {
+            unsent.push(Cause::StaleConnection);
+            unknown.push(Cause::StaleConnection);
+        }
+        if path != Path::Direct {
+            unsent.extend([Cause::RelayBroken, Cause::RelaySilent, Cause::RelayRefused]);
+            unknown.extend([Cause::RelayBroken, Cause::RelaySilent]);
+        }
+        if !matches!(path, Path::Parent(_)) {
+            unsent.extend([Cause::ConnectRefused, Cause::ConnectTimeout, Cause::NameUnknown]);
+            unsent.extend([Cause::AddressUnusable, Cause::Overloaded]);
+            unknown.push(Cause::BadUpload);
+        }
+
+        match path {
+            Path::Direct => {
+                let mut siblings = self.node.replicas_of(send.target);
+                let winner =
+                    siblings.find(|it| *it != send.target && !self.plan.tried().contains(it));
+                unsent.extend(winner.map(Cause::LostRace));
+            }
+            Path::Relay(_) => unsent.push(Cause::CheckFails),
+            Path::Detour(..) => unsent.extend([Cause::CheckFails, Cause::DetourFull]),
+            Path::Parent(_) => {
+                unknown.push(Cause::ParentUnusable);
+                answered.push(Cause::StaleResponse);
+            }
+        }
+
+        let mut all = Vec::from_iter(unsent.into_iter().map(|it| (it, Delivery::Unsent)));
+        all.extend(unknown.into_iter().map(|it| (it, Delivery::PossiblyDelivered)));
+        all.extend(answered.into_iter().map(|it| (it, Delivery::Answered)));
+        all
+    }
+}
+
+impl Node<'_> {
+    fn send(&mut self, send: NextSend, cause: Cause, delivery: Delivery) -> SendFailure {
+        let status = match cause {
+            Cause::ConnectTimeout | Cause::RelaySilent | Cause::ResponseTimeout => {
+                self.waited += CONNECT_TIMEOUT;
+                StatusCode::GATEWAY_TIMEOUT
+            }
+            Cause::Status(_) => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_GATEWAY,
+        };
+        let mut failure = SendFailure::new(cause, delivery, status);
+        let is_reported = send.path != Some(Path::Direct) && failure.is_unreached();
+        let is_refused =
+            matches!(cause, Cause::RefusedStream | Cause::RelayRefused | Cause::CheckFails);
+        if delivery != Delivery::Unsent || is_reported || is_refused {
+            failure.body = self.rule.setup.body;
+        }
+
+        let now = self.timing().now;
+        let paths = &mut self.paths[send.target];
+        match send.path {
+            Some(path) if cause == Cause::CheckFails => {
+                paths.failed(Subject::Check(0), path, Evidence::CheckFails(REQUEST_TIMEOUT), now);
+            }
+            Some(path) if failure.is_unreached() && !path.is_detour() => {
+                paths.failed(Subject::Target, path, Evidence::NoConnection, now);
+            }
+            _ => {}
+        }
+
+        self.sends.push(send);
+        self.failures.push(failure);
+        failure
+    }
+
+    fn timing(&self) -> Timing {
+        let waited = self.waited;
+        Timing { now: Moment::START + waited, waited, left: REQUEST_TIMEOUT.saturating_sub(waited) }
+    }
+}
+
+impl Environment for Node<'_> {
+    fn target_count(&self) -> usize {
+        self.rule.cells.len()
+    }
+
+    fn replicas_of(&self, target: usize) -> Range<usize> {
+        self.rule.replicas[target].clone()
+    }
+
+    fn level(&self, target: usize) -> Level {
+        self.rule.levels.of_target[target]
+    }
+
+    fn binding(&self, target: usize) -> Binding {
+        match self.rule.setup.binding {
+            Binding::Cookie if target > 0 => Binding::Free,
+            binding => binding,
+        }
+    }
+
+    fn pick_target(&self, tried: &[usize]) -> Option<usize> {
+        let mut picked = self.rule.picked.borrow_mut();
+        *picked
+            .entry([tried.to_vec(), self.down.clone()])
+            .or_insert_with(|| self.rule.pick(tried, &self.down))
+    }
+
+    fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize> {
+        let up = self.replicas_of(target).filter(|it| !self.down.contains(it));
+        up.min_by_key(|it| tried.contains(it))
+    }
+
+    fn reach(&self, target: usize) -> Reach {
+        match self.rule.setup.reach {
+            Reach::DirectFirst if self.paths[target].avoids_direct() => Reach::RelaysFirst,
+            reach => reach,
+        }
+    }
+
+    fn relays(&self, target: usize) -> Vec<RelayCandidate> {
+        let Setup { relays, detours, .. } = self.rule.setup;
+        let now = self.timing().now;
+        let mut candidates = Vec::new();
+        for path in (0..relays).map(relay).chain((0..detours).map(detour)) {
+            candidates.push(RelayCandidate {
+                path,
+                is_reachable: !self.unreachable.contains(&path),
+                is_reserve: path.is_detour(),
+                fails_check: self.paths[target].standing(Subject::Check(0), path, now).is_avoided(),
+                standing: self.paths[target].standing(Subject::Target, path, now),
+            });
+        }
+        candidates.sort_by_key(|it| !it.is_reachable);
+        candidates
+    }
+
+    fn parents(&self, _: usize) -> Vec<Path> {
+        let all = (0..self.rule.setup.parents).map(Path::Parent);
+        all.filter(|it| !self.unreachable.contains(it)).collect()
+    }
+
+    fn has_new_rules(&self) -> bool {
+        true
+    }
+
+    fn random(&self) -> f64 {
+        0.5
+    }
+
+    fn record(&mut self, verdict: Verdict) {
+        let last = self.sends.last().unwrap();
+        match verdict {
+            Verdict::RelayUnreachable => self.unreachable.extend(last.path),
+            Verdict::TargetDown => self.down.push(last.target),
+            Verdict::AttemptFailed(_) => {}
+        }
+        self.verdicts.push(verdict);
+    }
+}

@@ -1,0 +1,188 @@
+//! The invariants of a plan, for every sequence of up to four failures and each kind of rule and request.
+
+use tradewind_model::rule::RetryOn;
+
+use super::node::{PLAIN, Request, Rule, Setup, relay};
+use crate::path_health::Path;
+use crate::plan::*;
+
+const DEPTH: usize = 4;
+/// Each sequence of this length is also continued with failures until the plan stops.
+const ENDLESS_AFTER: usize = 2;
+
+const EVERYTHING: &[RetryOn] =
+    &[RetryOn::ConnectFailure, RetryOn::Status(502), RetryOn::Status(503), RetryOn::Status(504)];
+
+/// A single target; two primaries and a standby; a primary with replicas and a standby.
+const TARGETS: [&[(u8, usize)]; 3] = [&[(0, 1)], &[(0, 1), (1, 1), (0, 1)], &[(0, 2), (1, 1)]];
+
+/// `retry.attempts` and `retry.on`.
+const POLICIES: [(u32, &[RetryOn]); 3] = [(1, &[]), (2, &[]), (3, EVERYTHING)];
+
+/// GETs, PUTs and POSTs. A POST in `retry.methods` is a read.
+const REQUESTS: [(RequestKind, BodyState, Binding); 6] = [
+    (RequestKind::Read, BodyState::Kept, Binding::Free),
+    (RequestKind::Read, BodyState::Kept, Binding::Policy),
+    (RequestKind::Read, BodyState::Kept, Binding::Cookie),
+    (RequestKind::Idempotent, BodyState::Kept, Binding::Free),
+    (RequestKind::Idempotent, BodyState::Lost, Binding::Free),
+    (RequestKind::Write, BodyState::Kept, Binding::Free),
+];
+
+#[test]
+fn direct_requests_keep_the_invariants() {
+    enumerate(PLAIN);
+}
+
+#[test]
+fn relayed_requests_keep_the_invariants() {
+    enumerate(Setup { reach: Reach::Relays, relays: 2, detours: 1, ..PLAIN });
+}
+
+#[test]
+fn requests_with_one_relay_or_none_keep_the_invariants() {
+    for relays in [0, 1] {
+        enumerate(Setup { reach: Reach::Relays, relays, ..PLAIN });
+    }
+}
+
+#[test]
+fn requests_with_a_fallback_keep_the_invariants() {
+    for reach in [Reach::DirectFirst, Reach::RelaysFirst] {
+        enumerate(Setup { reach, relays: 2, ..PLAIN });
+    }
+}
+
+#[test]
+fn fetches_over_parents_keep_the_invariants() {
+    enumerate(Setup { parents: 2, ..PLAIN });
+    enumerate(Setup { parents: 1, reach: Reach::Relays, relays: 1, ..PLAIN });
+}
+
+#[test]
+fn relays_and_hedged_attempts_keep_the_invariants() {
+    enumerate(Setup { scope: Scope::Target, ..PLAIN });
+    enumerate(Setup { scope: Scope::Attempt, reach: Reach::DirectFirst, relays: 2, ..PLAIN });
+}
+
+#[test]
+fn the_largest_rules_reach_the_limit_of_sends_and_end_there() {
+    let large = Setup { targets: &[(0, 40); 10], attempts: 10, on: EVERYTHING, ..PLAIN };
+    let relayed = Setup { reach: Reach::Relays, relays: 16, detours: 3, parents: 2, ..large };
+    for setup in [large, relayed] {
+        let rule = Rule::new(setup);
+        let most = (0..20).map(|choice| sends_until_stop(rule.request(), choice)).max();
+        assert!(most > Some(MAX_FREE_SENDS as usize), "{most:?}");
+    }
+}
+
+fn enumerate(paths: Setup) {
+    for targets in TARGETS {
+        for (attempts, on) in POLICIES {
+            for (kind, body, binding) in REQUESTS {
+                // Only fetches of the cache have parents.
+                if paths.parents > 0 && kind != RequestKind::Read {
+                    continue;
+                }
+                let setup = Setup { targets, attempts, on, kind, body, binding, ..paths };
+                explore(&Rule::new(setup).request());
+            }
+        }
+    }
+}
+
+fn explore(request: &Request<'_>) {
+    for (choice, (cause, delivery)) in request.possible_failures().into_iter().enumerate() {
+        let mut request = request.clone();
+        request.fail(cause, delivery);
+        check_step(&request);
+
+        if request.node.sends.len() < DEPTH {
+            explore(&request);
+        }
+        if request.node.sends.len() == ENDLESS_AFTER {
+            sends_until_stop(request, choice);
+        }
+    }
+}
+
+/// Lets every further send fail, with the possible failure of this number.
+fn sends_until_stop(mut request: Request<'_>, choice: usize) -> usize {
+    while let Step::Send(_) = request.step {
+        let possible = request.possible_failures();
+        let (cause, delivery) = possible[choice % possible.len()];
+        request.fail(cause, delivery);
+        check_step(&request);
+    }
+    request.node.sends.len()
+}
+
+fn check_step(request: &Request<'_>) {
+    let Step::Send(next) = request.step else { return };
+    if let Some(violation) = violation(request, next) {
+        let node = &request.node;
+        let history: Vec<_> = node.sends.iter().zip(&node.failures).collect();
+        panic!("{violation}: {next:?}\nunder {:?}\nafter {history:#?}", node.rule.setup);
+    }
+}
+
+fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
+    let node = &request.node;
+    let setup = node.rule.setup;
+    let last = node.sends.last()?;
+    let failure = node.failures.last()?;
+
+    if node.sends.len() >= (setup.attempts + MAX_FREE_SENDS) as usize {
+        return Some("too many sends");
+    }
+    if failure.body == BodyState::Lost {
+        return Some("a request is sent without its body");
+    }
+    if failure.delivery != Delivery::Unsent && setup.kind == RequestKind::Write {
+        return Some("a possibly delivered POST is repeated");
+    }
+    if failure.delivery != Delivery::Unsent && setup.attempts == 1 && setup.parents == 0 {
+        return Some("a possibly delivered request is repeated without a retry");
+    }
+
+    if next.target == last.target {
+        return None;
+    }
+    let stays_at_name = node.replicas_of(last.target).contains(&next.target);
+    if setup.scope == Scope::Attempt || setup.scope == Scope::Target && !stays_at_name {
+        return Some("a request leaves the scope of its plan");
+    }
+    let is_stale = failure.cause == Cause::StaleConnection && last.path == Some(Path::Direct);
+    if is_stale && node.binding(last.target) != Binding::Free {
+        return Some("a stale connection moves a bound request");
+    }
+    if node.level(next.target) > node.level(last.target) && (is_stale || can_try_primary(request)) {
+        return Some("a standby is used while a primary can be tried");
+    }
+    None
+}
+
+/// Whether a primary has had no send. One that has only refused connections must have done so at each
+/// replica and on each path. Other failures are the target's own, or use up the time for that.
+fn can_try_primary(request: &Request<'_>) -> bool {
+    let node = &request.node;
+    let setup = node.rule.setup;
+    let mut paths: Vec<Path> = (0..setup.relays).map(relay).collect();
+    if matches!(setup.reach, Reach::Direct | Reach::DirectFirst) {
+        paths.push(Path::Direct);
+    }
+    let only_refusals = node.failures.iter().all(|it| it.cause == Cause::ConnectRefused);
+
+    for primary in (0..node.target_count()).filter(|it| node.level(*it).priority == 0) {
+        let name = node.replicas_of(primary);
+        if !node.sends.iter().any(|send| name.contains(&send.target)) {
+            return true;
+        }
+        let was_used =
+            |path| node.sends.iter().any(|it| it.target == primary && it.path == Some(path));
+        if only_refusals && !paths.iter().copied().all(was_used) {
+            return true;
+        }
+    }
+    false
+}
