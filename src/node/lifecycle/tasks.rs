@@ -29,8 +29,8 @@ use crate::reports::own_certificates::OwnCertificates;
 use crate::reports::relay_problems::RelayProblems;
 use crate::reports::traffic_summary::Summarizer;
 use crate::reports::{limit_reports, traffic_summary};
-use crate::traffic::parent_prober::ParentProber;
-use crate::traffic::relay_prober::RelayProber;
+use crate::traffic::parent_table::ParentTable;
+use crate::traffic::path_prober::PathProber;
 use crate::traffic::{levels_file, options};
 use crate::{peer_server, rules_file};
 
@@ -60,45 +60,47 @@ pub(super) fn read_for_traffic(
     background::spawn(loader.run(over.clone()));
     // Relays need certificates.
     if proxy.relaying.identity.is_some() {
-        follow_relays(server, proxy, &clients.peers, over);
-        if clients.caches {
-            follow_parents(options, server, proxy, &clients.peers, over);
-        }
+        follow_relays(server, &clients.peers, over);
+        let parents =
+            clients.caches.then(|| follow_parents(options, server, proxy, &clients.peers, over));
+        let prober = PathProber::new(
+            server.relays.clone(),
+            parents,
+            proxy.relaying.clone(),
+            server.view.clone(),
+        );
+        background::spawn(prober.run(over.clone()));
     }
     Ok(())
 }
 
-/// Probes the relays that this node knows, learns others from its neighbours, and stores them.
+/// Learns relays from the neighbours of this node, and stores them.
 fn follow_relays(
     server: &peer_server::PeerState,
-    proxy: &ProxyConfig,
     peers: &PeerClient,
     over: &watch::Receiver<bool>,
 ) {
     let (relays, view) = (server.relays.clone(), server.view.clone());
-    let prober = RelayProber::new(relays.clone(), proxy.relaying.clone(), view.clone());
-    background::spawn(prober.run(over.clone()));
     background::spawn(relays.clone().keep_stored(over.clone()));
     let policy = server.policy.clone();
     background::spawn(relay_hints::run(relays, view, peers.clone(), policy, over.clone()));
 }
 
-/// Keeps the table of the cache's parents, and stores their list.
+/// Learns and stores the list of the cache's parents, and returns the table that follows it.
 fn follow_parents(
     options: &NodeOptions,
     server: &peer_server::PeerState,
     proxy: &ProxyConfig,
     peers: &PeerClient,
     over: &watch::Receiver<bool>,
-) {
+) -> ParentTable {
     let parents = server.relays.parents.clone();
     let (relaying, store) = (proxy.relaying.clone(), proxy.cache_store.clone());
-    let prober =
-        ParentProber::new(options.id.clone(), parents.clone(), relaying, store, proxy.clock);
-    background::spawn(prober.run(over.clone()));
+    let table = ParentTable::new(options.id.clone(), parents.clone(), relaying, store, proxy.clock);
     background::spawn(parents.clone().keep_stored(over.clone()));
     let (view, policy) = (server.view.clone(), server.policy.clone());
     background::spawn(parent_list::run(parents, view, peers.clone(), policy, over.clone()));
+    table
 }
 
 /// Serves the certificates that the fleet has ordered, and answers for its names.

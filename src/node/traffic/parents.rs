@@ -1,7 +1,7 @@
 //! The list of the cache's parents at this node: from an orchestrator, the disk, or a neighbour.
 //!
 //! The list is stored, so that a node uses the same parents as all others when it starts while no
-//! orchestrator runs. `parent_prober` turns it into the table for the traffic threads.
+//! orchestrator runs. `parent_table` turns it into the table for the traffic threads.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,33 +1,29 @@
-//! The task that keeps the traffic threads' table of parents: it follows the list, probes the parents
-//! that are in use, and drops from the cache what a revoked node has delivered.
+//! Keeps the traffic threads' table of parents: follows the list and the results of probes, and drops from
+//! the cache what a revoked node has delivered.
 //!
-//! `engine::relays::parents` decides when a parent is probed.
+//! `engine::relays::parents` decides when a parent is probed, and `path_prober` sends the probes.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tradewind_engine::relays::parents::ParentHealth;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RelayNode;
-use tradewind_model::protocol::relay::{ProbeAnswer, RelayState};
+use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize, RelayState};
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
+use tradewind_proxy::transport::failure::Failure;
 use tradewind_proxy::upstream::parents::{Parent, Parents};
-use tradewind_proxy::upstream::relay_probe::{ProbeConnection, probe};
 use tradewind_proxy::upstream::relays::Relaying;
 
 use super::parents::FleetParents;
 
 /// Keeps the table of parents.
-pub(crate) struct ParentProber {
+pub(crate) struct ParentTable {
     node: NodeId,
     parents: FleetParents,
     relaying: Relaying,
@@ -36,33 +32,37 @@ pub(crate) struct ParentProber {
     listed: Vec<Listed>,
     /// Parents that are not listed any more, the latest last. The cache may still have their responses.
     former: VecDeque<Arc<Parent>>,
-    probes: JoinSet<(Arc<Parent>, ProbeResult)>,
+    changes: watch::Receiver<Option<Vec<RelayNode>>>,
+    /// The id of the next parent that is listed.
+    next_id: ParentId,
     /// Notified by a request that has been waiting for a parent.
     wake: Arc<Notify>,
 }
 
-/// The answer to a probe with the connection for the next one, or the cause of its failure.
-type ProbeResult = Result<(ProbeAnswer, ProbeConnection), &'static str>;
+/// Tells a parent from all others, also from an earlier one of the same name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ParentId(u64);
 
 struct Listed {
+    id: ParentId,
     entry: RelayNode,
     parent: Arc<Parent>,
     health: ParentHealth,
-    /// The connection for probes, while the parent is in use.
-    connection: Option<ProbeConnection>,
     /// When its last probe began.
     probe_begun: Moment,
 }
 
-impl ParentProber {
+impl ParentTable {
     pub(crate) fn new(
         node: NodeId,
         parents: FleetParents,
         relaying: Relaying,
         store: Arc<CacheStore>,
         clock: Clock,
-    ) -> ParentProber {
-        ParentProber {
+    ) -> ParentTable {
+        ParentTable {
+            changes: parents.changes(),
+            next_id: ParentId(0),
             node,
             parents,
             relaying,
@@ -70,30 +70,29 @@ impl ParentProber {
             clock,
             listed: Vec::new(),
             former: VecDeque::new(),
-            probes: JoinSet::new(),
             wake: Arc::default(),
         }
     }
 
-    /// Runs until the node ends, or another process has taken over.
-    pub(crate) async fn run(mut self, mut ended: watch::Receiver<bool>) {
-        let (mut changes, wake) = (self.parents.changes(), self.wake.clone());
-        let mut ticks = ticks::interval(TICK_INTERVAL);
+    /// Follows the list, and returns when a request that waits for a parent asks for a probe.
+    pub(super) async fn until_suspected(&mut self) {
         loop {
             tokio::select! {
                 biased;
-                _ = ended.wait_for(|ended| *ended) => break,
-                Ok(()) = changes.changed() => self.follow_list(),
-                Some(Ok((parent, result))) = self.probes.join_next() => self.finish(&parent, result),
-                () = wake.notified() => self.begin_probes(),
-                _ = ticks.tick() => {
-                    self.drop_revoked();
-                    self.begin_probes();
-                }
+                Ok(()) = self.changes.changed() => self.follow_list(),
+                () = self.wake.notified() => return,
             }
         }
-        // Nothing would notice a frozen parent for the requests that this process still finishes.
+    }
+
+    /// Takes all parents out of use. Without probes, nothing would notice a frozen one.
+    pub(super) fn close(self) {
         self.parents.table.store(Arc::default());
+    }
+
+    /// Whether a parent has got a request lately.
+    pub(super) fn is_in_use(&self, id: ParentId, now: Moment) -> bool {
+        self.listed.iter().any(|listed| listed.id == id && listed.health.is_in_use(now))
     }
 
     /// Publishes the current list, and keeps what is known of the parents that stay.
@@ -118,25 +117,21 @@ impl ParentProber {
         }
     }
 
-    fn new_listed(&self, entry: RelayNode) -> Listed {
+    fn new_listed(&mut self, entry: RelayNode) -> Listed {
         // A node may be unable to connect to the address at which others reach it.
         let own = self.relaying.listen.first().filter(|_| entry.node == self.node);
         let address = own.map_or(entry.address, |own| local_address(*own));
         let parent =
             Parent::new(entry.node.clone(), entry.region.clone(), address, self.wake.clone());
         let health = ParentHealth::new(rand::random(), self.clock.now());
-        Listed {
-            entry,
-            parent: Arc::new(parent),
-            health,
-            connection: None,
-            probe_begun: Moment::START,
-        }
+        let id = self.next_id;
+        self.next_id.0 += 1;
+        Listed { id, entry, parent: Arc::new(parent), health, probe_begun: Moment::START }
     }
 
     /// Drops the responses of the parents at whose address a revoked node has answered. A listed one is
     /// replaced, so that its new connections begin a new record.
-    fn drop_revoked(&mut self) {
+    pub(super) fn drop_revoked(&mut self) {
         let listed = self.listed.iter().map(|listed| &listed.parent);
         let is_revoked = |parent: &&Arc<Parent>| !parent.certificates.are_valid();
         let revoked: Vec<Arc<Parent>> =
@@ -157,10 +152,11 @@ impl ParentProber {
         }
     }
 
-    fn begin_probes(&mut self) {
+    /// Reads what the traffic threads have noted, and returns up to `room` parents that are due for a probe.
+    pub(super) fn begin_probes(&mut self, room: usize) -> Vec<(ParentId, Arc<Parent>, ProbeSize)> {
         let now = self.clock.now();
-        for listed in &mut self.listed {
-            let Listed { parent, health, connection, probe_begun, .. } = listed;
+        let mut due = Vec::new();
+        for Listed { id, parent, health, probe_begun, .. } in &mut self.listed {
             if parent.relay.take_requested() {
                 health.requested(now);
             }
@@ -171,41 +167,34 @@ impl ParentProber {
             if parent.take_suspected() {
                 health.suspect();
             }
-            if !health.is_in_use(now) {
-                *connection = None;
-            }
-            if self.probes.len() < MAX_PROBES && health.begin_probe(now) {
+
+            if due.len() < room && health.begin_probe(now) {
                 *probe_begun = now;
-                let size = health.probe_size();
-                let (relaying, parent, kept) =
-                    (self.relaying.clone(), parent.clone(), connection.take());
-                self.probes.spawn(async move {
-                    let probing =
-                        probe(&relaying, &parent.region, parent.relay.address, size, kept);
-                    let result = match timeout(PROBE_TIMEOUT, probing).await {
-                        Ok(result) => result.map_err(|failure| failure.cause()),
-                        Err(_) => Err(NO_ANSWER),
-                    };
-                    (parent, result)
-                });
+                due.push((*id, parent.clone(), health.probe_size()));
             }
         }
+        due
     }
 
-    fn finish(&mut self, parent: &Arc<Parent>, result: ProbeResult) {
+    pub(super) fn probed(&mut self, id: ParentId, result: Result<ProbeAnswer, Failure>) {
         let now = self.clock.now();
-        let found = self.listed.iter_mut().find(|listed| Arc::ptr_eq(&listed.parent, parent));
-        let Some(listed) = found else { return };
-        let result = result.map(|(answer, connection)| {
-            listed.connection = Some(connection);
-            parent.note_answer(now);
-            answer.is_draining == Some(true)
-        });
-        // A busy parent answers probes late. Avoiding it would send its load on to the targets.
-        let is_busy = result == Err(NO_ANSWER) && parent.has_answered_since(listed.probe_begun);
-        let result = if is_busy { Ok(parent.relay.is_draining()) } else { result };
-        listed.health.probed(result, now);
-        publish_state(parent, &listed.health, result.err().unwrap_or_default());
+        let Some(listed) = self.listed.iter_mut().find(|listed| listed.id == id) else { return };
+        let Listed { parent, health, probe_begun, .. } = listed;
+
+        let is_draining = match result {
+            Ok(answer) => {
+                parent.note_answer(now);
+                Ok(answer.is_draining == Some(true))
+            }
+            // A busy parent answers probes late. Avoiding it would send its load on to the targets.
+            Err(Failure::ResponseTimeout) if parent.has_answered_since(*probe_begun) => {
+                Ok(parent.relay.is_draining())
+            }
+            Err(Failure::ResponseTimeout) => Err("no answer to a probe"),
+            Err(failure) => Err(failure.cause()),
+        };
+        health.probed(is_draining, now);
+        publish_state(parent, health, is_draining.err().unwrap_or_default());
     }
 }
 
@@ -236,13 +225,3 @@ fn local_address(mut listen: SocketAddr) -> SocketAddr {
     }
     listen
 }
-
-/// The cause of a probe that has timed out.
-const NO_ANSWER: &str = "no answer to a probe";
-/// How often the task looks for revocations, and for probes that are due.
-const TICK_INTERVAL: Duration = Duration::from_millis(500);
-/// Enough for a new connection to the other side of the world. It is shorter than for a relay, because
-/// requests wait this long for a frozen parent, and have another way.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Probes at the same time; each takes a file descriptor.
-const MAX_PROBES: usize = 32;
