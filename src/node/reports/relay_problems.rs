@@ -81,9 +81,8 @@ impl RelayProblems {
             self.search(routes);
         }
         let problems = self.targets.iter().filter_map(|(region, targets)| {
-            let refused = targets
-                .iter()
-                .find(|(_, target)| target.endpoint.learned.relay_outcome.is_refused(now));
+            let refused =
+                targets.iter().find(|(_, target)| target.endpoint.learned.paths.is_refused(now));
             let (rule, _) = refused.or(targets.first())?;
             self.access.problem(region, rule, refused.is_some())
         });
@@ -98,7 +97,7 @@ impl RelayProblems {
         let Some(region) = target.endpoint.address.via.as_deref() else { return false };
         // Relays that refuse the requests for one target may forward those for others.
         let is_blocked = self.blocked.get(region).is_some_and(|it| *it != RelayFault::Refused);
-        is_blocked || target.endpoint.learned.relay_outcome.has_failed()
+        is_blocked || target.endpoint.learned.paths.is_blocked()
     }
 
     fn search(&mut self, routes: &Arc<Routes>) {

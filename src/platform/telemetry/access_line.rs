@@ -154,6 +154,7 @@ pub(super) fn write(
     field_value(texts.user_agent, line);
     line.extend_from_slice(b",\"referrer\":");
     field_value(texts.referrer, line);
+
     line.extend_from_slice(b",\"rule\":");
     string(texts.rule, line);
     line.extend_from_slice(b",\"rule_version\":");
@@ -170,6 +171,7 @@ pub(super) fn write(
             string(node, line);
         }
     }
+
     line.extend_from_slice(b",\"attempts\":");
     number(record.attempts.into(), line);
     line.extend_from_slice(b",\"status\":");
@@ -178,6 +180,7 @@ pub(super) fn write(
         write_refusal(refusal, texts.refused_by, line);
     }
     write_results(record, line);
+
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
     line.extend_from_slice(b",\"duration_ms\":");
@@ -204,6 +207,10 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
         line.extend_from_slice(b",\"error\":");
         string(Some(error.as_bytes()), line);
     }
+    if let Some(reason) = record.no_retry {
+        line.extend_from_slice(b",\"no_retry\":");
+        string(Some(reason.as_bytes()), line);
+    }
     if let Some(status) = record.grpc_status {
         line.extend_from_slice(b",\"grpc_status\":");
         number(status.into(), line);
@@ -216,6 +223,7 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
         line.extend_from_slice(b",\"auth_failure\":");
         string(Some(reason.as_str().as_bytes()), line);
     }
+
     if let Some(cache) = record.cache {
         line.extend_from_slice(b",\"cache\":");
         string(Some(cache.result.as_str().as_bytes()), line);

@@ -49,6 +49,8 @@ pub struct RequestRecord {
     pub hidden: Option<Symptom>,
     /// Why this node has answered with an error, or why the body broke off: an error type of RFC 9209.
     pub error: Option<&'static str>,
+    /// Why no further attempt followed the last failed one.
+    pub no_retry: Option<&'static str>,
     /// Whether it is a gRPC call, and the status that its client got.
     pub is_grpc: bool,
     pub grpc_status: Option<u16>,
@@ -133,6 +135,7 @@ impl RequestRecord {
             outcome: Outcome::Cancelled,
             hidden: None,
             error: None,
+            no_retry: None,
             is_grpc: false,
             grpc_status: None,
             trace_id: None,

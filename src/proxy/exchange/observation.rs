@@ -5,12 +5,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use rand::RngExt;
-use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_routing::balance::{Attempt, TargetCell, Witness};
+use tradewind_model::lock::Locked;
+use tradewind_model::moment::{Moment, millis};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_routing::balance::{Attempt, Ejected, TargetCell, Witness};
 
 use crate::exchange::worker::Worker;
-use crate::routes::active::ActiveRule;
+use crate::routes::active::{ActiveRoute, ActiveRule};
 
 /// One attempt at a target of a rule. All methods take that rule.
 pub(crate) struct Observation {
@@ -32,9 +33,19 @@ impl Observation {
     }
 
     /// Says which path the request is for.
-    pub(crate) fn ask_for(&mut self, rule: &ActiveRule, path: &str) {
+    pub(crate) fn ask_for(&mut self, route: &ActiveRoute, path: &str) {
+        let rule = &route.payload;
         let (cell, attempt) = self.at_cell(rule);
-        cell.ask_for(attempt, path, &rule.stats.selector, &rule.policy.outlier);
+        if let Some(ejected) =
+            cell.ask_for(attempt, path, &rule.stats.selector, &rule.policy.outlier)
+        {
+            log_ejection(
+                route,
+                self.index,
+                ejected,
+                "has stopped answering, and its requests are still open",
+            );
+        }
     }
 
     /// Says since when the target owes a response, or that it does not while the client still sends.
@@ -61,15 +72,21 @@ impl Observation {
     /// Reports the outcome. Call it exactly once.
     pub(crate) fn end(
         &mut self,
-        rule: &ActiveRule,
+        route: &ActiveRoute,
         worker: &Worker,
         outcome: RequestOutcome,
         now: Moment,
     ) {
+        let rule = &route.payload;
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
         let unit = if has_failed { worker.rng.borrow_mut().random_range(0.0..1.0) } else { 0.0 };
         let (cell, attempt) = self.at_cell(rule);
-        cell.end(*attempt, now, outcome, &rule.stats.selector, &rule.policy.outlier, unit);
+        let ejected =
+            cell.end(*attempt, now, outcome, &rule.stats.selector, &rule.policy.outlier, unit);
+        if let Some(ejected) = ejected {
+            log_ejection(route, self.index, ejected, evidence(rule, self.index, ejected.fault));
+        }
+
         let doubts = &rule.stats.doubts;
         match self.response {
             Some(_) if has_failed => doubts.store(true, Relaxed),
@@ -85,6 +102,42 @@ impl Observation {
     fn at_cell<'a>(&'a mut self, rule: &'a ActiveRule) -> (&'a TargetCell, &'a mut Attempt) {
         (self.own.as_ref().unwrap_or(&rule.upstreams[self.index].known.cell), &mut self.attempt)
     }
+}
+
+/// What a target does wrong, in words that follow its name.
+fn evidence(rule: &ActiveRule, index: usize, fault: Fault) -> &'static str {
+    let last_error = *rule.upstreams[index].known.last_error.locked();
+    match (fault, last_error) {
+        (Fault::Unreachable | Fault::NoResponse, Some(error)) => error.as_str(),
+        (Fault::Unreachable | Fault::NoResponse, None) => {
+            "gives no response, or no relay leads to it"
+        }
+        (Fault::TimedOut, _) => "does not respond in time",
+        (Fault::CutShort, _) => "does not respond before its clients give up",
+        (Fault::Unavailable { .. }, _) => "responds with 502, 503, 504 or gRPC's UNAVAILABLE",
+        (Fault::Application, _) => "responds with server errors, or breaks off its responses",
+    }
+}
+
+#[cold]
+fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &str) {
+    // With `maxEjected: 0%` the rule ignores ejections.
+    if route.payload.policy.outlier.max_ejected <= 0.0 {
+        return;
+    }
+
+    let upstream = &route.payload.upstreams[index];
+    let ip = if ejected.is_of_name { None } else { upstream.replica() };
+    tracing::warn!(
+        rule = route.id.as_str(),
+        url = &*upstream.known.text,
+        ip = ip.map(tracing::field::display),
+        evidence,
+        failures = ejected.failures,
+        pause_ms = millis(ejected.pause),
+        for_all_rules = ejected.is_for_all_rules,
+        "a target is ejected; any other targets take precedence until it passes a trial"
+    );
 }
 
 /// This path has worked, so the targets at which it fails are to blame. Returns whether

@@ -31,6 +31,7 @@ use tradewind_platform::telemetry::cache_counters::CacheUse;
 use tradewind_platform::telemetry::refusals::Refusal;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
+use tradewind_routing::plan::StopReason;
 
 use crate::exchange::grpc;
 use crate::exchange::trace::RequestTrace;
@@ -208,6 +209,7 @@ impl RequestRecorder {
         record.attempts += fetched.attempts;
         record.hedge = fetched.hedge.or(record.hedge);
         record.overhead = fetched.overhead;
+        record.no_retry = fetched.no_retry;
         record.responded = fetched.responded;
         self.target.set(fetch.target.get());
         self.is_comparison.set(fetch.is_comparison.get());
@@ -268,7 +270,7 @@ impl RequestRecorder {
         self.relay.set(Some(relay.clone()));
     }
 
-    /// The request goes to its target without the parent that it was sent to.
+    /// The request leaves the relay or the parent that it was sent to.
     pub(crate) fn no_relay(&self) {
         self.relay.set(None);
     }
@@ -349,6 +351,11 @@ impl RequestRecorder {
         if let Some(trace) = self.trace.get() {
             trace.attempt(target);
         }
+    }
+
+    /// No further attempt follows the one that has failed.
+    pub(crate) fn not_retried(&self, reason: StopReason) {
+        self.record.borrow_mut().no_retry = Some(reason.as_str());
     }
 
     /// How many attempts have begun.

@@ -296,6 +296,14 @@ impl Exchange {
         self.recorder.begun
     }
 
+    /// When the head of the response is due. Its time does not run during an upload, which has last made
+    /// progress at `uploaded`.
+    #[inline]
+    pub(crate) fn head_deadline(&self, uploaded: Instant) -> Instant {
+        let due = self.begun().max(uploaded) + self.head_timeout;
+        self.deadline.map_or(due, |total| total.min(due))
+    }
+
     /// The URL that admission has parsed.
     pub(crate) fn url(&self) -> RequestUrl<'_> {
         self.stored_url.view(self.scheme(), &self.parts.uri)

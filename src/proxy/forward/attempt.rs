@@ -1,4 +1,4 @@
-//! One attempt at one target, as its counters and its latency see it. `send` makes it.
+//! One attempt at one target, as its counters and its latency see it. A `Sender` makes its sends.
 //!
 //! Every attempt is counted once at its response head, and has one outcome, which the body may
 //! decide. An attempt that is dropped was cancelled by the client.
@@ -16,6 +16,8 @@ use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::Scheme;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
+use tradewind_routing::path_health::Blockage;
+use tradewind_routing::plan::{Blame, Cause, SendFailure};
 
 use crate::exchange::body::open::{OpenBody, Undecided};
 use crate::exchange::observation::Observation;
@@ -24,7 +26,7 @@ use crate::exchange::{Exchange, grpc, outcome};
 use crate::forward::target_path::TargetPath;
 use crate::forward::witness;
 use crate::routes::active::{ActiveRoute, TargetState, Upstream};
-use crate::transport::body::{Progress, RequestBody};
+use crate::transport::body::Progress;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::parent_headers::ParentResult;
@@ -44,16 +46,9 @@ pub(crate) struct TargetAttempt<'r> {
     pub(crate) progress: &'r Rc<Progress>,
     /// The most time to connect, and to respond, whatever the rule allows.
     pub(crate) longest: Duration,
-    /// The attempt ended before the target had the time that the rule gives it: the client, or the
-    /// whole request, had no more.
-    pub(crate) cut_short: bool,
     pub(crate) path: TargetPath,
-    /// Another node has failed, and not the target.
-    pub(crate) spares_target: bool,
     /// The rule has a retry left for this request, which a relay may use.
     pub(crate) is_repeatable: bool,
-    /// The request has been offered to the parents of the cache.
-    pub(crate) has_asked_parents: bool,
     /// Where the response comes from, if a parent has delivered it.
     pub(crate) parent_result: Option<ParentResult>,
 }
@@ -64,9 +59,7 @@ pub(super) struct SuspendedAttempt {
     observation: Option<Observation>,
     is_counted: bool,
     longest: Duration,
-    cut_short: bool,
     path: TargetPath,
-    spares_target: bool,
     parent_result: Option<ParentResult>,
 }
 
@@ -76,24 +69,6 @@ pub(crate) struct TargetResponse {
     pub(crate) lease: Lease,
     /// When the head was complete.
     pub(crate) at: Moment,
-}
-
-/// An attempt without a response head.
-pub(crate) struct FailedAttempt {
-    pub(crate) failure: Failure,
-    /// The whole request body, where no target has processed the request.
-    pub(crate) body: Option<RequestBody>,
-    /// The target refused the request without processing it.
-    pub(crate) refused: bool,
-    /// A kept connection has broken. The target may have closed it just before the request, but it may
-    /// also have processed that.
-    pub(crate) is_stale: bool,
-}
-
-impl FailedAttempt {
-    pub(crate) fn new(failure: Failure, body: Option<RequestBody>) -> FailedAttempt {
-        FailedAttempt { failure, body, refused: false, is_stale: false }
-    }
 }
 
 impl<'r> TargetAttempt<'r> {
@@ -112,11 +87,8 @@ impl<'r> TargetAttempt<'r> {
             is_counted: false,
             progress,
             longest: Duration::MAX,
-            cut_short: false,
             path: TargetPath::Direct,
-            spares_target: false,
             is_repeatable: false,
-            has_asked_parents: false,
             parent_result: None,
         }
     }
@@ -126,33 +98,16 @@ impl<'r> TargetAttempt<'r> {
     pub(super) fn announce(&mut self, exchange: &Exchange) {
         exchange.recorder.attempt(self.index);
         if let Some(observation) = self.observation.as_mut().filter(|it| it.attempt.is_watched()) {
-            observation.ask_for(&self.route.payload, exchange.parts.uri.path());
+            observation.ask_for(self.route, exchange.parts.uri.path());
         }
     }
 
     /// Takes the state out of this attempt, which then counts nothing when it is dropped.
     pub(super) fn suspend(&mut self) -> SuspendedAttempt {
-        let TargetAttempt {
-            index,
-            is_counted,
-            longest,
-            cut_short,
-            spares_target,
-            parent_result,
-            ..
-        } = *self;
+        let TargetAttempt { index, is_counted, longest, parent_result, .. } = *self;
         let observation = self.observation.take();
         let path = std::mem::replace(&mut self.path, TargetPath::Direct);
-        SuspendedAttempt {
-            index,
-            observation,
-            is_counted,
-            longest,
-            cut_short,
-            path,
-            spares_target,
-            parent_result,
-        }
+        SuspendedAttempt { index, observation, is_counted, longest, path, parent_result }
     }
 
     pub(super) fn resume(
@@ -169,13 +124,15 @@ impl<'r> TargetAttempt<'r> {
             is_counted: state.is_counted,
             progress,
             longest: state.longest,
-            cut_short: state.cut_short,
             path: state.path,
-            spares_target: state.spares_target,
             is_repeatable: false,
-            has_asked_parents: false,
             parent_result: state.parent_result,
         }
+    }
+
+    /// Moves the attempt out, and leaves one that counts nothing.
+    pub(super) fn take(&mut self) -> TargetAttempt<'r> {
+        TargetAttempt::resume(self.worker, self.route, self.progress, self.suspend())
     }
 
     /// Another attempt has answered the request.
@@ -190,12 +147,6 @@ impl<'r> TargetAttempt<'r> {
         let rule = &self.route.payload;
         let trial = rule.cells().of(&self.target().cell).trial(&rule.stats.selector, now);
         self.longest = trial.unwrap_or(Duration::MAX);
-    }
-
-    /// Ends the attempt without blame: that a target closes a connection which it was not using is no
-    /// failure of its own.
-    pub(crate) fn excuse(&mut self) {
-        self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, self.worker.clock.now());
     }
 
     /// The request is sent; its latency counts from here.
@@ -229,32 +180,57 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// The attempt ended without a response.
-    pub(crate) fn fail(&mut self, failure: Failure) {
-        let outcome = outcome::of_failure(failure, self.cut_short);
-        let (end, outcome) = match failure {
-            _ if self.spares_target => (AttemptEnd::ConnectError, RequestOutcome::Abandoned),
+    /// Ends the attempt with this error. It counts against the target only if the plan blames that.
+    pub(super) fn fail_without_response(&mut self, error: Failure, failure: &SendFailure) {
+        let now = self.worker.clock.now();
+        self.record_blockage(failure, now);
+
+        let outcome = outcome::of_failure(error, failure.is_cut_short);
+        match (failure.blame, error) {
             // The health check keeps requests away.
-            _ if self.is_reported_down(failure) => (AttemptEnd::Aborted, RequestOutcome::Abandoned),
-            Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget => {
-                (AttemptEnd::ConnectError, outcome)
+            _ if failure.cause == Cause::CheckFails => {
+                self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
             }
-            Failure::BadResponse if self.route.payload.policy.carried() == Some(Carried::Tls) => {
-                *self.upstream().known.last_error.locked() = Some(TargetError::Handshake);
-                (label(outcome), outcome)
+            (Blame::Connection, _) => self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, now),
+            (Blame::Path, _) => self.end(AttemptEnd::ConnectError, RequestOutcome::Abandoned, now),
+            (
+                _,
+                Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget,
+            ) => {
+                self.end(AttemptEnd::ConnectError, outcome, now);
             }
-            _ => {
-                *self.upstream().known.last_error.locked() = failure.of_target();
-                (label(outcome), outcome)
-            }
-        };
-        self.end(end, outcome, self.worker.clock.now());
+            _ => self.blame_target(error, outcome, now),
+        }
     }
 
-    /// Whether this failure means that a relay has refused the request because the target fails the
-    /// rule's health check.
-    pub(crate) fn is_reported_down(&self, failure: Failure) -> bool {
-        failure == Failure::NoTarget && self.upstream().check.is_some()
+    /// Ends the attempt with a response that cannot be passed on.
+    pub(super) fn reject_response(&mut self) {
+        let outcome = RequestOutcome::Failed(Fault::NoResponse);
+        self.blame_target(Failure::BadResponse, outcome, self.worker.clock.now());
+    }
+
+    fn blame_target(&mut self, error: Failure, outcome: RequestOutcome, now: Moment) {
+        let is_passthrough = self.route.payload.policy.carried() == Some(Carried::Tls);
+        *self.target().last_error.locked() = match error {
+            Failure::BadResponse if is_passthrough => Some(TargetError::Handshake),
+            _ => error.of_target(),
+        };
+        self.end(label(outcome), outcome, now);
+    }
+
+    /// Records for the node's reports whether the attempt has ended at the relays.
+    fn record_blockage(&self, failure: &SendFailure, now: Moment) {
+        let endpoint = &self.target().endpoint;
+        let Some(region) = self.worker.relaying.elsewhere(&endpoint.address) else { return };
+        let relays = self.worker.relaying.relays.load();
+        let has_reachable_relay = relays.of_region(region).iter().any(|relay| relay.is_reachable());
+
+        endpoint.learned.paths.set_blockage(match (failure.cause, failure.blame) {
+            (Cause::NoPath, _) if has_reachable_relay => Some(Blockage::Refused(now)),
+            (Cause::CheckFails, _) => None,
+            (Cause::NoPath, _) | (_, Blame::Path) => Some(Blockage::Unreachable),
+            _ => None,
+        });
     }
 
     /// This head was complete at this moment. Unless it shows an error, the body decides the outcome.
@@ -313,7 +289,7 @@ impl<'r> TargetAttempt<'r> {
     pub(crate) fn withdraw(&mut self, now: Moment) {
         if let Some(mut observation) = self.observation.take() {
             observation.set_due(&self.route.payload, None);
-            observation.end(&self.route.payload, self.worker, RequestOutcome::Abandoned, now);
+            observation.end(self.route, self.worker, RequestOutcome::Abandoned, now);
         }
     }
 
@@ -325,7 +301,7 @@ impl<'r> TargetAttempt<'r> {
     fn end(&mut self, end: AttemptEnd, outcome: RequestOutcome, now: Moment) {
         self.count(end, now);
         if let Some(mut observation) = self.observation.take() {
-            observation.end(&self.route.payload, self.worker, outcome, now);
+            observation.end(self.route, self.worker, outcome, now);
         }
     }
 

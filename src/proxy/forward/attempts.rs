@@ -1,21 +1,18 @@
-//! Sends a request to targets until one responds: selects a target, and another one after a failure
-//! where `retry` allows that.
+//! Forwards the request of a client: takes its body, chooses the first target, and starts its plan.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use http::{Response, Version};
 use http_body::Body;
-use tradewind_model::moment::Moment;
+use tradewind_routing::plan::{Plan, Scope};
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::forward::attempt::{TargetAttempt, TargetResponse};
-use crate::forward::next_attempt::{LastAttempt, after_failure, next_target};
-use crate::forward::retry::Retries;
+use crate::forward::attempt::TargetAttempt;
 use crate::forward::selection::{first_target, no_target};
+use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::take_in::take_in;
-use crate::forward::{grpc_retry, response, retry};
+use crate::forward::{hedge, plan_loop, response, retry};
 use crate::routes::active::ActiveRoute;
 use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
 use crate::transport::client_body::ClientBody;
@@ -35,80 +32,41 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
         body = Box::pin(take_in(body, exchange, route.payload.policy.buffering.request)).await?;
         now = worker.clock.now();
     }
+
     if let Err(full) = recorder.enter_limit() {
         return Err(read_unsent_body(body, exchange, full).await);
     }
-    let mut retries = Retries::begin(route, &exchange.parts, &body);
-    let Some(mut target) = first_target(route, exchange, now) else {
+    let Some(target) = first_target(route, exchange, now) else {
         return Err(read_unsent_body(body, exchange, no_target(route)).await);
     };
-    let (mut waited, mut refused) = (Duration::ZERO, RefusedResponse(None));
-    loop {
-        let mut attempt = TargetAttempt::begin(worker, route, target, &progress, now);
-        prepare(&mut attempt, exchange, &retries, now);
-        let result = if route.payload.policy.hedge == Some(true) {
-            // Boxed, as most rules do not hedge.
-            Box::pin(attempt.run_hedged(exchange, &mut retries, body, &mut waited)).await
-        } else {
-            attempt.run(exchange, &mut retries, body, &mut waited).await
-        };
-        match result {
-            Ok(response) => {
-                recorder.attempt_ended(Ok(response.head.status().as_u16()));
-                let mut next = None;
-                if retries.allows_response(&response.head) || attempt.may_improve_on_stale(&retries)
-                {
-                    attempt.respond(exchange, &response.head, worker.clock.now());
-                    let last = LastAttempt::answered(attempt.index, &response.head, exchange);
-                    next = next_target(exchange, &mut retries, last, &mut waited).await;
-                }
-                let Some(next) = next else {
-                    retries.end(response.head.status(), response.at);
-                    refused.replace(None);
-                    attempt.record_response(exchange, response.at, waited);
-                    return response::for_client(attempt, response, exchange);
-                };
-                grpc_retry::count_attempt(exchange);
-                refused.replace(Some(Box::new((attempt, response, waited))));
-                // Only a body that can be sent again gets here.
-                let again = retries.body_again(&progress);
-                (target, body) = (next, again.unwrap_or_else(|| RequestBody::empty(&progress)));
-            }
-            Err(failed) => {
-                attempt.fail(failed.failure);
-                let next =
-                    after_failure(&attempt, &failed, exchange, &mut retries, &mut waited).await;
-                if next.is_none()
-                    && let Some((attempt, response, waited)) = refused.0.take().map(|last| *last)
-                {
-                    // It says more than that the next target had no time to respond.
-                    recorder.answers(attempt.index);
-                    attempt.record_response(exchange, response.at, waited);
-                    return response::for_client(attempt, response, exchange);
-                }
-                let unsent = failed.body.or_else(|| retries.body_again(&progress));
-                let Some(unsent) = unsent else { return Err(failed.failure) };
-                let Some(next) = next else {
-                    return Err(read_unsent_body(unsent, exchange, failed.failure).await);
-                };
-                (target, body) = (next, unsent);
-            }
-        }
-        now = worker.clock.now();
-    }
-}
+    let is_hedged =
+        route.payload.policy.hedge == Some(true) && hedge::applies(&route.payload, exchange, &body);
 
-/// Records an attempt, and limits its time if it is a trial that a retry can follow.
-#[inline(always)]
-fn prepare(
-    attempt: &mut TargetAttempt<'_>,
-    exchange: &Exchange,
-    retries: &Retries<'_>,
-    now: Moment,
-) {
-    attempt.announce(exchange);
-    if retries.allows_timeout(now) {
-        attempt.limit_trial(now);
+    let (retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
+    let mut plan = Plan::new(retries, Scope::Rule, target);
+    let attempt = TargetAttempt::begin(worker, route, target, &progress, now);
+    let mut sender = Sender::new(exchange, Scope::Rule, attempt, body);
+    sender.announce_attempt(&plan, now);
+
+    let result = if is_hedged {
+        // Boxed, as most rules do not hedge.
+        Box::pin(hedge::run(&mut plan, &mut sender)).await
+    } else {
+        let first = plan.first(&sender);
+        plan_loop::follow(&mut plan, &mut sender, first).await
+    };
+
+    match result {
+        Ok(response) => {
+            if !sender.attempt.is_from_parents_cache() {
+                recorder.target_responded(response.at, sender.waited);
+            }
+            response::for_client(&mut sender.attempt, response, exchange)
+        }
+        Err(GivenUp { error, .. }) => match sender.body.take(&progress) {
+            Some(unsent) => Err(read_unsent_body(unsent, exchange, error).await),
+            None => Err(error),
+        },
     }
 }
 
@@ -153,19 +111,6 @@ pub(crate) fn request_body(
         policy.room(exchange.worker.bounds.body),
         progress.clone(),
     )
-}
-
-/// A response that the rule does not accept as the last one, while another target is tried.
-struct RefusedResponse<'a>(Option<Box<(TargetAttempt<'a>, TargetResponse, Duration)>>);
-
-impl<'a> RefusedResponse<'a> {
-    /// Keeps this one instead; the one before is not passed on.
-    fn replace(&mut self, with: Option<Box<(TargetAttempt<'a>, TargetResponse, Duration)>>) {
-        if let Some(before) = std::mem::replace(&mut self.0, with) {
-            let (_, response, _) = *before;
-            retry::discard(response.lease);
-        }
-    }
 }
 
 /// Reads a body that no target has got, so that the client's connection may be kept.

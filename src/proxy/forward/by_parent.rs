@@ -1,186 +1,160 @@
-//! Sends a fetch of the cache to a parent: a node near the target, which answers from its own cache.
-//!
-//! A parent is only a shortcut. If it fails, is frozen, or cannot reach the target, the fetch goes to the
-//! second parent or the direct way, and that is no attempt of the rule. A fetch has no body and a safe
-//! method, so it may always be sent again. `cache/parent.rs` is the other side.
+//! One send of a fetch to a parent: a node near the target, which answers from its own cache.
+//! `cache/parent.rs` is the other side.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_routing::path_health::{Evidence, Path};
+use tradewind_routing::plan::{Blame, Cause, Connection, Delivery, Environment, Plan, SendFailure};
 
 use crate::exchange::Exchange;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};
-use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
-use crate::forward::parent_choice::{TargetParents, subject};
-use crate::forward::retry::Retries;
+use crate::forward::attempt::TargetResponse;
+use crate::forward::failed_send::cause_at_target;
+use crate::forward::parent_choice::{TargetParents, path_over};
+use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
 use crate::forward::{parent_distances, retry};
-use crate::transport::body::RequestBody;
 use crate::transport::failure::Failure;
 use crate::transport::parent_headers::ParentResult;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{parent_headers, relay_headers};
 use crate::upstream::parents::Parent;
 
-/// How the request to one parent has ended.
-#[allow(clippy::large_enum_variant, reason = "made once per request to a parent, and moved once")]
-enum Asked {
-    /// The attempt is over: the parent has delivered a response, or the target has failed.
-    Ended(Result<TargetResponse, Failure>),
-    /// The parent has failed or has refused the request. Another one may serve it.
-    Failed,
-    /// The parent cannot connect to the target. This node may be able to.
-    TargetUnreachable,
-    /// Another parent is not worth asking.
-    Unusable,
-}
-
-impl TargetAttempt<'_> {
-    /// Sends the fetch to the parents of its key, and then as if there were none.
-    pub(super) async fn run_with_parents(
-        &mut self,
-        request: &ParentRequest,
-        exchange: &Exchange,
-        retries: &mut Retries<'_>,
-        waited: &mut Duration,
-    ) -> Result<TargetResponse, FailedAttempt> {
-        self.has_asked_parents = true;
-        let mut cut_off = None;
-        for parent in self.choose_parents(request, exchange) {
-            match self.ask(&parent, exchange, retries, waited).await {
-                Asked::Ended(Ok(response)) => return Ok(response),
-                Asked::Ended(Err(failure)) => {
-                    return Err(FailedAttempt::new(failure, None));
-                }
-                Asked::Failed => continue,
-                Asked::TargetUnreachable => cut_off = Some(parent),
-                Asked::Unusable => {}
-            }
-            break;
-        }
-        self.path = TargetPath::Direct;
-        self.cut_short = false;
-        exchange.recorder.no_relay();
-        let body = RequestBody::empty(self.progress);
-        let result = Box::pin(self.run(exchange, retries, body, waited)).await;
-        if let Some(parent) = cut_off
-            && result.is_ok()
-        {
-            parent.note_refusal(subject(self.route, self.index), self.worker.clock.now());
-        }
-        result
-    }
-
-    /// Whether a parent has sent a stale response because this target fails, while another may work.
-    pub(super) fn may_improve_on_stale(&self, retries: &Retries<'_>) -> bool {
-        self.parent_result == Some(ParentResult::Stale)
-            && retries.may_repeat()
-            && self.route.payload.upstreams.iter().filter(|it| it.weight > 0).count() > 1
-    }
-
-    /// Records the latency of the response, unless it comes from the cache of a parent.
-    pub(super) fn record_response(&self, exchange: &Exchange, at: Moment, waited: Duration) {
-        if !self.is_from_parents_cache() {
-            exchange.recorder.target_responded(at, waited);
-        }
-    }
-
-    fn choose_parents(&self, request: &ParentRequest, exchange: &Exchange) -> Vec<Arc<Parent>> {
-        let (relaying, now) = (&self.worker.relaying, self.worker.clock.now());
-        let all = relaying.parents.load();
+impl Sender<'_> {
+    /// The parents of the fetch's key, in the order in which they are tried.
+    pub(super) fn choose_parents(&self, target: usize, request: &ParentRequest) -> Vec<Path> {
+        let worker = &self.exchange.worker;
+        let route = self.attempt.route;
+        let now = worker.clock.now();
+        let all = worker.relaying.parents.load();
         let of_target =
-            TargetParents::new(&all, &relaying.region, self.route, self.index, &request.choice);
+            TargetParents::new(&all, &worker.relaying.region, route, target, &request.choice);
+
         let due = of_target.begin_measuring(now);
         if !due.is_empty() {
-            parent_distances::measure(&exchange.worker, self.route, self.index, due);
+            parent_distances::measure(worker, route, target, due);
         }
-        of_target.for_key(request.key, now).unwrap_or_default()
+
+        let parents = of_target.for_key(request.key, now).unwrap_or_default();
+        parents.iter().map(|parent| parent.relay.path).collect()
     }
 
-    async fn ask(
+    pub(super) async fn send_to_parent(
         &mut self,
-        parent: &Parent,
-        exchange: &Exchange,
-        retries: &mut Retries<'_>,
-        waited: &mut Duration,
-    ) -> Asked {
-        if !parent.is_in_service() {
-            // It has failed while this request waited for the first parent.
-            return Asked::Failed;
-        }
+        path: Path,
+        connection: Connection,
+        plan: &Plan<'_>,
+    ) -> SendResult {
+        let Some(parent) = self.find_parent(path) else {
+            return Err(self.parent_failure(Cause::RelayRefused));
+        };
+        let exchange = self.exchange;
         parent.relay.note_request();
         exchange.recorder.relay(&parent.relay);
-        self.path = TargetPath::Parent(parent.relay.clone());
-        self.is_repeatable = retries.may_repeat();
-        let (begun, available) = (Instant::now(), self.available_time(exchange));
-        let body = RequestBody::empty(self.progress);
-        let sent = tokio::select! {
+        self.attempt.path = TargetPath::Parent(parent.relay.clone());
+        self.attempt.is_repeatable = self.is_repeatable(plan);
+
+        let begun = Instant::now();
+        let per_try = self.attempt.route.payload.policy.timeouts.per_try.min(self.attempt.longest);
+        let available = self.timing().left.min(per_try);
+        let result = tokio::select! {
             biased;
-            sent = self.send(exchange, retries, body, waited) => Ok(sent),
-            asked = watch(parent, exchange, available) => Err(asked),
+            result = self.transmit(connection, plan) => result,
+            cause = watch(&parent, exchange, available) => {
+                self.waited += begun.elapsed();
+                Err(self.parent_failure(cause))
+            }
         };
-        match sent {
-            Ok(Ok(response)) => self.read_response(parent, response),
-            Ok(Err(FailedAttempt { failure: Failure::ResponseTimeout, .. })) => {
-                // The parent answers probes, so it is the target that is slow.
-                Asked::Ended(Err(Failure::ResponseTimeout))
+
+        match result {
+            Ok(response) => self.read_parent_response(parent, response),
+            // The parent answers probes, so it is the target that is slow.
+            Err(failure) if failure.cause == Cause::ResponseTimeout => Err(failure),
+            Err(failure) if matches!(failure.blame, Blame::Connection | Blame::Path) => {
+                Err(failure)
             }
-            Ok(Err(failed)) if relay_headers::is_of_relay(failed.failure) => {
-                parent.relay.note_failure();
-                Asked::Failed
-            }
-            Ok(Err(_)) => Asked::Unusable,
-            Err(asked) => {
-                *waited += begun.elapsed();
-                asked
-            }
+            Err(_) => Err(self.parent_failure(Cause::ParentUnusable)),
         }
     }
 
-    /// How long this attempt may still wait for the head of a response.
-    fn available_time(&self, exchange: &Exchange) -> Duration {
-        let end = exchange.begun() + exchange.head_timeout;
-        let end = exchange.deadline.map_or(end, |deadline| deadline.min(end));
-        let per_try = self.route.payload.policy.timeouts.per_try.min(self.longest);
-        end.saturating_duration_since(Instant::now()).min(per_try)
+    /// The parent of a path, unless it has gone out of service since the plan chose it.
+    pub(super) fn find_parent(&self, path: Path) -> Option<Arc<Parent>> {
+        self.exchange.worker.relaying.parents.load().in_service(path).cloned()
     }
 
-    fn read_response(&mut self, parent: &Parent, mut response: TargetResponse) -> Asked {
+    /// Keeps this rule's fetches for the target away from a parent for a while.
+    pub(super) fn avoid_parent(&self, parent: &Parent, detail: &str) {
+        let now = self.exchange.worker.clock.now();
+        let path = path_over(parent, self.attempt.route, self.attempt.index);
+        path.failed(Evidence::Unserved, now);
+        path.log_failure(Evidence::Unserved, detail, now);
+    }
+
+    fn parent_failure(&mut self, cause: Cause) -> SendFailure {
+        self.failure(cause, Delivery::PossiblyDelivered, Failure::NoRelay)
+    }
+
+    fn read_parent_response(
+        &mut self,
+        parent: Arc<Parent>,
+        response: TargetResponse,
+    ) -> SendResult {
         parent.note_answer(response.at);
-        let headers = response.head.headers();
-        let asked = match (RelayFailure::of(headers), self.origin_of(&response)) {
-            (None, Some((result, target))) => {
-                relay_headers::remove_all(response.head.headers_mut());
-                let answer = ParentAnswer { node: parent.node.clone(), result, target };
-                response.head.extensions_mut().insert(answer);
-                match result {
-                    ParentResult::Miss => {}
-                    ParentResult::Hit => self.withdraw(response.at),
-                    ParentResult::Stale => {
-                        self.finish(RequestOutcome::Failed(Fault::NoResponse), response.at);
-                    }
+        let failure = match RelayFailure::of(response.head.headers()) {
+            None => match self.origin_of(&response) {
+                Some((result, target)) => {
+                    return Ok(self.accept_from_parent(&parent, response, result, target));
                 }
-                self.parent_result = Some(result);
-                self.target().endpoint.learned.relay_outcome.forwarded();
-                return Asked::Ended(Ok(response));
+                None => self.parent_failure(Cause::ParentUnusable),
+            },
+            // The parent is to blame only if the target answers on the next path.
+            Some(RelayFailure::Target { unsent: true, failure }) => {
+                self.cut_off_parent = Some(parent);
+                self.failure(Cause::ParentUnusable, Delivery::Unsent, failure)
             }
-            (None, None) => Asked::Unusable,
-            (Some(RelayFailure::Target { unsent: true, .. }), _) => Asked::TargetUnreachable,
-            (Some(RelayFailure::Target { failure, .. }), _) => Asked::Ended(Err(failure)),
-            (Some(RelayFailure::Relay), _) => {
+            Some(RelayFailure::Target { failure, .. }) => {
+                self.failure(cause_at_target(failure), Delivery::PossiblyDelivered, failure)
+            }
+            Some(RelayFailure::Relay) => {
                 // Just after a change, the rule may still be on its way to the parent.
-                if self.worker.routes.load().published.elapsed() >= relay_headers::PROPAGATION_TIME
-                {
-                    parent.note_refusal(subject(self.route, self.index), response.at);
+                if !self.has_new_rules() {
+                    self.avoid_parent(&parent, "it lacks the rule or the target, or is overloaded");
                 }
-                Asked::Failed
+                self.parent_failure(Cause::RelayRefused)
             }
         };
+
         retry::discard(response.lease);
-        asked
+        Err(failure)
+    }
+
+    fn accept_from_parent(
+        &mut self,
+        parent: &Parent,
+        mut response: TargetResponse,
+        result: ParentResult,
+        target: usize,
+    ) -> TargetResponse {
+        relay_headers::remove_all(response.head.headers_mut());
+        let answer = ParentAnswer { node: parent.node.clone(), result, target };
+        response.head.extensions_mut().insert(answer);
+
+        let attempt = &mut self.attempt;
+        attempt.parent_result = Some(result);
+        attempt.target().endpoint.learned.paths.set_blockage(None);
+        match result {
+            ParentResult::Miss => {
+                path_over(parent, attempt.route, attempt.index).reached(response.at)
+            }
+            ParentResult::Hit => attempt.withdraw(response.at),
+            ParentResult::Stale => {
+                attempt.finish(RequestOutcome::Failed(Fault::NoResponse), response.at)
+            }
+        }
+        response
     }
 
     /// Where the response of a parent comes from, and whose it is. `None` if it must not be used: for
@@ -190,11 +164,11 @@ impl TargetAttempt<'_> {
         if !headers.contains_key(parent_headers::CACHE) {
             // The parent has passed the request on like a relay, without its cache.
             let is_of_target = headers.contains_key(relay_headers::WAITED);
-            return is_of_target.then_some((ParentResult::Miss, self.index));
+            return is_of_target.then_some((ParentResult::Miss, self.attempt.index));
         }
         let (result, target) = ParentResult::of(headers)?;
-        let set = self.upstream().set;
-        let mut upstreams = self.route.payload.upstreams.iter();
+        let set = self.attempt.upstream().set;
+        let mut upstreams = self.attempt.route.payload.upstreams.iter();
         let index =
             upstreams.position(|it| *it.known.text == *target && it.weight > 0 && it.set == set)?;
         Some((result, index))
@@ -203,7 +177,7 @@ impl TargetAttempt<'_> {
 
 /// Returns when a request should stop waiting for its parent. A frozen parent closes no connection and
 /// looks like a slow target, so the parent is probed as soon as the request has waited a little.
-async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Asked {
+async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Cause {
     let clock = exchange.worker.clock;
     let begun = clock.now();
     sleep(SUSPICION_DELAY.min(available / 8)).await;
@@ -212,11 +186,11 @@ async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Ask
     }
     loop {
         if parent.relay.has_failed_probe() {
-            return Asked::Failed;
+            return Cause::RelayBroken;
         }
         if !parent.has_answered_since(begun) && clock.now().since(begun) >= available / 2 {
             // The rule's timeout is shorter than that of a probe. The rest is for the direct way.
-            return Asked::Unusable;
+            return Cause::ParentUnusable;
         }
         sleep(PROBE_POLL_INTERVAL).await;
     }

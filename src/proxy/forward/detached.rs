@@ -13,16 +13,18 @@ use tokio::time::{Instant, timeout};
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_routing::balance::hedge::{Advance, Hedging};
 use tradewind_routing::balance::remaining_work;
+use tradewind_routing::plan::{Plan, Scope};
 
 use crate::exchange::recorder::RequestRecorder;
 use crate::exchange::{Exchange, outcome};
-use crate::forward::attempt::{FailedAttempt, SuspendedAttempt, TargetAttempt, TargetResponse};
-use crate::forward::retry::{self, Retries};
+use crate::forward::attempt::{SuspendedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::sender::{GivenUp, Sender};
+use crate::forward::{plan_loop, retry};
 use crate::routes::active::ActiveRoute;
 use crate::transport::body::RequestBody;
 use crate::transport::headers;
 
-pub(super) type AttemptResult = Result<TargetResponse, FailedAttempt>;
+pub(super) type AttemptResult = Result<TargetResponse, GivenUp>;
 
 /// A running attempt for a request without a body. Dropping it cancels the attempt.
 pub(super) struct DetachedAttempt {
@@ -62,7 +64,7 @@ impl DetachedAttempt {
         let exchange = Rc::new(exchange);
         let own = exchange.clone();
         let running = Box::pin(async move {
-            let mut attempt = TargetAttempt::resume(&own.worker, &route, &progress, state);
+            let attempt = TargetAttempt::resume(&own.worker, &route, &progress, state);
             let target = attempt.index;
             let mut charge = advance.map(|advance| Charge {
                 route: &route,
@@ -71,16 +73,25 @@ impl DetachedAttempt {
                 begun,
                 unanswered_since: Some(own.begun()),
             });
-            let body = RequestBody::empty(&progress);
-            let (mut retries, mut waited) = match charge {
-                Some(_) => (Retries::none(&route), begun - own.begun()),
-                None => (Retries::begin(&route, &own.parts, &body), Duration::ZERO),
+
+            let (retries, body) =
+                retry::prepare(&route.payload, &own.parts, RequestBody::empty(&progress));
+            let mut sender = Sender::new(&own, Scope::Attempt, attempt, body);
+            let retries = if charge.is_some() {
+                sender.waited = begun - own.begun();
+                sender.path_since = begun;
+                retries.used_up()
+            } else {
+                retries
             };
-            let result = attempt.run(&own, &mut retries, body, &mut waited).await;
+
+            let mut plan = Plan::new(retries, Scope::Attempt, target);
+            let first = plan.first(&sender);
+            let result = plan_loop::follow(&mut plan, &mut sender, first).await;
             if let Some(charge) = &mut charge {
                 charge.unanswered_since = None;
             }
-            (attempt.suspend(), result)
+            (sender.attempt.suspend(), result)
         });
         DetachedAttempt { exchange, running, begun }
     }
@@ -111,7 +122,7 @@ impl DetachedAttempt {
                     retry::discard(response.lease);
                 }
                 Ok(response) => attempt.respond(&exchange, &response.head, response.at),
-                Err(failed) => attempt.fail(failed.failure),
+                Err(GivenUp { error, failure }) => attempt.fail_without_response(error, &failure),
             }
         });
     }

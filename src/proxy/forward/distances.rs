@@ -16,8 +16,8 @@ pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
     let known = upstream.known.clone();
     let mut endpoint = known.endpoint.clone();
     if let Some(region) = worker.relaying.elsewhere(&endpoint.address) {
-        let relays = worker.relaying.relays.load().in_order(region, worker.turn);
-        let Some(relay) = relays.first() else { return };
+        let relays = worker.relaying.relays.load();
+        let Some(&relay) = relays.in_order(region, worker.turn).first() else { return };
         endpoint = relay.endpoint.clone();
     }
     let (pool, clock) = (worker.pool.clone(), worker.clock);

@@ -10,15 +10,14 @@ use http::{HeaderName, Response};
 use tradewind_model::ids::RuleId;
 use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::sticky::Visit;
+use tradewind_routing::plan::{Blame, Plan, Scope};
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
-use crate::forward::next_attempt::after_connection_failure;
-use crate::forward::retry::Retries;
 use crate::forward::selection::pick_replica;
-use crate::forward::target_path::TargetPath;
-use crate::forward::{attempts, response};
+use crate::forward::sender::{GivenUp, Sender};
+use crate::forward::{attempts, plan_loop, response, retry};
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::transport::body::Progress;
 use crate::transport::client_body::ClientBody;
@@ -52,45 +51,40 @@ pub(crate) async fn send(
     target: usize,
     body: ClientBody,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
-    let Some(mut index) = first_replica(exchange, route, target).await else {
+    let Some(index) = first_replica(exchange, route, target).await else {
         return Err(RelayFailure::Target { failure: Failure::NoTarget, unsent: true });
     };
     let Exchange { worker, recorder, .. } = exchange;
     let own = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = Progress::new(worker.clock, recorder.begun);
-    let mut body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
-    let mut retries = if text(exchange, &relay_headers::REPEATABLE) == Some("1") {
-        Retries::begin(route, &exchange.parts, &body)
-    } else {
-        Retries::none(route)
-    };
-    let mut waited = Duration::ZERO;
-    loop {
-        let mut attempt = TargetAttempt::begin(worker, route, index, &progress, worker.clock.now());
-        attempt.announce(exchange);
-        attempt.path = TargetPath::Relayed;
-        let failed = match attempt.send(exchange, &mut retries, body, &mut waited).await {
-            Ok(answered) => {
-                return Ok((respond(attempt, answered, exchange).map_err(own)?, waited));
-            }
-            Err(failed) => failed,
-        };
-        let (failure, unsent) = (failed.failure, failed.body.is_some());
-        recorder.attempt_ended(Err(failure));
-        attempt.fail(failure);
-        let pick =
-            |tried: &[usize]| pick_replica(route, exchange, index, tried, worker.clock.now());
-        let next = after_connection_failure(&attempt, &failed, exchange, &mut retries, pick);
-        let Some(again) = next.zip(failed.body.or_else(|| retries.body_again(&progress))) else {
-            let is_own = unsent && matches!(failure, Failure::Overloaded | Failure::Internal);
-            // The target has stopped reading an upload. Other nodes take `Overloaded` to mean unsent.
-            let failure =
-                if failure == Failure::Overloaded { Failure::ResponseTimeout } else { failure };
-            let failure = RelayFailure::Target { failure, unsent };
-            return Err(if is_own { RelayFailure::Relay } else { failure });
-        };
-        (index, body) = again;
+    let body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
+
+    let (mut retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
+    if text(exchange, &relay_headers::REPEATABLE) != Some("1") {
+        retries = retries.used_up();
     }
+    let now = worker.clock.now();
+    let mut plan = Plan::new(retries, Scope::Target, index);
+    let attempt = TargetAttempt::begin(worker, route, index, &progress, now);
+    let mut sender = Sender::new(exchange, Scope::Target, attempt, body);
+    sender.announce_attempt(&plan, now);
+
+    let first = plan.first(&sender);
+    let answered = plan_loop::follow(&mut plan, &mut sender, first).await.map_err(report)?;
+    let response = respond(&mut sender.attempt, answered, exchange).map_err(own)?;
+    Ok((response, sender.waited))
+}
+
+/// A failure as the other node learns it.
+fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
+    let unsent = failure.is_intact();
+    if unsent && failure.blame == Blame::Node {
+        return RelayFailure::Relay;
+    }
+
+    // The target has stopped reading an upload. Other nodes take `Overloaded` to mean unsent.
+    let failure = if error == Failure::Overloaded { Failure::ResponseTimeout } else { error };
+    RelayFailure::Target { failure, unsent }
 }
 
 /// The replica for the first attempt; none if the target is down.
@@ -120,11 +114,10 @@ async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) 
 
 /// The response for the other node, which needs the tag of the replica for its sticky cookie.
 fn respond(
-    attempt: TargetAttempt<'_>,
+    attempt: &mut TargetAttempt<'_>,
     answered: TargetResponse,
     exchange: &Exchange,
 ) -> Result<Response<ProxyBody>, Failure> {
-    exchange.recorder.attempt_ended(Ok(answered.head.status().as_u16()));
     let sticky = attempt.route.payload.upstreams.sticky();
     let tag = sticky.map(|it| it.values.load().tag(attempt.index).0).filter(|tag| *tag > 0);
     let mut response = response::for_client(attempt, answered, exchange)?;

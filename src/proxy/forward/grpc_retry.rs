@@ -1,9 +1,10 @@
 //! What gRFC A6 requires of a repeated gRPC call: it obeys the server's pushback, has only the remaining
-//! time, and says how many attempts came before. `retry` decides whether a call is repeated at all.
+//! time, and says how many attempts came before. The plan decides whether a call is repeated at all.
 
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName};
+use tradewind_routing::plan::Pushback;
 
 use crate::exchange::{Exchange, grpc};
 
@@ -13,14 +14,16 @@ const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc
 /// A node holds no call for longer. The client gets the response with the pushback, and can wait itself.
 const MAX_PUSHBACK: Duration = Duration::from_secs(10);
 
-/// Whether the response to a call has a pushback that is negative, malformed or too long.
-pub(super) fn is_forbidden(response: &HeaderMap) -> bool {
-    response.contains_key(PUSHBACK) && pause(response).is_none()
-}
-
-/// The pause that the server asks for. It replaces the backoff, also before another target.
-pub(super) fn pushback(exchange: &Exchange, response: &HeaderMap) -> Option<Duration> {
-    exchange.call.and_then(|_| pause(response))
+/// What the response to a call says about a retry. A pushback that is negative, malformed or too long
+/// forbids one.
+pub(super) fn pushback(response: &HeaderMap) -> Pushback {
+    if !response.contains_key(PUSHBACK) {
+        return Pushback::None;
+    }
+    match number(response, &PUSHBACK).map(Duration::from_millis) {
+        Some(pause) if pause <= MAX_PUSHBACK => Pushback::Pause(pause),
+        _ => Pushback::Forbidden,
+    }
 }
 
 /// Counts an attempt that a server may have processed, and that another one follows. The others are
@@ -48,10 +51,6 @@ pub(super) fn state_attempts(exchange: &Exchange, fields: &mut HeaderMap) {
         let of_client = number(&exchange.parts.headers, &PREVIOUS_ATTEMPTS).unwrap_or(0);
         fields.insert(PREVIOUS_ATTEMPTS, of_client.saturating_add(own.into()).into());
     }
-}
-
-fn pause(response: &HeaderMap) -> Option<Duration> {
-    number(response, &PUSHBACK).map(Duration::from_millis).filter(|pause| *pause <= MAX_PUSHBACK)
 }
 
 fn number(fields: &HeaderMap, name: &HeaderName) -> Option<u64> {

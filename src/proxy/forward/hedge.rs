@@ -15,12 +15,14 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
 use tradewind_routing::balance::hedge::Hedging;
 use tradewind_routing::balance::sticky::Visit;
+use tradewind_routing::plan::Plan;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::detached::{AttemptResult, DetachedAttempt, EndedAttempt, is_good};
-use crate::forward::retry::Retries;
+use crate::forward::plan_loop;
 use crate::forward::selection::second_target;
+use crate::forward::sender::{GivenUp, Sender};
 use crate::routes::active::ActiveRule;
 use crate::transport::body::RequestBody;
 use crate::upstream::connection_auth;
@@ -69,46 +71,61 @@ fn may_end_sign_in(parts: &request::Parts) -> bool {
         || has("code") && has("state")
 }
 
-impl<'r> TargetAttempt<'r> {
-    /// Like `run`, but this may afterwards be the attempt of a copy, at another target.
-    pub(super) async fn run_hedged(
-        &mut self,
-        exchange: &Exchange,
-        retries: &mut Retries<'_>,
-        body: RequestBody,
-        waited: &mut Duration,
-    ) -> AttemptResult {
-        let rule = &self.route.payload;
-        let sends_data = !body.is_end_stream() || exchange.upgrade.is_tunnel();
-        let may_copy = exclusion(rule, &exchange.parts, sends_data, exchange.sticky).is_none()
-            && retries.tried().is_empty()
-            && exchange.preferred_target.is_none()
-            && exchange.client.known_bound_connections().is_none();
-        if !may_copy {
-            return self.run(exchange, retries, body, waited).await;
-        }
-        let (hedging, begun) = (Hedging(&rule.stats.selector), Instant::now());
-        let (result, took) = match hedging.delay(&self.target().cell) {
-            None => (self.run(exchange, retries, body, waited).await, begun.elapsed()),
-            Some(delay) => {
-                let ended = self.run_with_copy_after(delay, exchange, retries).await;
-                exchange.recorder.adopt_attempt(&ended.recorder, ended.attempt.index);
-                *waited += begun.elapsed();
-                *self = ended.attempt;
-                (ended.result, ended.took)
-            }
-        };
-        if result.as_ref().is_ok_and(is_good) && !self.is_from_parents_cache() {
-            hedging.earn(&self.target().cell, took);
-        }
-        result
-    }
+/// Whether a request under a rule with `retry.hedge` may get a copy.
+pub(super) fn applies(rule: &ActiveRule, exchange: &Exchange, body: &RequestBody) -> bool {
+    let sends_data = !body.is_end_stream() || exchange.upgrade.is_tunnel();
+    exclusion(rule, &exchange.parts, sends_data, exchange.sticky).is_none()
+        && exchange.preferred_target.is_none()
+        && exchange.client.known_bound_connections().is_none()
+}
 
+/// Makes the first attempt of a request, with a copy if it is late. After a failure the plan takes over.
+pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> AttemptResult {
+    let exchange = sender.exchange;
+    let hedging = Hedging(&sender.attempt.route.payload.stats.selector);
+    let begun = Instant::now();
+    let Some(delay) = hedging.delay(&sender.attempt.target().cell) else {
+        let first = plan.first(sender);
+        let result = plan_loop::follow(plan, sender, first).await;
+        if plan.tried().is_empty() {
+            earn(&sender.attempt, &result, begun.elapsed());
+        }
+        return result;
+    };
+
+    let ended = sender.attempt.run_with_copy_after(delay, exchange, plan).await;
+    earn(&ended.attempt, &ended.result, ended.took);
+    exchange.recorder.adopt_attempt(&ended.recorder, ended.attempt.index);
+    sender.waited += begun.elapsed();
+    sender.attempt = ended.attempt;
+
+    let failure = match ended.result {
+        Ok(response) => match sender.review(response, plan) {
+            Ok(response) => return Ok(response),
+            Err(failure) => failure,
+        },
+        Err(GivenUp { error, failure }) => {
+            sender.last_error = error;
+            failure
+        }
+    };
+    let next = plan.after_attempt(failure, sender.timing(), sender);
+    plan_loop::follow(plan, sender, next).await
+}
+
+/// Adds a good response of a target to the rule's times and to its budget for copies.
+fn earn(attempt: &TargetAttempt<'_>, result: &AttemptResult, took: Duration) {
+    if result.as_ref().is_ok_and(is_good) && !attempt.is_from_parents_cache() {
+        Hedging(&attempt.route.payload.stats.selector).earn(&attempt.target().cell, took);
+    }
+}
+
+impl<'r> TargetAttempt<'r> {
     async fn run_with_copy_after(
         &mut self,
         delay: Duration,
         exchange: &Exchange,
-        retries: &mut Retries<'_>,
+        plan: &mut Plan<'_>,
     ) -> EndedAttempt<'r> {
         let interim = exchange.interim.as_ref().map(|_| Rc::default());
         let own = Exchange { interim, parent: exchange.parent.clone(), ..exchange.for_attempt() };
@@ -118,12 +135,12 @@ impl<'r> TargetAttempt<'r> {
         }
         let rule = &self.route.payload;
         let mut late = LateRequest { exchange, rule, result: HedgeResult::Withheld };
-        let Some(copy) = self.start_copy(exchange, retries) else {
+        let Some(copy) = self.start_copy(exchange, plan) else {
             drop(late);
             return self.wait_alone(&mut first, exchange).await;
         };
         late.result = HedgeResult::Lost;
-        let ended = self.race(first, copy, exchange, retries).await;
+        let ended = self.race(first, copy, exchange, plan).await;
         if ended.attempt.index != self.index {
             late.result = HedgeResult::Won;
         }
@@ -147,18 +164,14 @@ impl<'r> TargetAttempt<'r> {
     }
 
     /// The copy, unless it is withheld. It asks no parent, where it would only join the late fetch.
-    fn start_copy(
-        &self,
-        exchange: &Exchange,
-        retries: &mut Retries<'_>,
-    ) -> Option<DetachedAttempt> {
-        if !retries.has_attempt() || exchange.recorder.is_limit_reached() {
+    fn start_copy(&self, exchange: &Exchange, plan: &mut Plan<'_>) -> Option<DetachedAttempt> {
+        if !plan.retries().has_any() || exchange.recorder.is_limit_reached() {
             return None;
         }
         let TargetAttempt { worker, route, progress, .. } = *self;
         let target = second_target(&route.payload, exchange, self.index)?;
         let advance = Hedging(&route.payload.stats.selector).spend()?;
-        retries.count_attempt();
+        plan.count_hedge(target);
         exchange.recorder.attempt(target);
         let mut copy = TargetAttempt::begin(worker, route, target, progress, worker.clock.now());
         Some(DetachedAttempt::start(&mut copy, exchange.for_attempt(), Some(advance)))
@@ -170,7 +183,7 @@ impl<'r> TargetAttempt<'r> {
         mut first: DetachedAttempt,
         mut copy: DetachedAttempt,
         exchange: &Exchange,
-        retries: &mut Retries<'_>,
+        plan: &Plan<'_>,
     ) -> EndedAttempt<'r> {
         let mut earlier = poll_fn(|cx| match copy.poll(self, cx) {
             Poll::Pending => first.poll(self, cx),
@@ -178,41 +191,40 @@ impl<'r> TargetAttempt<'r> {
         })
         .await;
         let mut other = if earlier.attempt.index == self.index { copy } else { first };
-        if self.is_won_by(&earlier, retries) {
+        if self.is_won_by(&earlier, plan) {
             other.lose(&earlier);
             return earlier;
         }
-        record_error(&mut earlier, exchange, retries);
+        record_error(&mut earlier, exchange);
         let mut later = poll_fn(|cx| other.poll(self, cx)).await;
-        if later.attempt.index == self.index || self.is_won_by(&later, retries) {
+        if later.attempt.index == self.index || self.is_won_by(&later, plan) {
             return later;
         }
-        record_error(&mut later, exchange, retries);
+        record_error(&mut later, exchange);
         earlier
     }
 
     /// A status 4xx is final for the first attempt, so that hedging never delays it. That of a copy may
     /// come from a target that refuses everything at once.
-    fn is_won_by(&self, ended: &EndedAttempt<'_>, retries: &Retries<'_>) -> bool {
+    fn is_won_by(&self, ended: &EndedAttempt<'_>, plan: &Plan<'_>) -> bool {
         let Ok(response) = &ended.result else { return false };
         let status = response.head.status();
         is_good(response)
             || ended.attempt.index == self.index
                 && status.is_client_error()
-                && !retries.names(status)
+                && !plan.retries().names(status, None)
     }
 }
 
-fn record_error(ended: &mut EndedAttempt<'_>, exchange: &Exchange, retries: &mut Retries<'_>) {
-    retries.failed_at(ended.attempt.index);
+fn record_error(ended: &mut EndedAttempt<'_>, exchange: &Exchange) {
     let result = match &ended.result {
         Ok(response) => {
             ended.attempt.respond(exchange, &response.head, response.at);
             Ok(response.head.status().as_u16())
         }
-        Err(failed) => {
-            ended.attempt.fail(failed.failure);
-            Err(failed.failure)
+        Err(GivenUp { error, failure }) => {
+            ended.attempt.fail_without_response(*error, failure);
+            Err(*error)
         }
     };
     if let Some(trace) = &exchange.trace {

@@ -1,28 +1,33 @@
 //! Sends a request to the targets of its rule: selection, attempts, retries and the response.
+//!
+//! Begin with `plan_loop`. It runs the request's `routing::plan::Plan`, which decides, with a `Sender`,
+//! which acts. `attempts` enters that loop for a client, and `for_node` for another node.
 
 pub(super) mod attempt;
 pub(super) mod attempts;
 mod by_parent;
-pub(super) mod by_relay;
+mod by_relay;
+mod connect;
 mod detached;
 mod distances;
-mod fallback;
+mod environment;
+mod failed_send;
 pub(super) mod for_node;
 mod grpc_retry;
 pub(super) mod hedge;
 mod hello;
 mod late_replica;
-mod next_attempt;
 pub(super) mod outgoing_head;
 pub(super) mod parent_choice;
 pub(super) mod parent_distances;
 mod path_watch;
-mod relay_health;
+mod plan_loop;
 pub(super) mod response;
-pub(super) mod retry;
+mod retry;
 mod returned_urls;
 pub(super) mod selection;
-pub(super) mod send;
+mod send;
+mod sender;
 mod take_in;
 pub(super) mod target_path;
 mod waiting;

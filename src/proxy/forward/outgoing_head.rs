@@ -3,12 +3,14 @@
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, MAX_FORWARDS, TE, TRAILER};
 use http::{Method, Request};
 use http_body::Body;
+use tokio::time::Instant;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::grpc_retry;
 use crate::forward::target_path::TargetPath;
 use crate::routes::active::RouteTargets;
+use crate::routes::relay_routes::settings_digest;
 use crate::transport::body::RequestBody;
 use crate::transport::headers::{Fields, Hop};
 use crate::transport::{headers, parent_headers, relay_headers};
@@ -91,6 +93,35 @@ impl TargetAttempt<'_> {
             }
         }
         out
+    }
+
+    /// The fields that tell a relay what to do, if the request goes to one.
+    fn relay_fields(
+        &self,
+        exchange: &Exchange,
+    ) -> Option<impl Iterator<Item = (http::HeaderName, HeaderValue)>> {
+        let (TargetPath::Relay(_) | TargetPath::Parent(_)) = &self.path else { return None };
+        let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
+        let mut deadline = millis(exchange.head_deadline(self.progress.moved())).to_string();
+        if let Some(until) = exchange.deadline {
+            deadline.push_str(&format!(" {}", millis(until)));
+        }
+
+        let settings = format!("{:x}", settings_digest(self.route, self.index));
+        let repeatable = if self.is_repeatable { "1" } else { "0" };
+        let tag = Some(exchange.replica_tag.0).filter(|tag| *tag > 0);
+        let affinity = [
+            tag.map(|tag| (relay_headers::REPLICA, tag.into())),
+            exchange.hash_key.map(|key| (relay_headers::KEY, key.into())),
+        ];
+        let fields = [
+            (relay_headers::TARGET, HeaderValue::from_bytes(self.target().text.as_bytes()).ok()?),
+            (relay_headers::RULE, HeaderValue::from_bytes(self.route.id.as_str().as_bytes()).ok()?),
+            (relay_headers::SETTINGS, HeaderValue::try_from(settings).ok()?),
+            (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
+            (relay_headers::REPEATABLE, HeaderValue::from_static(repeatable)),
+        ];
+        Some(fields.into_iter().chain(affinity.into_iter().flatten()))
     }
 
     /// The request for a target of HTTP/2.

@@ -6,9 +6,11 @@ use tradewind_model::moment::Moment;
 use tradewind_routing::balance::hash;
 use tradewind_routing::cache::parents::{NoParent, Placement, RegionChoice};
 use tradewind_routing::cache::settings::ParentChoice;
+use tradewind_routing::path_health::Subject;
 
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::parents::{Parent, Parents};
+use crate::upstream::path_changes::PathToTarget;
 
 /// The parents that may serve one target of a rule.
 pub(crate) struct TargetParents<'a> {
@@ -49,7 +51,9 @@ impl<'a> TargetParents<'a> {
                 learned.round_trips().over_regions().nearest(self.own_region, &self.regions)?
             }
         };
-        let parents = self.parents.for_key(region, key, subject(self.route, self.index), now);
+        let parents = self.parents.for_key(region, key, |parent| {
+            path_over(parent, self.route, self.index).is_avoided(now)
+        });
         if parents.is_empty() { Err(NoParent::Unavailable) } else { Ok(parents) }
     }
 
@@ -73,9 +77,19 @@ impl<'a> TargetParents<'a> {
     }
 }
 
-/// A hash of a rule and one of its targets, under which the refusals of parents are remembered.
-pub(super) fn subject(route: &ActiveRoute, index: usize) -> u64 {
-    hash::identity(route.id.as_str().as_bytes()) ^ route.payload.upstreams[index].known.identity
+/// The path of a rule's fetches over a parent. The parent chooses among the replicas of a name, so the
+/// first replica keeps what is known for all of them.
+pub(super) fn path_over<'a>(
+    parent: &'a Parent,
+    route: &'a ActiveRoute,
+    index: usize,
+) -> PathToTarget<'a> {
+    let upstreams = &route.payload.upstreams;
+    PathToTarget {
+        target: &upstreams[upstreams.replicas_of(index).start].known.endpoint,
+        via: Some(&parent.relay),
+        subject: Subject::Rule(hash::identity(route.id.as_str().as_bytes())),
+    }
 }
 
 fn target_region(route: &ActiveRoute, index: usize) -> &str {

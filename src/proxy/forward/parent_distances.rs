@@ -17,7 +17,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_routing::cache::parents::Legs;
 
 use crate::exchange::worker::Worker;
-use crate::forward::parent_choice::subject;
+use crate::forward::parent_choice::path_over;
 use crate::routes::active::{ActiveRoute, TargetState};
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::{parent_headers, relay_headers};
@@ -37,7 +37,9 @@ pub(super) fn measure(
     let mut measurements = JoinSet::new();
     for region in regions {
         // All nodes ask the same parent.
-        let asked = parents.for_key(&region, target.identity, subject(route, index), now);
+        let asked = parents.for_key(&region, target.identity, |parent| {
+            path_over(parent, route, index).is_avoided(now)
+        });
         let (worker, rule, target) = (worker.clone(), route.id.clone(), target.clone());
         measurements.spawn_local(async move {
             let Some(parent) = asked.first() else { return (region, None) };

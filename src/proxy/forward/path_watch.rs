@@ -1,41 +1,167 @@
-//! Tells from the end of a request whether the path to its target may be at fault.
+//! Learns from the end of a send whether its path reaches the target, if the target has several paths.
+//!
+//! A failed direct path of `via: fallback` is tested with empty connections, so no request waits for that.
 
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{sleep, timeout};
+use tradewind_model::moment::Moment;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::path_health::{Evidence, Subject};
+use tradewind_routing::plan::{Cause, Connection, Plan, SendFailure};
 
+use crate::exchange::worker::Worker;
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::sender::{SendResult, Sender};
+use crate::routes::active::{TargetState, Upstreams};
 use crate::transport::failure::Failure;
+use crate::upstream::path_changes::PathToTarget;
+use crate::upstream::pool::Pool;
+use crate::upstream::relays::Relay;
 
 /// A request that is given up after this time may have waited for a connection that never came.
 const MIN_WAIT: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+/// Enough for one lost packet.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Calls its function if the path has failed, or if the request is given up. Clients that are less patient
-/// than `timeouts.connect` would otherwise never get another path.
-pub(super) struct PathWatch<F: Fn()> {
-    avoid_path: F,
-    begun: Instant,
-    has_failed: Option<bool>,
+/// Watches one send. If the client leaves, the path is suspected: clients that are less patient than
+/// `timeouts.connect` would otherwise never get another one.
+pub(super) struct PathWatch<'a> {
+    worker: &'a Worker,
+    upstreams: &'a Upstreams,
+    target: usize,
+    /// `None` for the direct path.
+    relay: Option<&'a Relay>,
+    /// `None` once the send has ended.
+    begun: Option<Moment>,
 }
 
-impl<F: Fn()> PathWatch<F> {
-    pub(super) fn begin(avoid_path: F) -> PathWatch<F> {
-        PathWatch { avoid_path, begun: Instant::now(), has_failed: None }
-    }
-
-    pub(super) fn end(mut self, has_failed: bool) {
-        self.has_failed = Some(has_failed);
+impl Sender<'_> {
+    /// Sends the request directly to a target with `via: fallback`.
+    pub(super) async fn send_beside_fallback(
+        &mut self,
+        connection: Connection,
+        plan: &Plan<'_>,
+    ) -> SendResult {
+        let watch = PathWatch::begin(&self.attempt, None);
+        let result = self.transmit(connection, plan).await;
+        watch.end(&result);
+        result
     }
 }
 
-impl<F: Fn()> Drop for PathWatch<F> {
+impl<'a> PathWatch<'a> {
+    pub(super) fn begin(attempt: &TargetAttempt<'a>, relay: Option<&'a Relay>) -> PathWatch<'a> {
+        let TargetAttempt { worker, route, index: target, .. } = *attempt;
+        let now = worker.clock.now();
+        if let Some(relay) = relay {
+            attempt.target().endpoint.learned.paths.begin_request(relay.path, now);
+        }
+        PathWatch { worker, upstreams: &route.payload.upstreams, target, relay, begun: Some(now) }
+    }
+
+    pub(super) fn end(mut self, result: &SendResult) {
+        self.begun = None;
+        match (self.relay, result) {
+            (Some(_), Ok(response)) => {
+                let path = self.path();
+                path.reached(response.at);
+                path.target.learned.paths.set_blockage(None);
+            }
+            (Some(relay), Err(failure)) => self.relay_failed(relay, failure.cause),
+            (None, Ok(_)) => {}
+            (None, Err(failure)) => self.direct_path_failed(failure),
+        }
+    }
+
+    fn relay_failed(&self, relay: &Relay, cause: Cause) {
+        let now = self.worker.clock.now();
+        if cause == Cause::CheckFails
+            && let Some(check) = &self.upstreams[self.target].check
+        {
+            return check.refused_by(relay, now);
+        }
+        // The transit relay of a detour chooses the relay.
+        if relay.is_detour() {
+            return;
+        }
+
+        let (evidence, detail) = match cause {
+            Cause::ConnectRefused => (Evidence::NoConnection, Failure::ConnectRefused.detail()),
+            Cause::ConnectTimeout => (Evidence::NoConnection, Failure::ConnectTimeout.detail()),
+            Cause::NameUnknown => (Evidence::NoConnection, Failure::NameUnknown.detail()),
+            Cause::ResponseTimeout => (Evidence::NoAnswer, "two requests in a row got no answer"),
+            _ => return,
+        };
+        self.path().failed(evidence, now);
+
+        // The only relay of a region keeps its requests.
+        let region = relay.endpoint.address.via.as_deref().unwrap_or_default();
+        if self.worker.relaying.relays.load().count(region) > 1 {
+            self.path().log_failure(evidence, detail, now);
+        }
+    }
+
+    fn direct_path_failed(&self, failure: &SendFailure) {
+        if failure.cause == Cause::ConnectTimeout {
+            // The send has raced with the other replicas, and none of them has connected either.
+            for replica in self.upstreams.replicas_of(self.target) {
+                self.take_fallback(replica);
+            }
+        } else if failure.is_unreached()
+            || matches!(failure.cause, Cause::LostRace(_) | Cause::ResponseTimeout)
+        {
+            self.take_fallback(self.target);
+        }
+    }
+
+    /// Sends the requests for a target through relays, until it accepts a connection of this node.
+    fn take_fallback(&self, target: usize) {
+        let Worker { pool, clock, .. } = self.worker;
+        let known = &self.upstreams[target].known;
+        if known.endpoint.fallback.is_some()
+            && known.endpoint.learned.paths.suspect_direct(clock.now())
+        {
+            tokio::task::spawn_local(probe_direct_path(
+                Arc::downgrade(known),
+                pool.clone(),
+                *clock,
+            ));
+        }
+    }
+
+    fn path(&self) -> PathToTarget<'a> {
+        let target = &self.upstreams[self.target].known.endpoint;
+        PathToTarget { target, via: self.relay, subject: Subject::Target }
+    }
+}
+
+impl Drop for PathWatch<'_> {
     fn drop(&mut self) {
-        if self.has_failed.unwrap_or_else(|| self.begun.elapsed() >= MIN_WAIT) {
-            (self.avoid_path)();
+        let Some(begun) = self.begun else { return };
+        if self.worker.clock.now().since(begun) < MIN_WAIT {
+            return;
+        }
+        match self.relay {
+            Some(relay) => self.relay_failed(relay, Cause::ResponseTimeout),
+            None => self.take_fallback(self.target),
         }
     }
 }
 
-/// Whether another node might not have this failure.
-pub(super) fn is_unreached(failure: Failure) -> bool {
-    matches!(failure, Failure::ConnectRefused | Failure::ConnectTimeout | Failure::NameUnknown)
+async fn probe_direct_path(target: Weak<TargetState>, pool: Rc<Pool>, clock: Clock) {
+    while let Some(target) = target.upgrade() {
+        let path = PathToTarget { target: &target.endpoint, via: None, subject: Subject::Target };
+        let probed = timeout(PROBE_TIMEOUT, pool.reach(&target.endpoint)).await;
+        match probed.unwrap_or(Err(Failure::ConnectTimeout)) {
+            Ok(_) => return path.reached(clock.now()),
+            Err(error) => path.log_failure(Evidence::NoConnection, error.detail(), clock.now()),
+        }
+
+        drop(target);
+        sleep(PROBE_INTERVAL).await;
+    }
 }

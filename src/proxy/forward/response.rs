@@ -25,7 +25,7 @@ use crate::upstream::pool::Lease;
 
 /// Turns the response of a target into the one for the client. The recorder goes with its body.
 pub(crate) fn for_client(
-    mut attempt: TargetAttempt<'_>,
+    attempt: &mut TargetAttempt<'_>,
     response: TargetResponse,
     exchange: &Exchange,
 ) -> Result<Response<ProxyBody>, Failure> {
@@ -34,7 +34,7 @@ pub(crate) fn for_client(
         return switch_protocols(attempt, head, lease, at, exchange);
     }
     let Some(framing) = headers::framing(head.status(), head.headers(), *head.body()) else {
-        attempt.fail(Failure::BadResponse);
+        attempt.reject_response();
         return Err(Failure::BadResponse);
     };
     attempt.respond(exchange, &head, at);
@@ -44,15 +44,17 @@ pub(crate) fn for_client(
         // 9110, section 7.8), so this is no failure of its own.
         return Err(Failure::BadResponse);
     }
+
     // The hop to the client has its own version (RFC 9112, section 2.3).
     parts.version = Version::HTTP_11;
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, framing);
     if let TargetPath::Relayed = attempt.path {
         // The other node knows what its client has asked for, and what the rule changes.
-        let body = streamed(&mut attempt, named, lease, None, exchange);
+        let body = streamed(attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
     }
+
     grpc_retry::state_attempts(exchange, &mut parts.headers);
     // The cache stores what the target has sent, and calls `adapt` for each client.
     if !exchange.is_fetch {
@@ -68,11 +70,12 @@ pub(crate) fn for_client(
             return Ok(Response::from_parts(parts, page));
         }
     }
+
     let ahead = attempt.route.payload.policy.buffering.response.map(|bytes| {
         let buffers = attempt.worker.shedding.buffers.clone();
         Ahead { bytes, buffers }
     });
-    let body = streamed(&mut attempt, named, lease, ahead, exchange);
+    let body = streamed(attempt, named, lease, ahead, exchange);
     Ok(Response::from_parts(parts, body))
 }
 
@@ -119,7 +122,7 @@ fn timeouts(attempt: &TargetAttempt<'_>, exchange: &Exchange) -> BodyTimeouts {
 /// The target speaks another protocol from here on, which is valid only where the client asked for
 /// it.
 fn switch_protocols(
-    mut attempt: TargetAttempt<'_>,
+    attempt: &mut TargetAttempt<'_>,
     head: Response<HeaderPresence>,
     mut lease: Lease,
     at: Moment,
@@ -131,9 +134,10 @@ fn switch_protocols(
     // the tunnel: after this call such a connection cannot become a stream.
     lease.send_in_background();
     let (Some(chosen), Some(target)) = (agreed, lease.into_stream()) else {
-        attempt.fail(Failure::BadResponse);
+        attempt.reject_response();
         return Err(Failure::BadResponse);
     };
+
     let is_relayed = matches!(attempt.path, TargetPath::Relayed);
     let carried = match attempt.route.payload.policy.carried() {
         // The other node has terminated it.
@@ -150,11 +154,12 @@ fn switch_protocols(
         // How a tunnel ends says nothing about its target.
         attempt.finish(RequestOutcome::Good, at);
     }
+
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, Framing::NONE);
     let open = attempt.open_body(exchange);
     let mut tunnel =
-        Tunnel::new(target, timeouts(&attempt, exchange), open, exchange.recorder.clone());
+        Tunnel::new(target, timeouts(attempt, exchange), open, exchange.recorder.clone());
     tunnel.carried = carried;
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;

@@ -50,6 +50,7 @@ impl TargetAttempt<'_> {
         let mut is_relay_silent = false;
         let interval = if has_pings { PING_CHECK_INTERVAL } else { CHECK_INTERVAL };
         let mut check_at = deadlines.begun + interval;
+
         poll_fn(|cx| {
             let polled = lease.poll_head_with_hints(cx, &|hints| pass_hints(exchange, hints));
             if has_pings {
@@ -64,6 +65,7 @@ impl TargetAttempt<'_> {
             if !is_relay_silent {
                 self.expect_response(lease.is_http2(), cx);
             }
+
             loop {
                 let end = deadlines.next().min(check_at);
                 ready!(timer.poll(end, cx));
@@ -94,16 +96,6 @@ impl TargetAttempt<'_> {
         }
     }
 
-    /// The failure of an attempt whose time is over. `by_relay` takes a timeout of the connection for
-    /// the relay's.
-    pub(super) fn timeout_failure(&mut self, lease: &Lease) -> Failure {
-        if matches!(self.path, TargetPath::Relay(_)) && lease.is_stuck() {
-            self.wait_for_node();
-            return Failure::ConnectTimeout;
-        }
-        Failure::ResponseTimeout
-    }
-
     /// Stops the target's time while the relay is silent, and returns whether it is.
     fn discount_silence(&mut self, lease: &mut Lease, was_silent: bool) -> bool {
         let is_silent = lease.http2().is_some_and(|stream| stream.misses_ping());
@@ -125,15 +117,15 @@ impl Deadlines<'_> {
     fn next(&self) -> Instant {
         let Deadlines { per_try, idle, exchange, begun, progress } = *self;
         let moved = begun.max(progress.moved());
-        let next = if progress.is_complete() {
-            (moved + per_try).min(exchange.begun().max(progress.moved()) + exchange.head_timeout)
+        if progress.is_complete() {
+            exchange.head_deadline(progress.moved()).min(moved + per_try)
         } else if progress.waits_for_client() {
             // The body has a deadline of its own for a client that stops.
-            Instant::now() + per_try
+            let next_look = Instant::now() + per_try;
+            exchange.deadline.map_or(next_look, |total| total.min(next_look))
         } else {
-            moved + per_try.min(exchange.head_timeout).min(idle)
-        };
-        exchange.deadline.map_or(next, |until| until.min(next))
+            exchange.head_deadline(moved).min(moved + per_try.min(idle))
+        }
     }
 }
 

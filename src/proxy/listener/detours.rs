@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tradewind_model::lock::Locked;
+use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
 use crate::downstream::drain::Phase;
 use crate::exchange::worker::Worker;
@@ -113,8 +114,9 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
         return None;
     }
     let turn = BuildHasherDefault::<DefaultHasher>::default().hash_one(&node.name);
-    let relays = worker.relaying.relays.load().in_order(region, turn as usize);
-    for relay in relays.iter().filter(|relay| !relay.is_detour()) {
+    let table = worker.relaying.relays.load_full();
+    let relays = table.in_order(region, turn as usize);
+    for relay in relays.iter().filter(|relay| !relay.is_detour()).take(MAX_FAILED_RELAYS) {
         // It is probed often from now on, so that a frozen relay gives way to the next one.
         relay.note_tunnel();
         if !relay.is_reachable() {

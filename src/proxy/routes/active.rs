@@ -8,7 +8,6 @@
 use std::mem::offset_of;
 use std::net::IpAddr;
 use std::ops::{Deref, Range};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
@@ -454,8 +453,12 @@ impl Upstream {
     /// Whether it has `via: fallback`, and this node does not reach it directly.
     #[inline]
     pub fn takes_fallback(&self) -> bool {
-        let Some(fallback) = &self.known.endpoint.fallback else { return false };
-        fallback.is_taken.load(Relaxed) || self.check.as_ref().is_some_and(|it| it.is_down_here())
+        let endpoint = &self.known.endpoint;
+        if endpoint.fallback.is_none() {
+            return false;
+        }
+        endpoint.learned.paths.avoids_direct()
+            || self.check.as_ref().is_some_and(|it| it.is_down_here())
     }
 
     /// What is wrong with it. Its last error is forgotten once it no longer `fails`.

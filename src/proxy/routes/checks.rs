@@ -5,6 +5,7 @@
 //!
 //! A target that only another region reaches is not probed: its check follows that region's relays.
 
+mod at_relays;
 mod downtime;
 mod host;
 mod registry;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI32};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -26,11 +27,11 @@ use tradewind_model::rule::extensions::CheckOptions;
 use tradewind_routing::balance::TargetCell;
 use tradewind_routing::readiness::Usability;
 
+use self::at_relays::RelayConsensus;
 use self::downtime::Downtime;
 pub(crate) use self::host::HostCheck;
 pub(crate) use self::registry::{Checks, Settings, settings};
 use crate::routes::probe_failure::ProbeFailure;
-use crate::routes::relay_verdicts::RelayVerdicts;
 use crate::upstream::endpoint::Endpoint;
 
 /// A health check of one target, and its results.
@@ -49,7 +50,9 @@ pub(crate) struct Check {
     results: Results,
     downtime: Mutex<Option<Downtime>>,
     /// What relays say, if the target is in another region.
-    relay_verdicts: Mutex<RelayVerdicts>,
+    at_relays: Mutex<RelayConsensus>,
+    /// Tells it from other checks in the `PathHealth` of its target.
+    number: u64,
     /// Notified of the first result.
     first_result: Notify,
 }
@@ -121,7 +124,7 @@ impl Check {
         let passes = if self.endpoint.address.is_reached_from(region) {
             self.results.streak.load(Acquire) != 0 && !self.is_down()
         } else {
-            self.relay_verdicts().passes_anywhere(now)
+            self.at_relays.locked().passes_anywhere(now)
         };
         if passes { Usability::Usable } else { Usability::Unknown }
     }
@@ -140,39 +143,6 @@ impl Check {
     fn passed(&self, had_failed: bool, now: Moment) {
         if let Some(cell) = &*self.cell.load() {
             cell.passed_check(had_failed, now);
-        }
-    }
-
-    /// What relays say about this check.
-    pub(crate) fn relay_verdicts(&self) -> MutexGuard<'_, RelayVerdicts> {
-        self.relay_verdicts.locked()
-    }
-
-    /// Updates what relays say, and applies the result at once: they have waited for `THRESHOLD`.
-    pub(crate) fn follow_relays(&self, now: Moment, update: impl FnOnce(&mut RelayVerdicts)) {
-        let mut verdicts = self.relay_verdicts();
-        update(&mut verdicts);
-        let down = verdicts.is_down(now);
-        if self.endpoint.fallback.is_some() {
-            // This node has results of its own.
-            return self
-                .results
-                .passes_at_relay
-                .store(!down && verdicts.passes_anywhere(now), Relaxed);
-        }
-        let changed = self.results.down.swap(down, Relaxed) != down;
-        self.results.unchecked.store(false, Relaxed);
-        let is_first = self.results.streak.swap(if down { -1 } else { 1 }, Release) == 0;
-        drop(verdicts);
-        if is_first {
-            self.first_result.notify_waiters();
-        }
-        let (url, check) = (&self.endpoint.address, &self.health.probe);
-        if changed && down {
-            tracing::warn!(%url, %check, "the target fails its health check at its relays");
-        } else if changed {
-            self.passed(true, now);
-            tracing::info!(%url, %check, "relays no longer report that the target is down");
         }
     }
 

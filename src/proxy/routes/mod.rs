@@ -16,7 +16,6 @@ pub mod protection;
 pub mod readiness;
 pub(crate) mod readiness_state;
 pub mod relay_routes;
-pub(crate) mod relay_verdicts;
 mod report_poller;
 pub(crate) mod service_watch;
 pub mod sites;

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -22,13 +23,12 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::Check;
 use crate::routes::health_report::{HealthReport, MAX_REPORT_BYTES};
-use crate::routes::relay_verdicts::RelayAddress;
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::relay_headers;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http2;
 use crate::upstream::pool::{Lease, Pool};
-use crate::upstream::relays::Relaying;
+use crate::upstream::relays::{Relay, Relaying};
 
 /// Reports are polled twice per interval of the most frequent check, within these limits. The lower one
 /// bounds the load on relays, and the upper one how late a node learns that a target is down.
@@ -57,7 +57,7 @@ struct Region {
     /// Notified of each new check.
     added: Notify,
     /// Relays that have no health reports, and when to ask them again.
-    unsupported: RefCell<BTreeMap<RelayAddress, Moment>>,
+    unsupported: RefCell<BTreeMap<SocketAddr, Moment>>,
 }
 
 /// How a relay has responded to a poll.
@@ -109,14 +109,14 @@ impl Region {
     }
 
     /// The reports of all relays that respond in time.
-    async fn poll_relays(&self) -> Vec<(RelayAddress, HealthReport)> {
+    async fn poll_relays(&self) -> Vec<(Arc<Relay>, HealthReport)> {
         let now = self.clock.now();
         self.unsupported.borrow_mut().retain(|_, until| now < *until);
         let mut polls = JoinSet::new();
         for relay in self.relaying.relays.load().of_region(&self.name) {
             let (endpoint, pool, clock) = (relay.endpoint.clone(), self.pool.clone(), self.clock);
             let is_used = relay.is_reachable() && (!relay.is_detour() || relay.is_taken());
-            if is_used && !self.unsupported.borrow().contains_key(&endpoint.address) {
+            if is_used && !self.unsupported.borrow().contains_key(&relay.address) {
                 let relay = relay.clone();
                 polls.spawn_local(async move {
                     let polled = poll_relay(&endpoint, &pool, clock).await;
@@ -124,7 +124,7 @@ impl Region {
                         // Its probes then find out soon, and look for a detour.
                         relay.note_request();
                     }
-                    Some((endpoint.address, polled?))
+                    Some((relay, polled?))
                 });
             }
         }
@@ -133,7 +133,7 @@ impl Region {
             match polled {
                 Polled::Report(report) => reports.push((relay, report)),
                 Polled::Unsupported => {
-                    self.unsupported.borrow_mut().insert(relay, now + UNSUPPORTED_PAUSE);
+                    self.unsupported.borrow_mut().insert(relay.address, now + UNSUPPORTED_PAUSE);
                 }
             }
         }
@@ -141,7 +141,7 @@ impl Region {
     }
 
     /// Applies a round of reports. Returns the shortest interval of the checks, if any are left.
-    fn apply(&self, reports: &[(RelayAddress, HealthReport)]) -> Option<Duration> {
+    fn apply(&self, reports: &[(Arc<Relay>, HealthReport)]) -> Option<Duration> {
         let now = self.clock.now();
         let unsupported = self.reachable_without_reports();
         let mut checks = self.checks.borrow_mut();
@@ -149,22 +149,19 @@ impl Region {
         let intervals = checks.iter().filter_map(Weak::upgrade).map(|check| {
             let hosts = check.hosts();
             let fails = |report: &HealthReport| hosts.iter().any(|host| report.fails(host.id));
-            let reported = reports.iter().map(|(relay, report)| (relay, fails(report)));
-            check.follow_relays(now, |verdicts| {
-                verdicts.reported(reported, now);
-                unsupported.iter().for_each(|relay| verdicts.unreported_by(relay, now));
-            });
+            let reported: Vec<_> =
+                reports.iter().map(|(relay, report)| (&**relay, fails(report))).collect();
+            check.apply_reports(&reported, &unsupported, now);
             check.health.interval
         });
         intervals.min()
     }
 
     /// The reachable relays whose release has no health reports.
-    fn reachable_without_reports(&self) -> Vec<RelayAddress> {
+    fn reachable_without_reports(&self) -> Vec<Arc<Relay>> {
         let (relays, unsupported) = (self.relaying.relays.load(), self.unsupported.borrow());
         let reachable = relays.of_region(&self.name).iter().filter(|relay| relay.is_reachable());
-        let addresses = reachable.map(|relay| &relay.endpoint.address);
-        addresses.filter(|address| unsupported.contains_key(*address)).cloned().collect()
+        reachable.filter(|relay| unsupported.contains_key(&relay.address)).cloned().collect()
     }
 }
 

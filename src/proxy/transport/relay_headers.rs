@@ -69,20 +69,6 @@ impl RelayFailure {
 /// How much later than this node a relay may receive a change without failed requests.
 pub(crate) const PROPAGATION_TIME: Duration = Duration::from_secs(3);
 
-/// Whether this failure lies between this node and the relay. A relay reports the failures of its
-/// target in a header, so a failure of the connection is always the relay's.
-pub(crate) fn is_of_relay(failure: Failure) -> bool {
-    matches!(
-        failure,
-        Failure::ConnectRefused
-            | Failure::ConnectTimeout
-            | Failure::TlsFailed
-            | Failure::TlsCertificate
-            | Failure::ConnectionEnded
-            | Failure::Refused
-    )
-}
-
 /// The value of a field that is a decimal number.
 pub(crate) fn number<T: FromStr>(headers: &HeaderMap, name: &HeaderName) -> Option<T> {
     headers.get(name)?.to_str().ok()?.parse().ok()

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustls::pki_types::DnsName;
@@ -12,13 +12,12 @@ use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{NAME_OF_HOST, Scheme, TargetAddress};
 
 use crate::transport::failure::Failure;
-use crate::upstream::failed_relays::FailedRelays;
 use crate::upstream::idle_limit::IdleLimit;
 use crate::upstream::names::Replica;
 use crate::upstream::path::PathState;
-use crate::upstream::relay_outcome::RelayOutcome;
 use crate::upstream::round_trips::RoundTrips;
 use crate::upstream::seen_certificates::SeenCertificates;
+use crate::upstream::target_paths::TargetPaths;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
@@ -38,8 +37,8 @@ pub struct Endpoint {
     pub(super) is_named_by_host: bool,
     /// None if the CAs of the node apply.
     pub(crate) trust: Option<TargetTrust>,
-    /// Present if the target has `via: fallback`. Connections do not depend on it.
-    pub(crate) fallback: Option<Arc<Fallback>>,
+    /// The region of its relays, if the target has `via: fallback`. Connections do not depend on it.
+    pub(crate) fallback: Option<Arc<str>>,
     /// Whether it is a node that passes requests on to targets of its region.
     pub(crate) is_relay: bool,
     /// Whether connections begin with a PROXY header. Only for health checks, which share none.
@@ -50,15 +49,6 @@ pub struct Endpoint {
     pub learned: Arc<Learned>,
 }
 
-/// The second path to a target that is usually reached directly.
-#[derive(Debug, Default)]
-pub(crate) struct Fallback {
-    /// Of the relays.
-    pub(crate) region: Arc<str>,
-    /// Whether the direct path has failed, so that requests take this one.
-    pub(crate) is_taken: AtomicBool,
-}
-
 /// What was learned of a target from its connections; shared by all traffic threads.
 #[derive(Debug, Default)]
 pub struct Learned {
@@ -67,8 +57,7 @@ pub struct Learned {
     /// The hash of the id of the rule to which the target's idle connections are attributed: the
     /// last one that was activated with it.
     pub(crate) rule: AtomicU64,
-    pub relay_outcome: RelayOutcome,
-    pub(crate) failed_relays: FailedRelays,
+    pub paths: TargetPaths,
     pub(crate) behind_relay: BehindRelay,
     /// Present if the endpoint is a parent of the cache.
     pub(super) certificates: Option<Arc<SeenCertificates>>,
@@ -208,13 +197,13 @@ impl Endpoint {
 
     pub(crate) fn key(&self) -> TargetKey {
         let Endpoint { address, server_name, http1_only, trust, .. } = self;
-        let fallback = self.fallback.as_ref().map(|fallback| fallback.region.clone());
+        let fallback = self.fallback.clone();
         (address.clone(), server_name.clone(), *http1_only, trust.clone(), fallback, self.ip())
     }
 
     /// The region whose relays forward the requests of other nodes to this target.
     pub(crate) fn relay_region(&self) -> Option<&Arc<str>> {
-        self.address.via.as_ref().or(self.fallback.as_ref().map(|fallback| &fallback.region))
+        self.address.via.as_ref().or(self.fallback.as_ref())
     }
 
     /// The address of its replica.

@@ -1,21 +1,20 @@
 //! The parents of the cache, as traffic threads see them: relays that answer the misses of other nodes.
 //!
 //! The control side (`node/traffic/parents.rs`) publishes the table and sets the state of each parent.
-//! Traffic threads only note their requests, failures and refusals.
+//! Traffic threads only note their requests and failures.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use tokio::sync::Notify;
 use tradewind_model::ids::NodeId;
-use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_routing::balance::hash;
 use tradewind_routing::cache::parents;
+use tradewind_routing::path_health::Path;
 
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;
@@ -43,8 +42,6 @@ pub struct Parent {
     wake: Arc<Notify>,
     /// Whether the control side has replaced it, so that it gets no more requests.
     is_retired: AtomicBool,
-    /// Until when it is not asked for a target of a rule, by the hash of both.
-    refusals: Mutex<BTreeMap<u64, Moment>>,
 }
 
 impl Parents {
@@ -66,17 +63,20 @@ impl Parents {
         self.0.keys().map(String::as_str)
     }
 
+    /// The parent with this path, if it may get requests.
+    pub(crate) fn in_service(&self, path: Path) -> Option<&Arc<Parent>> {
+        self.0.values().flatten().find(|parent| parent.relay.path == path && parent.is_in_service())
+    }
+
     /// The parents of a region that get the misses of a key, in the order in which they are tried.
-    /// `subject` is the hash of the rule and the target.
     pub(crate) fn for_key(
         &self,
         region: &str,
         key: u64,
-        subject: u64,
-        now: Moment,
+        is_avoided: impl Fn(&Parent) -> bool,
     ) -> Vec<Arc<Parent>> {
         let all = self.0.get(region).into_iter().flatten();
-        let usable = all.filter(|parent| parent.is_in_service() && !parent.refuses(subject, now));
+        let usable = all.filter(|parent| parent.is_in_service() && !is_avoided(parent));
         parents::rank(usable, |parent| parent.identity, key).into_iter().cloned().collect()
     }
 }
@@ -86,9 +86,12 @@ impl Parent {
     pub fn new(node: NodeId, region: String, address: SocketAddr, wake: Arc<Notify>) -> Parent {
         let certificates = Arc::<SeenCertificates>::default();
         let endpoint = Endpoint::of_parent(address, &region, certificates.clone());
+        let identity = hash::identity(node.as_str().as_bytes());
+        let mut relay = Relay::new(node.as_str().into(), endpoint, address);
+        relay.path = Path::Parent(identity);
         Parent {
-            relay: Arc::new(Relay::new(node.as_str().into(), endpoint, address)),
-            identity: hash::identity(node.as_str().as_bytes()),
+            relay: Arc::new(relay),
+            identity,
             node,
             region,
             certificates,
@@ -96,7 +99,6 @@ impl Parent {
             is_suspected: AtomicBool::new(false),
             wake,
             is_retired: AtomicBool::new(false),
-            refusals: Mutex::default(),
         }
     }
 
@@ -131,26 +133,4 @@ impl Parent {
     pub fn take_suspected(&self) -> bool {
         self.is_suspected.swap(false, Relaxed)
     }
-
-    /// It does not serve this target of this rule, or cannot reach it. It is not asked for a while.
-    pub(crate) fn note_refusal(&self, subject: u64, now: Moment) {
-        let mut refusals = self.refusals();
-        refusals.retain(|_, until| now < *until);
-        if refusals.len() < MAX_REFUSALS {
-            refusals.insert(subject, now + REFUSAL_LIFETIME);
-        }
-    }
-
-    fn refuses(&self, subject: u64, now: Moment) -> bool {
-        self.refusals().get(&subject).is_some_and(|until| now < *until)
-    }
-
-    fn refusals(&self) -> MutexGuard<'_, BTreeMap<u64, Moment>> {
-        self.refusals.locked()
-    }
 }
-
-/// How long a parent is not asked for a target that it has refused. Asking costs a round trip.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(30);
-/// Refusals that are remembered of one parent.
-const MAX_REFUSALS: usize = 256;

@@ -1,11 +1,12 @@
 //! Relays: nodes of other regions, which pass requests on to targets that only their region reaches.
 //!
-//! Which requests use one is decided in `forward/by_relay.rs`. The state of a relay is decided in
+//! Which requests use one is decided in `routing::plan`. The state of a relay is decided in
 //! `engine::relays::health`: traffic threads only read it, and note their requests and failures.
 //! Invariant: a relay shows the certificate of a node of its region, so that no other program gets
 //! requests.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
@@ -20,6 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::net::tcp;
+use tradewind_routing::path_health::Path;
 
 use crate::applied_purges::PurgeProgress;
 use crate::client_purges::PurgeQueue;
@@ -77,6 +79,8 @@ pub struct Relay {
     pub address: SocketAddr,
     /// Present if it is a detour.
     pub through: Option<Middle>,
+    /// Identifies it to plans, and in the `PathHealth` of targets.
+    pub(crate) path: Path,
     /// Whether it is a detour that requests try first.
     is_taken: AtomicBool,
     /// A random number, from which each thread derives its own order of relays.
@@ -215,7 +219,8 @@ impl Relays {
         let detour = before.of_region(region).iter().find(same).cloned().unwrap_or_else(|| {
             let endpoint = Endpoint::of_detour(through.address, &through.region, region);
             let relay = Relay::new(node.into(), endpoint, through.address);
-            Arc::new(Relay { through: Some(through), ..relay })
+            let path = Path::Detour(through.address, through.generation);
+            Arc::new(Relay { path, through: Some(through), ..relay })
         });
         let of_region = self.0.entry(region.into()).or_default();
         of_region.push(detour);
@@ -241,15 +246,14 @@ impl Relays {
     /// order that depends on `turn` (rendezvous hashing). So threads spread over the relays, and each
     /// stays with its relay and its connections while other relays come and go.
     /// The detour that is taken comes first, and the others follow the reachable relays.
-    pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<Arc<Relay>> {
+    pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<&Relay> {
         let (direct, detours) = self.of_region(region).split_at(self.count(region));
-        let mut ordered = direct.to_vec();
+        let mut ordered: Vec<&Relay> = direct.iter().map(Arc::as_ref).collect();
         let weight = |relay: &Relay| (relay.seed ^ turn as u64).wrapping_mul(HASH_MULTIPLIER);
         // Cached, because another thread may change a state during the sort.
         ordered.sort_by_cached_key(|relay| (relay.state(), weight(relay)));
-        ordered.truncate(TRIED_MAX);
         if !detours.is_empty() {
-            ordered.extend_from_slice(detours);
+            ordered.extend(detours.iter().map(Arc::as_ref));
             ordered.sort_by_cached_key(|relay| (!relay.is_reachable(), !relay.is_taken()));
         }
         ordered
@@ -264,6 +268,7 @@ impl Relay {
             endpoint,
             address,
             through: None,
+            path: Path::Relay(address),
             is_taken: AtomicBool::new(false),
             seed: rand::random(),
             state: AtomicU8::new(RelayState::Unprobed as u8),
@@ -350,15 +355,22 @@ impl Relay {
     }
 }
 
+impl fmt::Display for Relay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.path, &self.through) {
+            (Path::Parent(_), _) => write!(f, "parent {}", self.node),
+            (_, Some(transit)) => write!(f, "relay {} through {}", self.node, transit.node),
+            (_, None) => write!(f, "relay {}", self.node),
+        }
+    }
+}
+
 fn state_of(discriminant: u8) -> RelayState {
     let working = [RelayState::Serving, RelayState::Unprobed, RelayState::Draining];
     let found = working.into_iter().find(|state| *state as u8 == discriminant);
     found.unwrap_or(RelayState::Unreachable)
 }
 
-/// Relays of a region that one attempt of a rule tries. They use up no retry, so this bounds how long a
-/// request waits for a region that is down.
-const TRIED_MAX: usize = 4;
 /// 2^64 divided by the golden ratio, as in Fibonacci hashing.
 const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 

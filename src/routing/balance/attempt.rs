@@ -21,7 +21,7 @@ use super::estimate::place::{Location, Place};
 use super::estimate::shared::{millis, ms_between};
 use super::estimate::{MAX_MS, MIN_MS};
 use super::state::cell::TargetCell;
-use super::state::ejection::{State, Witness};
+use super::state::ejection::{Ejected, State, Witness};
 use super::state::selector::{Selector, SetNumber};
 
 /// One attempt of a request at a target.
@@ -243,6 +243,7 @@ impl TargetCell {
     }
 
     /// An attempt has ended. `unit` is a random number in [0, 1), which varies the pause of an ejection.
+    /// Returns the evidence if the outcome ejects the target.
     pub fn end(
         &self,
         mut attempt: Attempt,
@@ -251,7 +252,7 @@ impl TargetCell {
         selector: &Selector,
         outlier: &Outlier,
         unit: f64,
-    ) {
+    ) -> Option<Ejected> {
         let place = selector.place_at(attempt.place);
         let hopeless = || selector.profile().hopeless_after(self.net_ms());
         let outcome = match outcome {
@@ -268,6 +269,7 @@ impl TargetCell {
             }
             outcome => outcome,
         };
+
         let ending = Ending { selector, place: place.as_deref(), outcome, outlier, unit, now };
         match (attempt.stage, outcome) {
             (Stage::Responding, _) => {}
@@ -277,7 +279,7 @@ impl TargetCell {
         if let Some(place) = ending.place.filter(|_| attempt.stage == Stage::Responding) {
             self.learn_from_body(&attempt, place, &ending);
         }
-        self.judge(&attempt, &ending);
+        self.judge(&attempt, &ending)
     }
 
     fn end_without_good_head(&self, attempt: &Attempt, at: &Ending<'_>) {

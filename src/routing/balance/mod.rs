@@ -136,7 +136,7 @@ pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};
 pub use self::state::cell::{Standing, TargetCell};
-pub use self::state::ejection::Witness;
+pub use self::state::ejection::{Ejected, Witness};
 pub use self::state::prior;
 pub use self::state::readings::Readings;
 pub use self::state::rule_cells::RuleCells;

@@ -1,5 +1,6 @@
 //! Requests through real nodes.
 
+mod decisions;
 mod health;
 mod hedging;
 mod parents;

@@ -106,7 +106,7 @@ impl OpenBody {
     pub(super) fn decide(&mut self, outcome: RequestOutcome) {
         if let Some(mut undecided) = self.undecided.take() {
             let Undecided { observation, worker, .. } = &mut *undecided;
-            observation.end(&self.route.payload, worker, outcome, worker.clock.now());
+            observation.end(&self.route, worker, outcome, worker.clock.now());
         }
     }
 }

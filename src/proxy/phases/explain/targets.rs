@@ -94,7 +94,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             reduced_by: reductions[index],
             check_failure: upstream.check_failure(),
             behind_relay_ms: learned.behind_relay.milliseconds(),
-            is_refused_by_relays: learned.relay_outcome.is_refused(now),
+            is_refused_by_relays: learned.paths.is_refused(now),
             failing_at_relays: failing_at_relays(upstream, now),
             addresses: running.replica_rows(replicas, now),
         })
@@ -118,5 +118,5 @@ pub(super) fn is_any_available(targets: &[ExplainedTarget]) -> bool {
 
 fn failing_at_relays(upstream: &Upstream, now: Moment) -> Vec<String> {
     let Some(check) = &upstream.check else { return Vec::new() };
-    check.relay_verdicts().failing(now).map(|relay| relay.authority()).collect()
+    check.failing_relays(now).iter().map(ToString::to_string).collect()
 }

@@ -164,7 +164,8 @@ impl Checks {
             cell: ArcSwapOption::empty(),
             results: self.initial_results(&key),
             downtime: Mutex::default(),
-            relay_verdicts: Mutex::default(),
+            at_relays: Mutex::default(),
+            number: rand::random(),
             first_result: Notify::new(),
         });
         self.all.insert(key, Arc::downgrade(&check));

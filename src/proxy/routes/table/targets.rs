@@ -16,7 +16,7 @@ use super::RoutesState;
 use super::predecessors::Predecessors;
 use crate::routes::active::{ResolvedName, TargetList, TargetState, Upstream};
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
-use crate::upstream::endpoint::{Endpoint, Fallback, TargetKey};
+use crate::upstream::endpoint::{Endpoint, TargetKey};
 use crate::upstream::names::Replica;
 
 impl RoutesState {
@@ -33,6 +33,7 @@ impl RoutesState {
         let rule_hash = hash::identity(id.as_str().as_bytes());
         let replaced = rule.health.active.as_ref().and_then(|_| self.table.route(id)).cloned();
         let predecessors = replaced.as_deref().map(Predecessors::of).unwrap_or_default();
+
         let mut upstreams = Vec::with_capacity(sets.len());
         let mut target_indexes = Vec::with_capacity(sets.len());
         for (index, target) in rule.targets().iter().enumerate() {
@@ -63,6 +64,7 @@ impl RoutesState {
                 target_indexes.push(index);
             }
         }
+
         let steering = steering.map(|steering| steering.of_replicas(&target_indexes));
         if upstreams.len() == sets.len() {
             target_indexes.clear();
@@ -109,10 +111,10 @@ impl RoutesState {
             fallback.clone(),
             ip,
         );
+
         let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let mut endpoint = endpoint(target, replica.clone(), trust);
-            endpoint.fallback =
-                fallback.map(|region| Arc::new(Fallback { region, ..Fallback::default() }));
+            endpoint.fallback = fallback;
             let cell = replica.as_ref().map(|_| self.cell_of_new_replica(&endpoint));
             let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
             self.targets.insert(key, Arc::downgrade(&known));

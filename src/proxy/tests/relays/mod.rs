@@ -7,4 +7,5 @@ pub(super) mod parents;
 mod paths;
 mod probes;
 pub(super) mod requests;
+mod verdicts;
 mod versions;

@@ -11,6 +11,7 @@ use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::health::checks;
 use super::requests::{address, first, post, relay};
+use super::verdicts::unconnected_relays;
 use crate::routes::checks::rounds::Round;
 use crate::tests::balance::replicas::{at, named, resolve, rule, servers};
 use crate::tests::bed::{Bed, Origin, block_on, eventually, status};
@@ -83,10 +84,8 @@ fn a_check_that_gets_no_response_here_leaves_the_target_up_while_a_relay_passes_
     let check = checks(&node)[0].check.clone();
     let round = Round { check: check.clone(), number: 1, clock: node.clock };
     block_on(round.run_shared(async |_| Some(Err(Failure::ConnectTimeout.into()))));
-    let report = |fails: bool| {
-        let (any_relay, now) = (&check.endpoint.address, node.clock.now());
-        check.follow_relays(now, |it| it.reported([(any_relay, fails)].into_iter(), now));
-    };
+    let [any_relay, _] = unconnected_relays();
+    let report = |fails: bool| check.apply_reports(&[(&any_relay, fails)], &[], node.clock.now());
     report(false);
     assert_eq!(at(&node.get()), SERVER);
     report(true);

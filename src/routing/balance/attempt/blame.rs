@@ -12,22 +12,23 @@ use tradewind_model::rule::Outlier;
 
 use super::{Attempt, Ending, Stage};
 use crate::balance::state::cell::{Health, TargetCell};
-use crate::balance::state::ejection::Failure;
+use crate::balance::state::ejection::{Ejected, Failure};
 use crate::balance::state::rule_cells::RuleCells;
 
 impl TargetCell {
-    pub(super) fn judge(&self, attempt: &Attempt, at: &Ending<'_>) {
+    pub(super) fn judge(&self, attempt: &Attempt, at: &Ending<'_>) -> Option<Ejected> {
         let Ending { selector, outcome, now, .. } = *at;
         let cells = match outcome {
-            RequestOutcome::Abandoned => return,
+            RequestOutcome::Abandoned => return None,
             RequestOutcome::Good | RequestOutcome::Failed(Fault::Unreachable) => selector.cells(),
             _ if !attempt.is_of_all => selector.cells_with(self, now),
             _ => selector.cells(),
         };
         let cell = cells.of(self);
         if attempt.stage != Stage::Responding && cell.health().is_outdated(attempt.begun) {
-            return;
+            return None;
         }
+
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
         if !has_failed {
             self.address.failing_rules.store(0, Relaxed);
@@ -38,7 +39,7 @@ impl TargetCell {
             place.refusals.add(outcome == RequestOutcome::Refused, now);
         }
         match outcome {
-            RequestOutcome::Failed(fault) => cell.failed(attempt, fault, at),
+            RequestOutcome::Failed(fault) => return cell.failed(attempt, fault, at),
             RequestOutcome::Refused => {
                 cell.answered(attempt, at.place, selector, now);
                 cell.refused(now);
@@ -46,6 +47,7 @@ impl TargetCell {
             }
             _ => cell.succeeded(attempt, at),
         }
+        None
     }
 
     /// A replica has answered. As far as that has ended its own failures, it ends those of its name.
@@ -101,7 +103,7 @@ impl TargetCell {
         }
     }
 
-    fn failed(&self, attempt: &Attempt, fault: Fault, at: &Ending<'_>) {
+    fn failed(&self, attempt: &Attempt, fault: Fault, at: &Ending<'_>) -> Option<Ejected> {
         let Ending { selector, outlier, unit, now, .. } = *at;
         let (address, is_late) = (&self.address, attempt.stage == Stage::Responding);
         let is_of_rule = self.has_own_health() && fault != Fault::Unreachable;
@@ -122,6 +124,7 @@ impl TargetCell {
             }
             _ => {}
         }
+
         let health = if fault == Fault::Unreachable { &address.health } else { self.health() };
         // Frequent trials are worth their failures only if no sibling has taken over, or if they are a
         // tiny share of the requests.
@@ -134,8 +137,9 @@ impl TargetCell {
         health.fails_late.store(is_late, Relaxed);
         if health.is_lost(attempt.begun) && health.ejection.is_half_open(now) {
             // A later request decides the trial.
-            return;
+            return None;
         }
+
         // The trial of a replica may be that of its name too, and is paid for once.
         let is_paid = LazyCell::new(|| {
             address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0)
@@ -143,22 +147,30 @@ impl TargetCell {
         let pay = || *is_paid;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
         let failure = Failure { fault, outlier, unit, witness: attempt.witness, pay: &pay };
-        health.ejection.failed(&failure, now);
-        // Each rule counts once, so those that keep failing leave the trial to one that may work.
-        if is_common && is_first {
-            address.health.ejection.failed(&failure, now);
-        }
-        let Some(name) = self.name() else { return };
+
+        let name = self.name();
+        let mut for_rule = None;
         if is_of_rule {
-            selector
-                .cells_with(name, now)
-                .of(name)
-                .health()
-                .replica_failed(had_worked, &failure, now);
+            let of_target = health.ejection.failed(&failure, now);
+            let of_name = name.and_then(|name| {
+                selector
+                    .cells_with(name, now)
+                    .of(name)
+                    .health()
+                    .replica_failed(had_worked, &failure, now)
+            });
+            for_rule = of_target.or(of_name);
         }
+
+        // Each rule counts once, so those that keep failing leave the trial to one that may work.
         if !is_of_rule || is_common && is_first {
-            name.health().replica_failed(had_worked, &failure, now);
+            let of_target = address.health.ejection.failed(&failure, now);
+            let of_name = name.and_then(|it| it.health().replica_failed(had_worked, &failure, now));
+            if let Some(ejected) = of_target.or(of_name) {
+                return Some(Ejected { is_for_all_rules: true, ..ejected });
+            }
         }
+        for_rule
     }
 }
 

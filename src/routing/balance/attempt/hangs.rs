@@ -14,6 +14,7 @@ use crate::balance::estimate::path_times::PathKeys;
 use crate::balance::estimate::place::Place;
 use crate::balance::estimate::silence::Silence;
 use crate::balance::state::cell::{Standing, TargetCell};
+use crate::balance::state::ejection::Ejected;
 use crate::balance::state::selector::Selector;
 
 /// A hang of this duration is more than a pause of the garbage collector.
@@ -32,7 +33,7 @@ impl TargetCell {
         path: &str,
         selector: &Selector,
         outlier: &Outlier,
-    ) {
+    ) -> Option<Ejected> {
         let now = attempt.begun;
         let place = selector.place_at(attempt.place);
         let place = place.as_deref();
@@ -40,23 +41,29 @@ impl TargetCell {
         if attempt.is_measured || hang.is_some() {
             attempt.path = Some(PathKeys::of(path));
         }
-        let Some((since, path)) = hang.zip(attempt.path) else { return };
+
+        let (since, path) = hang.zip(attempt.path)?;
         self.silences(place).for_each(|silence| silence.add_path(path.whole));
         if now.since(since) < LASTING_HANG || self.address.is_exploration(now) {
-            return;
+            return None;
         }
-        let Some(expected) = self.expected_by(attempt, place, selector) else { return };
+
+        let expected = self.expected_by(attempt, place, selector)?;
         self.silences(place)
             .for_each(|silence| silence.confirming.add(expected.max(self.due_at(attempt))));
         let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
         let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
-        if is_in_service && self.silences(place).any(|silence| silence.is_confirmed(now)) {
-            let outcome = RequestOutcome::Failed(Fault::TimedOut);
-            self.judge(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
-            // The trial must not wait for the requests that hang.
-            selector.cells().of(self).health().restart(now);
+        if !is_in_service || !self.silences(place).any(|silence| silence.is_confirmed(now)) {
+            return None;
         }
+
+        let outcome = RequestOutcome::Failed(Fault::TimedOut);
+        let ejected =
+            self.judge(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
+        // The trial must not wait for the requests that hang.
+        selector.cells().of(self).health().restart(now);
+        ejected
     }
 
     /// When the target or its whole place began to hang, if either does.

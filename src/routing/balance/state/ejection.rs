@@ -83,6 +83,21 @@ impl Witness {
     }
 }
 
+/// The evidence on which a target has just gone out of service, for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ejected {
+    /// The last failure.
+    pub fault: Fault,
+    /// The failures since the last success.
+    pub failures: u32,
+    /// The time until the first trial.
+    pub pause: Duration,
+    /// Whether the target is ejected for all rules, and not only for the rule of the last request.
+    pub is_for_all_rules: bool,
+    /// Whether the failures are those of a host name, and not of one of its replicas.
+    pub is_of_name: bool,
+}
+
 /// A failed request.
 pub(crate) struct Failure<'a> {
     pub(crate) fault: Fault,
@@ -95,15 +110,21 @@ pub(crate) struct Failure<'a> {
     pub(crate) pay: &'a dyn Fn() -> bool,
 }
 
-impl Ejection {
-    pub(crate) fn state(&self, now: Moment) -> State {
-        let phase = self.phase.load(Relaxed);
+impl State {
+    #[inline]
+    fn of_phase(phase: u64, now: Moment) -> State {
         match (now.as_nanos() < phase >> 1, phase & NEEDS_SUCCESS != 0) {
             (false, false) => State::InService,
             (true, true) => State::Ejected,
             (true, false) => State::Cleared,
             (false, true) => State::HalfOpen,
         }
+    }
+}
+
+impl Ejection {
+    pub(crate) fn state(&self, now: Moment) -> State {
+        State::of_phase(self.phase.load(Relaxed), now)
     }
 
     /// A request succeeded. Returns whether that decided a trial, or made it needless.
@@ -155,12 +176,14 @@ impl Ejection {
         self.state(now) == State::Ejected && witnesses >= MANY_WITNESSES
     }
 
-    /// A request failed.
-    pub(crate) fn failed(&self, failure: &Failure<'_>, now: Moment) {
+    /// A request failed. Returns the evidence if that takes the target out of service, but not if it only
+    /// keeps it out.
+    pub(crate) fn failed(&self, failure: &Failure<'_>, now: Moment) -> Option<Ejected> {
         let counted = self.weigh(failure, now);
         if counted == 0 {
-            return;
+            return None;
         }
+
         let in_a_row = self.failures_in_a_row.fetch_add(counted, Relaxed) + counted;
         let retry_after = match failure.fault {
             Fault::Unavailable { retry_after } => retry_after,
@@ -168,20 +191,34 @@ impl Ejection {
         };
         let pause = match (self.state(now), retry_after) {
             (State::InService | State::Cleared, _) if in_a_row < failure.outlier.consecutive => {
-                return;
+                return None;
             }
             (_, Some(pause)) if !pause.is_zero() => pause,
-            (State::Ejected | State::Cleared, _) => return,
+            (State::Ejected | State::Cleared, _) => return None,
             (State::InService, _) => self.next_pause(failure.unit, false),
             (State::HalfOpen, _) => self.next_pause(failure.unit, (failure.pay)()),
         };
-        let until = (now + pause.min(failure.outlier.eject_for)).as_nanos();
+
+        let pause = pause.min(failure.outlier.eject_for);
+        let until = (now + pause).as_nanos();
         let longer = |phase: u64| Some((phase >> 1).max(until) << 1 | NEEDS_SUCCESS);
-        // Never fails: there always is a next state.
-        let _ = self.phase.fetch_update(Relaxed, Relaxed, longer);
+        let (Ok(before) | Err(before)) = self.phase.fetch_update(Relaxed, Relaxed, longer);
         self.sending_before.store(self.sending.load(Relaxed), Relaxed);
         self.more_at_once.store(0, Relaxed);
         self.failures_in_a_row.store(0, Relaxed);
+
+        // Of several threads that fail at once, only the first finds the target in service.
+        if State::of_phase(before, now) != State::InService {
+            return None;
+        }
+        let fault = failure.fault;
+        Some(Ejected {
+            fault,
+            failures: in_a_row,
+            pause,
+            is_for_all_rules: false,
+            is_of_name: false,
+        })
     }
 
     /// How many failures this one adds. Errors of the application add none while one client has met them

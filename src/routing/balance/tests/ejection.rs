@@ -62,7 +62,7 @@ impl Target {
                 witness,
                 pay,
             };
-            (0..count).for_each(|_| self.ejection.failed(&failure, self.now));
+            (0..count).for_each(|_| _ = self.ejection.failed(&failure, self.now));
         };
         match event {
             Event::Picked => self.in_flight += 1,
@@ -269,4 +269,25 @@ fn above_half_or_the_bound_if_that_is_higher_ejection_is_ignored() {
     assert_eq!(of_ten(1.0, &[9; 9], 0), [9]);
     assert_eq!(of_ten(1.0, &[9; 4], 5), [4]);
     assert_eq!(of_ten(1.0, &[9; 10], 0).len(), 10, "better than none");
+}
+
+#[test]
+fn an_ejection_is_reported_once_however_many_trials_fail() {
+    let cell = TargetCell::new(None);
+    let rule = Selector::default();
+    let mut now = start();
+    let mut request = |outcome| {
+        now = now + Duration::from_secs(60);
+        cell.end(cell.begin(&rule, None, now), now, outcome, &rule, &Outlier::default(), 0.5)
+    };
+
+    for _ in 0..2 {
+        let reports: Vec<_> = (0..50).filter_map(|_| request(FAILURE)).collect();
+        let [only] = reports[..] else { panic!("{reports:?}") };
+        assert_eq!(
+            (only.fault, only.failures, only.is_for_all_rules),
+            (Fault::Unreachable, 5, true)
+        );
+        assert_eq!(request(SUCCESS), None);
+    }
 }

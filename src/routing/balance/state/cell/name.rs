@@ -11,7 +11,7 @@ use tradewind_model::moment::Moment;
 
 use super::address::Address;
 use super::{Health, Standing, TargetCell};
-use crate::balance::state::ejection::{Ejection, Failure, State};
+use crate::balance::state::ejection::{Ejected, Ejection, Failure, State};
 
 /// After so many replicas have failed without any success, the others are not tried. If half of them
 /// work, that happens by chance once in 65,000 times.
@@ -76,13 +76,19 @@ impl TargetCell {
 
 impl Health {
     /// A request to this name has failed at a replica, which `had_worked` until now or had failed before.
-    pub(crate) fn replica_failed(&self, had_worked: bool, failure: &Failure<'_>, now: Moment) {
+    pub(crate) fn replica_failed(
+        &self,
+        had_worked: bool,
+        failure: &Failure<'_>,
+        now: Moment,
+    ) -> Option<Ejected> {
         if !self.ejection.has_failures() {
             self.failing_since.store(now);
             self.failed_replicas.store(0, Relaxed);
         }
         self.failed_replicas.fetch_add(had_worked.into(), Relaxed);
         self.troubled.store(now);
-        self.ejection.failed(failure, now);
+        let ejected = self.ejection.failed(failure, now)?;
+        Some(Ejected { is_of_name: true, ..ejected })
     }
 }

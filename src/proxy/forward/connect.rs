@@ -1,0 +1,182 @@
+//! Finds or opens the connection for a send: to the target, or to the node that passes the request on.
+
+use std::time::Duration;
+
+use http::Version;
+use tokio::time::{Instant, timeout_at};
+use tradewind_model::rule::Scheme;
+use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
+
+use crate::exchange::{grpc, url};
+use crate::forward::sender::Sender;
+use crate::forward::target_path::TargetPath;
+use crate::forward::waiting::unless_evicted;
+use crate::transport::failure::Failure;
+use crate::upstream::connection_auth;
+use crate::upstream::pool::{Endpoint, Lease};
+
+/// Why there is no new connection.
+enum Unopened {
+    Failed(Failure),
+    /// The replica with this index was faster.
+    LostRace(usize),
+}
+
+impl Sender<'_> {
+    /// A connection from the pool, if the send may use one.
+    #[inline]
+    pub(super) fn kept_connection(
+        &self,
+        connection: Connection,
+        plan: &Plan<'_>,
+        now: Instant,
+    ) -> Option<Lease> {
+        if connection == Connection::New {
+            return None;
+        }
+        let pool = &self.attempt.worker.pool;
+        let usual = self.next_hop();
+        let special = self.special_endpoint(usual);
+        let to = special.as_deref().unwrap_or(usual);
+
+        if let Some(own) = self.exchange.client.known_bound_connections()
+            && let Some(lease) = pool.own(to, own, now.into_std())
+        {
+            return Some(lease);
+        }
+
+        let authenticates = self.authenticates();
+        let is_unshared = authenticates || self.attempt.carries_tunnel(self.exchange);
+        let mut kept = pool.kept(to, is_unshared, self.is_repeatable(plan), now.into_std());
+        if authenticates && let Some(lease) = &mut kept {
+            self.keep_for_client(lease);
+        }
+        kept
+    }
+
+    /// Opens a connection within `timeouts.connect`.
+    pub(super) async fn open_connection(&mut self, plan: &Plan<'_>) -> Result<Lease, SendFailure> {
+        let worker = self.attempt.worker;
+        let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);
+        let begun = Instant::now();
+        let until = self.exchange.head_deadline(self.attempt.progress.moved()).min(begun + limit);
+
+        let opened = timeout_at(until, self.dial(plan, until)).await;
+        let ended = Instant::now();
+        self.waited += ended - begun;
+        worker.lag.note(until.max(begun), ended);
+
+        let (mut lease, round_trip) =
+            match opened.unwrap_or(Err(Unopened::Failed(Failure::ConnectTimeout))) {
+                Ok(opened) => opened,
+                Err(Unopened::Failed(error)) => {
+                    let is_cut_short = self.had_less_than(limit, self.path_since);
+                    return Err(SendFailure {
+                        is_cut_short,
+                        ..self.connection_failure(error, Delivery::Unsent)
+                    });
+                }
+                Err(Unopened::LostRace(winner)) => {
+                    return Err(self.failure(
+                        Cause::LostRace(winner),
+                        Delivery::Unsent,
+                        Failure::ConnectTimeout,
+                    ));
+                }
+            };
+
+        if self.authenticates() {
+            self.keep_for_client(&mut lease);
+        }
+        // The distance to a parent says nothing about the distance to the target.
+        if let Some(round_trip) = round_trip
+            && !matches!(self.attempt.path, TargetPath::Parent(_))
+        {
+            self.attempt
+                .target()
+                .cell
+                .observe_connect(round_trip, worker.clock.at(ended.into_std()));
+        }
+        Ok(lease)
+    }
+
+    /// Keeps a connection for the client that may be authenticated on it. All clients of another node share a
+    /// connection of HTTP/2 to this one: then nobody uses it again.
+    pub(super) fn keep_for_client(&self, lease: &mut Lease) {
+        if matches!(self.attempt.path, TargetPath::Relayed)
+            && self.exchange.parts.version == Version::HTTP_2
+        {
+            lease.spoil();
+        } else {
+            lease.belongs_to(self.exchange.client.bound_connections());
+        }
+    }
+
+    /// Whether this node connects a client that is passed through to the target itself.
+    #[inline]
+    pub(super) fn passes_bytes(&self) -> bool {
+        self.exchange.upgrade.is_bytes() && self.is_last_hop()
+    }
+
+    /// The endpoint for this request, if that needs one of its own.
+    #[inline]
+    pub(super) fn special_endpoint(&self, to: &Endpoint) -> Option<Box<Endpoint>> {
+        if self.passes_bytes() {
+            return Some(to.for_bytes());
+        }
+        if to.address.scheme != Scheme::Https {
+            return None;
+        }
+        let host = self.exchange.outgoing.host.as_ref().and_then(|host| host.to_str().ok());
+        to.for_request(
+            host.map(|host| url::split_port(host).0),
+            grpc::is_call(&self.exchange.parts),
+        )
+    }
+
+    /// A new connection with its round trip.
+    async fn dial(
+        &self,
+        plan: &Plan<'_>,
+        until: Instant,
+    ) -> Result<(Lease, Option<Duration>), Unopened> {
+        let pool = &self.attempt.worker.pool;
+        let special = self.special_endpoint(self.next_hop());
+        let to = special.as_deref().unwrap_or(self.next_hop());
+        let is_tunnel = self.attempt.carries_tunnel(self.exchange);
+        if self.authenticates() {
+            return Box::pin(pool.open_for_connection_auth(to, is_tunnel))
+                .await
+                .map_err(Unopened::Failed);
+        }
+
+        let opening = Box::pin(unless_evicted(self.attempt.progress, pool.open(to, is_tunnel)));
+        if !self.attempt.upstream().has_siblings || !self.is_last_hop() {
+            return opening.await.map_err(Unopened::Failed);
+        }
+        tokio::select! {
+            biased;
+            opened = opening => opened.map_err(Unopened::Failed),
+            winner = Box::pin(self.faster_replica(plan.tried(), until)) => Err(Unopened::LostRace(winner)),
+        }
+    }
+
+    #[inline]
+    fn next_hop(&self) -> &Endpoint {
+        match &self.attempt.path {
+            TargetPath::Relay(node) | TargetPath::Parent(node) => &node.endpoint,
+            TargetPath::Direct | TargetPath::Relayed => &self.attempt.target().endpoint,
+        }
+    }
+
+    fn is_last_hop(&self) -> bool {
+        matches!(self.attempt.path, TargetPath::Direct | TargetPath::Relayed)
+    }
+
+    /// Whether the request uses connection-bound authentication (NTLM, Negotiate).
+    #[inline]
+    fn authenticates(&self) -> bool {
+        self.exchange.presence.authorization
+            && connection_auth::is_used(&self.exchange.parts.headers)
+    }
+}

@@ -1,0 +1,121 @@
+//! Answers the questions of a request's plan from the state of this node, and applies its verdicts.
+
+use std::ops::Range;
+
+use rand::RngExt;
+use tradewind_model::rule::Balance;
+use tradewind_routing::balance::levels::Level;
+use tradewind_routing::path_health::{Path, Subject};
+use tradewind_routing::plan::{Binding, Environment, Reach, RelayCandidate, Scope, Verdict};
+
+use crate::forward::selection;
+use crate::forward::sender::Sender;
+use crate::forward::target_path::TargetPath;
+use crate::transport::relay_headers::PROPAGATION_TIME;
+
+impl Environment for Sender<'_> {
+    fn target_count(&self) -> usize {
+        self.attempt.route.payload.upstreams.len()
+    }
+
+    fn replicas_of(&self, target: usize) -> Range<usize> {
+        self.attempt.route.payload.upstreams.replicas_of(target)
+    }
+
+    fn level(&self, target: usize) -> Level {
+        match self.attempt.route.payload.upstreams.steering() {
+            Some(steering) => steering.placed[target].unwrap_or_default(),
+            None => Level::default(),
+        }
+    }
+
+    fn binding(&self, target: usize) -> Binding {
+        let exchange = self.exchange;
+        let rule = &self.attempt.route.payload;
+        if rule.bound_target(target, exchange.sticky, exchange.replica_tag) == Some(target) {
+            Binding::Cookie
+        } else if exchange.hash_key.is_some() || rule.policy.balance == Balance::First {
+            Binding::Policy
+        } else {
+            Binding::Free
+        }
+    }
+
+    fn pick_target(&self, tried: &[usize]) -> Option<usize> {
+        let now = self.exchange.worker.clock.now();
+        selection::pick_target(self.attempt.route, self.exchange, tried, now)
+    }
+
+    fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize> {
+        let now = self.exchange.worker.clock.now();
+        selection::pick_replica(self.attempt.route, self.exchange, target, tried, now)
+    }
+
+    #[inline]
+    fn reach(&self, target: usize) -> Reach {
+        let upstream = self.upstream(target);
+        let endpoint = &upstream.known.endpoint;
+        if self.scope == Scope::Target {
+            // No request is relayed twice.
+            Reach::Direct
+        } else if endpoint.fallback.is_some() {
+            if upstream.takes_fallback() { Reach::RelaysFirst } else { Reach::DirectFirst }
+        } else if self.exchange.worker.relaying.elsewhere(&endpoint.address).is_some() {
+            Reach::Relays
+        } else {
+            Reach::Direct
+        }
+    }
+
+    fn relays(&self, target: usize) -> Vec<RelayCandidate> {
+        let worker = &self.exchange.worker;
+        let upstream = self.upstream(target);
+        let endpoint = &upstream.known.endpoint;
+        let Some(region) = endpoint.relay_region() else { return Vec::new() };
+
+        let now = worker.clock.now();
+        let mut candidates = Vec::new();
+        for relay in worker.relaying.relays.load().in_order(region, worker.turn) {
+            candidates.push(RelayCandidate {
+                path: relay.path,
+                is_reachable: relay.is_reachable(),
+                is_reserve: relay.is_detour() && !relay.is_taken(),
+                fails_check: upstream.check.as_ref().is_some_and(|it| it.fails_at(relay, now)),
+                standing: endpoint.learned.paths.standing(Subject::Target, relay.path, now),
+            });
+        }
+        candidates
+    }
+
+    #[inline]
+    fn parents(&self, target: usize) -> Vec<Path> {
+        match &self.exchange.parent {
+            Some(request) if self.scope != Scope::Target => self.choose_parents(target, request),
+            _ => Vec::new(),
+        }
+    }
+
+    fn has_new_rules(&self) -> bool {
+        self.exchange.worker.routes.load().published.elapsed() < PROPAGATION_TIME
+    }
+
+    fn random(&self) -> f64 {
+        self.exchange.worker.rng.borrow_mut().random_range(0.0..1.0)
+    }
+
+    fn record(&mut self, verdict: Verdict) {
+        match verdict {
+            Verdict::RelayUnreachable => {
+                if let TargetPath::Relay(node) | TargetPath::Parent(node) = &self.attempt.path {
+                    node.note_failure();
+                }
+            }
+            Verdict::TargetDown => {
+                if let Some(check) = &self.attempt.upstream().check {
+                    check.refused_by_all_relays(self.exchange.worker.clock.now());
+                }
+            }
+            Verdict::AttemptFailed(failure) => self.end_attempt(&failure),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Describes a failed send for the plan: its cause, and how far the request has come.
+
+use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, Pushback, Scope, SendFailure};
+
+use crate::exchange::grpc;
+use crate::forward::attempt::TargetResponse;
+use crate::forward::grpc_retry;
+use crate::forward::sender::Sender;
+use crate::forward::target_path::TargetPath;
+use crate::transport::body::Progress;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::Failure;
+use crate::transport::parent_headers::ParentResult;
+use crate::upstream::pool::Lease;
+
+impl Sender<'_> {
+    /// A failure to which this node would respond with `error`. Take the body back first, if it can be.
+    pub(super) fn failure(
+        &mut self,
+        cause: Cause,
+        delivery: Delivery,
+        error: Failure,
+    ) -> SendFailure {
+        self.last_error = error;
+        SendFailure {
+            body: self.body.state(),
+            grpc_status: Some(grpc::status(error, false)),
+            ..SendFailure::new(cause, delivery, error.status())
+        }
+    }
+
+    /// A failure of this node's own connection. Another node reports the failures of its target in a
+    /// header, so a failure of the connection to it is always its own.
+    pub(super) fn connection_failure(&mut self, error: Failure, delivery: Delivery) -> SendFailure {
+        let cause = match &self.attempt.path {
+            TargetPath::Direct | TargetPath::Relayed => cause_at_target(error),
+            TargetPath::Relay(node) | TargetPath::Parent(node) => match error {
+                Failure::ConnectTimeout => Cause::RelaySilent,
+                Failure::ConnectRefused
+                | Failure::TlsFailed
+                | Failure::TlsCertificate
+                | Failure::ConnectionEnded => Cause::RelayBroken,
+                Failure::Overloaded if node.is_detour() => Cause::DetourFull,
+                _ => cause_at_target(error),
+            },
+        };
+        self.failure(cause, delivery, error)
+    }
+
+    /// The failure of a send whose time is over.
+    pub(super) fn timeout_failure(&mut self, lease: &Lease, delivery: Delivery) -> SendFailure {
+        if matches!(self.attempt.path, TargetPath::Relay(_)) && lease.is_stuck() {
+            self.attempt.wait_for_node();
+            return self.failure(Cause::RelaySilent, delivery, Failure::ConnectTimeout);
+        }
+        self.failure(Cause::ResponseTimeout, delivery, Failure::ResponseTimeout)
+    }
+
+    /// The failure of an exchange that has broken off before its response head.
+    pub(super) fn broken_exchange(
+        &mut self,
+        broken: &ExchangeError,
+        lease: &mut Lease,
+        connection: Connection,
+        plan: &Plan<'_>,
+    ) -> SendFailure {
+        let progress = self.attempt.progress;
+        let is_upload_well = progress.failure().is_none();
+        let is_refused =
+            is_upload_well && lease.http2().is_some_and(|stream| stream.is_refused(broken));
+        let error = error_of_exchange(broken, progress);
+        if broken.ends_connection() {
+            lease.spoil();
+        }
+
+        let delivery = if let Some(unsent) = lease.take_unsent() {
+            self.body.put_back(unsent);
+            Delivery::Unsent
+        } else if is_refused {
+            self.body.take_back(lease);
+            Delivery::Unsent
+        } else {
+            self.body.take_back_if_call(lease, plan.retries());
+            Delivery::PossiblyDelivered
+        };
+        if is_refused {
+            let error = if self.body.is_kept() { error } else { Failure::Refused };
+            return self.failure(Cause::RefusedStream, delivery, error);
+        }
+
+        // The reset of one stream does not mean that the connection was stale.
+        let is_connection_lost = delivery == Delivery::Unsent || broken.ends_connection();
+        let was_kept = lease.reused && connection == Connection::Any;
+        if !was_kept || !is_connection_lost || !is_upload_well || broken.is_requests() {
+            return self.connection_failure(error, delivery);
+        }
+
+        // A connection that has gone silent says nothing about how long the target keeps idle ones.
+        if !lease.is_stuck() {
+            lease.closed_while_idle();
+        }
+        self.failure(Cause::StaleConnection, delivery, error)
+    }
+
+    /// The failure that a response is, if the plan shall decide on it. That includes every status 5xx, so
+    /// that the record says why it was not retried.
+    #[inline]
+    pub(super) fn objection_to(
+        &mut self,
+        response: &mut TargetResponse,
+        plan: &Plan<'_>,
+    ) -> Option<SendFailure> {
+        let TargetResponse { head, lease, .. } = response;
+        let status = head.status();
+        let grpc_status =
+            if self.body.is_call { grpc::status_of_head(status, head.headers()) } else { None };
+        let is_named = plan.retries().names(status, grpc_status);
+        let may_improve_on_stale = self.attempt.parent_result == Some(ParentResult::Stale)
+            && self.is_repeatable(plan)
+            && self.has_several_targets();
+        let is_acceptable = !status.is_server_error() && !is_named && !may_improve_on_stale;
+        if is_acceptable || self.scope != Scope::Rule {
+            return None;
+        }
+
+        let pushback = if self.exchange.call.is_some() {
+            grpc_retry::pushback(head.headers())
+        } else {
+            Pushback::None
+        };
+        if is_named && pushback != Pushback::Forbidden {
+            self.body.take_back_if_call(lease, plan.retries());
+        }
+
+        let cause =
+            if may_improve_on_stale { Cause::StaleResponse } else { Cause::Status(pushback) };
+        let failure = SendFailure::new(cause, Delivery::Answered, status);
+        Some(SendFailure { body: self.body.state(), grpc_status, ..failure })
+    }
+}
+
+/// The cause of an error between a target and the node that connects to it.
+pub(super) fn cause_at_target(error: Failure) -> Cause {
+    match error {
+        Failure::BadRequest(_) | Failure::SlowRequest | Failure::TooLarge => Cause::BadUpload,
+        Failure::Overloaded | Failure::Internal => Cause::Overloaded,
+        Failure::ConnectRefused => Cause::ConnectRefused,
+        Failure::ConnectTimeout => Cause::ConnectTimeout,
+        Failure::NameUnknown => Cause::NameUnknown,
+        Failure::ConnectionEnded => Cause::Closed,
+        Failure::BadResponse | Failure::HeadTooLarge => Cause::BadResponse,
+        Failure::ResponseTimeout => Cause::ResponseTimeout,
+        _ => Cause::AddressUnusable,
+    }
+}
+
+/// What went wrong between this proxy and a target, or between the client and this proxy.
+pub(super) fn error_of_exchange(broken: &ExchangeError, progress: &Progress) -> Failure {
+    if let Some(failure) = progress.failure() {
+        failure
+    } else if broken.is_requests() {
+        Failure::BadRequest("the request body broke off")
+    } else if matches!(broken, ExchangeError::HeadTooLarge) {
+        Failure::HeadTooLarge
+    } else if broken.is_malformed() {
+        Failure::BadResponse
+    } else {
+        Failure::ConnectionEnded
+    }
+}

@@ -1,0 +1,74 @@
+//! The loop that forwards a request, a passed-through connection or a TCP connection, as its plan says.
+
+use tracing::debug;
+use tradewind_routing::plan::{NextSend, Plan, SendFailure, Step};
+
+use crate::forward::attempt::TargetResponse;
+use crate::forward::sender::{GivenUp, Sender};
+
+/// Follows a plan from this step on, until there is a response for the client or the plan stops.
+pub(super) async fn follow(
+    plan: &mut Plan<'_>,
+    sender: &mut Sender<'_>,
+    mut step: Step,
+) -> Result<TargetResponse, GivenUp> {
+    loop {
+        log_step(sender, &step);
+
+        step = match step {
+            Step::Send(next) => match sender.send(next, plan).await {
+                Ok(response) => return Ok(response),
+                Err(failure) => {
+                    log_failure(sender, &failure);
+                    plan.next(failure, sender.timing(), sender)
+                }
+            },
+            Step::Wait(pause) => {
+                sender.wait(pause).await;
+                plan.resume(sender.timing(), sender)
+            }
+            Step::Stop(reason, failure) => return sender.stop(reason, failure),
+        };
+    }
+}
+
+#[inline]
+fn log_step(sender: &Sender<'_>, step: &Step) {
+    match step {
+        Step::Send(NextSend { target, path, connection, purpose }) => debug!(
+            request_id = request_id(sender),
+            rule = sender.attempt.route.id.as_str(),
+            url = &*sender.upstream(*target).known.text,
+            ip = sender.upstream(*target).replica().map(tracing::field::display),
+            via = sender.describe(*target, *path),
+            ?connection,
+            ?purpose,
+            "sending a request"
+        ),
+        Step::Wait(pause) => {
+            debug!(request_id = request_id(sender), ?pause, "waiting before the next send");
+        }
+        Step::Stop(reason, failure) => debug!(
+            request_id = request_id(sender),
+            reason = reason.as_str(),
+            blame = ?failure.blame,
+            "no further attempt"
+        ),
+    }
+}
+
+fn log_failure(sender: &Sender<'_>, failure: &SendFailure) {
+    let SendFailure { cause, blame, delivery, status, .. } = failure;
+    debug!(
+        request_id = request_id(sender),
+        ?cause,
+        ?blame,
+        ?delivery,
+        status = status.as_u16(),
+        "a send has failed"
+    );
+}
+
+fn request_id<'r>(sender: &Sender<'r>) -> Option<&'r str> {
+    sender.exchange.request_id()?.to_str().ok()
+}

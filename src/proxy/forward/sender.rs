@@ -1,0 +1,250 @@
+//! Carries out the steps of a request's plan, and keeps what lasts from one send to the next.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tradewind_model::moment::Moment;
+use tradewind_routing::path_health::Path;
+use tradewind_routing::plan::{
+    Cause, Delivery, NextSend, Plan, Purpose, Scope, SendFailure, StopReason, Timing,
+};
+
+use crate::exchange::Exchange;
+use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::retry::RetryBody;
+use crate::forward::target_path::TargetPath;
+use crate::forward::{grpc_retry, retry};
+use crate::routes::active::Upstream;
+use crate::transport::failure::Failure;
+use crate::upstream::parents::Parent;
+
+/// The response head of one send, or why there is none.
+pub(super) type SendResult = Result<TargetResponse, SendFailure>;
+
+/// A request on its way to a target.
+pub(super) struct Sender<'r> {
+    pub(super) exchange: &'r Exchange,
+    pub(super) scope: Scope,
+    pub(super) attempt: TargetAttempt<'r>,
+    pub(super) body: RetryBody,
+    /// The time spent waiting for targets and relays.
+    pub(super) waited: Duration,
+    /// Since when the request is on its current path.
+    pub(super) path_since: Instant,
+    /// The error of the last failed send, as a client would get it.
+    pub(super) last_error: Failure,
+    /// The parent that could not connect to the target of this attempt.
+    pub(super) cut_off_parent: Option<Arc<Parent>>,
+    /// How far the last failed attempt has come.
+    last_delivery: Delivery,
+    held: Option<Box<HeldResponse<'r>>>,
+}
+
+/// A request that has ended without any response.
+#[derive(Clone, Copy)]
+pub(super) struct GivenUp {
+    /// What the client gets.
+    pub(super) error: Failure,
+    pub(super) failure: SendFailure,
+}
+
+/// An error response, which the client gets unless a further attempt brings another response.
+struct HeldResponse<'r> {
+    attempt: TargetAttempt<'r>,
+    response: TargetResponse,
+    waited: Duration,
+}
+
+impl<'r> Sender<'r> {
+    #[inline]
+    pub(super) fn new(
+        exchange: &'r Exchange,
+        scope: Scope,
+        attempt: TargetAttempt<'r>,
+        body: RetryBody,
+    ) -> Sender<'r> {
+        Sender {
+            exchange,
+            scope,
+            attempt,
+            body,
+            waited: Duration::ZERO,
+            path_since: exchange.begun(),
+            last_error: Failure::Internal,
+            cut_off_parent: None,
+            last_delivery: Delivery::Unsent,
+            held: None,
+        }
+    }
+
+    /// Sends the request once, and returns a response that the client shall get.
+    pub(super) async fn send(&mut self, next: NextSend, plan: &Plan<'_>) -> SendResult {
+        match next.purpose {
+            Purpose::First | Purpose::SamePath => {}
+            Purpose::NextPath => self.leave_path(),
+            Purpose::NextAttempt => self.begin_next_attempt(next.target, plan),
+        }
+
+        // Rare paths are boxed, which keeps the future of an ordinary request small.
+        let connection = next.connection;
+        let result = match next.path {
+            Some(Path::Direct) if self.has_fallback() => {
+                Box::pin(self.send_beside_fallback(connection, plan)).await
+            }
+            Some(Path::Direct) => self.transmit(connection, plan).await,
+            Some(parent @ Path::Parent(_)) => {
+                Box::pin(self.send_to_parent(parent, connection, plan)).await
+            }
+            Some(relay) => Box::pin(self.send_to_relay(relay, connection, plan)).await,
+            None => Err(SendFailure::no_path()),
+        };
+        self.review(result?, plan)
+    }
+
+    pub(super) async fn wait(&mut self, pause: Duration) {
+        tokio::time::sleep(pause).await;
+        self.waited += pause;
+    }
+
+    /// Ends the request. An earlier response says more than that the last target gave none.
+    pub(super) fn stop(
+        &mut self,
+        reason: StopReason,
+        failure: SendFailure,
+    ) -> Result<TargetResponse, GivenUp> {
+        self.exchange.recorder.not_retried(reason);
+        let Some(held) = self.held.take() else {
+            return Err(GivenUp { error: self.error_of(&failure), failure });
+        };
+
+        self.exchange.recorder.answers(held.attempt.index);
+        self.attempt = held.attempt;
+        self.waited = held.waited;
+        Ok(held.response)
+    }
+
+    /// Passes a response on, or holds it back so that the plan can decide on a retry.
+    #[inline]
+    pub(super) fn review(&mut self, mut response: TargetResponse, plan: &Plan<'_>) -> SendResult {
+        self.exchange.recorder.attempt_ended(Ok(response.head.status().as_u16()));
+        if let Some(earlier) = self.held.take() {
+            retry::discard(earlier.response.lease);
+        }
+        if let Some(parent) = self.cut_off_parent.take() {
+            self.avoid_parent(
+                &parent,
+                "it cannot connect to the target, which answers on another path",
+            );
+        }
+
+        let Some(failure) = self.objection_to(&mut response, plan) else { return Ok(response) };
+        self.attempt.respond(self.exchange, &response.head, response.at);
+        let held = HeldResponse { attempt: self.attempt.take(), response, waited: self.waited };
+        self.held = Some(Box::new(held));
+        Err(failure)
+    }
+
+    /// Records the current attempt, and limits its time if it is a trial that a retry can follow.
+    #[inline]
+    pub(super) fn announce_attempt(&mut self, plan: &Plan<'_>, now: Moment) {
+        self.attempt.announce(self.exchange);
+        if self.scope == Scope::Target {
+            self.attempt.path = TargetPath::Relayed;
+        } else if plan.retries().covers_timeout(now)
+            && self.body.has_copy()
+            && self.has_several_targets()
+        {
+            self.attempt.limit_trial(now);
+        }
+    }
+
+    /// Counts the failure of the current attempt for its target and its relays.
+    pub(super) fn end_attempt(&mut self, failure: &SendFailure) {
+        self.last_delivery = failure.delivery;
+        if failure.delivery == Delivery::Answered {
+            return;
+        }
+
+        let error = self.error_of(failure);
+        self.exchange.recorder.attempt_ended(Err(error));
+        self.attempt.fail_without_response(error, failure);
+    }
+
+    /// The time as the plan needs it. Sending a body again must not earn a request further attempts, so the
+    /// deadline counts from the request head.
+    pub(super) fn timing(&self) -> Timing {
+        let now = Instant::now();
+        let deadline = self.exchange.head_deadline(self.exchange.begun());
+        Timing {
+            now: self.exchange.worker.clock.at(now.into_std()),
+            waited: self.waited,
+            left: deadline.saturating_duration_since(now),
+        }
+    }
+
+    /// Whether the request could be sent again after the next send, even if that delivers it.
+    #[inline]
+    pub(super) fn is_repeatable(&self, plan: &Plan<'_>) -> bool {
+        plan.retries().may_repeat() && self.body.has_copy()
+    }
+
+    pub(super) fn has_several_targets(&self) -> bool {
+        self.attempt.route.payload.upstreams.iter().filter(|it| it.weight > 0).nth(1).is_some()
+    }
+
+    #[inline]
+    pub(super) fn upstream(&self, target: usize) -> &'r Upstream {
+        &self.attempt.route.payload.upstreams[target]
+    }
+
+    /// A path to a target in words, for the log.
+    pub(super) fn describe(&self, target: usize, path: Option<Path>) -> String {
+        let node = match path {
+            Some(Path::Direct) => return "direct".to_owned(),
+            Some(parent @ Path::Parent(_)) => self.find_parent(parent).map(|it| it.relay.clone()),
+            Some(relay) => self.find_relay(target, relay),
+            None => None,
+        };
+        node.map_or("no relay".to_owned(), |node| node.to_string())
+    }
+
+    #[inline]
+    fn has_fallback(&self) -> bool {
+        self.attempt.target().endpoint.fallback.is_some() && self.scope != Scope::Target
+    }
+
+    fn begin_next_attempt(&mut self, target: usize, plan: &Plan<'_>) {
+        if self.scope == Scope::Rule && self.last_delivery != Delivery::Unsent {
+            grpc_retry::count_attempt(self.exchange);
+        }
+        self.leave_path();
+        self.cut_off_parent = None;
+
+        let TargetAttempt { worker, route, progress, .. } = self.attempt;
+        let now = worker.clock.now();
+        self.attempt = TargetAttempt::begin(worker, route, target, progress, now);
+        self.announce_attempt(plan, now);
+    }
+
+    fn leave_path(&mut self) {
+        self.attempt.path = TargetPath::Direct;
+        self.exchange.recorder.no_relay();
+        // A request that has not waited yet still has all of its time.
+        if !self.waited.is_zero() {
+            self.path_since = Instant::now();
+        }
+    }
+
+    /// The error for the client. An attempt may end with what an earlier path has shown about its target.
+    fn error_of(&self, failure: &SendFailure) -> Failure {
+        match failure.cause {
+            Cause::NoPath => Failure::NoRelay,
+            Cause::CheckFails => Failure::NoTarget,
+            Cause::ConnectRefused => Failure::ConnectRefused,
+            Cause::ConnectTimeout => Failure::ConnectTimeout,
+            Cause::NameUnknown => Failure::NameUnknown,
+            _ => self.last_error,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! What the relays of a region say about a health check, and whether its target counts as down.
+//!
+//! A relay gives its verdict in its health report, or by refusing a request. That verdict is about one path,
+//! and goes to the target's `PathHealth`. The target is down only if it fails at all relays.
+//! Every verdict expires, because relays of release 870e675 send no reports and so never revoke one.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::time::Duration;
+
+use tradewind_model::lock::Locked;
+use tradewind_model::moment::Moment;
+use tradewind_routing::path_health::{Evidence, Path, Subject};
+
+use super::Check;
+use crate::upstream::path_changes::PathToTarget;
+use crate::upstream::relays::Relay;
+
+/// How long a verdict is valid at the most: three times the longest interval between reports.
+const VERDICT_TTL: Duration = Duration::from_secs(15);
+
+/// What follows for a target from the verdicts of all its relays.
+#[derive(Debug, Default)]
+pub(super) struct RelayConsensus {
+    /// The target counts as down until this moment, unless a report says otherwise.
+    down_until: Moment,
+    /// The check passes at a relay until this moment, unless the next round of reports lacks that.
+    passes_until: Moment,
+}
+
+impl Check {
+    /// Whether the check fails at this relay.
+    pub(crate) fn fails_at(&self, relay: &Relay, now: Moment) -> bool {
+        self.path_over(relay).is_avoided(now)
+    }
+
+    /// The addresses of the relays at which the check fails.
+    pub(crate) fn failing_relays(&self, now: Moment) -> Vec<SocketAddr> {
+        let mut addresses = Vec::new();
+        for path in self.endpoint.learned.paths.avoided(Subject::Check(self.number), now) {
+            if let Path::Relay(address) | Path::Detour(address, _) = path {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
+    /// A relay has refused a request because the check fails. That is valid until its next probe.
+    pub(crate) fn refused_by(&self, relay: &Relay, now: Moment) {
+        self.path_over(relay).failed(Evidence::CheckFails(self.refusal_ttl()), now);
+    }
+
+    /// No relay is left at which the check might pass.
+    pub(crate) fn refused_by_all_relays(&self, now: Moment) {
+        self.follow_relays(now, |consensus| consensus.down_until = now + self.refusal_ttl());
+    }
+
+    /// Applies one round of reports: each relay that has sent one, and whether the check fails there.
+    /// At the reachable relays that are `too_old` to send reports, it passes unless they refuse requests.
+    pub(crate) fn apply_reports(
+        &self,
+        reports: &[(&Relay, bool)],
+        too_old: &[Arc<Relay>],
+        now: Moment,
+    ) {
+        let passes_by_report = reports.iter().any(|(_, fails)| !fails);
+        let evidence = Evidence::CheckFails(VERDICT_TTL);
+        for (relay, fails) in reports {
+            let path = self.path_over(relay);
+            if !fails {
+                path.reached(now);
+                continue;
+            }
+            path.failed(evidence, now);
+            if passes_by_report {
+                path.log_failure(
+                    evidence,
+                    "the health check fails at this relay, and passes at another",
+                    now,
+                );
+            }
+        }
+
+        let passes = passes_by_report || too_old.iter().any(|relay| !self.fails_at(relay, now));
+        self.follow_relays(now, |consensus| {
+            consensus.passes_until = if passes { now + VERDICT_TTL } else { now };
+            if !reports.is_empty() {
+                consensus.down_until = if passes_by_report { now } else { now + VERDICT_TTL };
+            }
+        });
+    }
+
+    /// Updates what relays say, and applies the result at once: they have waited for `THRESHOLD`.
+    fn follow_relays(&self, now: Moment, update: impl FnOnce(&mut RelayConsensus)) {
+        let mut consensus = self.at_relays.locked();
+        update(&mut consensus);
+        let down = now < consensus.down_until;
+        if self.endpoint.fallback.is_some() {
+            // This node has results of its own.
+            return self
+                .results
+                .passes_at_relay
+                .store(!down && consensus.passes_anywhere(now), Relaxed);
+        }
+
+        let changed = self.results.down.swap(down, Relaxed) != down;
+        self.results.unchecked.store(false, Relaxed);
+        let is_first = self.results.streak.swap(if down { -1 } else { 1 }, Release) == 0;
+        drop(consensus);
+        if is_first {
+            self.first_result.notify_waiters();
+        }
+
+        let url = &self.endpoint.address;
+        let check = &self.health.probe;
+        if changed && down {
+            tracing::warn!(%url, %check, "the target fails its health check at its relays");
+        } else if changed {
+            self.passed(true, now);
+            tracing::info!(%url, %check, "relays no longer report that the target is down");
+        }
+    }
+
+    fn refusal_ttl(&self) -> Duration {
+        self.health.interval.min(VERDICT_TTL)
+    }
+
+    fn path_over<'a>(&'a self, relay: &'a Relay) -> PathToTarget<'a> {
+        PathToTarget {
+            target: &self.endpoint,
+            via: Some(relay),
+            subject: Subject::Check(self.number),
+        }
+    }
+}
+
+impl RelayConsensus {
+    /// Whether a relay has said in the last round of reports that the check passes.
+    pub(super) fn passes_anywhere(&self, now: Moment) -> bool {
+        now < self.passes_until
+    }
+}

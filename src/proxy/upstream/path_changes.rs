@@ -1,0 +1,72 @@
+//! Records that a path fails to reach a target or reaches it again, and logs each such change once.
+
+use tracing::field::display;
+use tracing::{info, warn};
+use tradewind_model::moment::Moment;
+use tradewind_routing::path_health::{Evidence, Path, Subject};
+
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::relays::Relay;
+
+/// One path to one target.
+pub(crate) struct PathToTarget<'a> {
+    pub(crate) target: &'a Endpoint,
+    /// The relay, detour or parent; `None` for the direct path.
+    pub(crate) via: Option<&'a Relay>,
+    pub(crate) subject: Subject,
+}
+
+impl PathToTarget<'_> {
+    pub(crate) fn is_avoided(&self, now: Moment) -> bool {
+        self.target.learned.paths.standing(self.subject, self.path(), now).is_avoided()
+    }
+
+    pub(crate) fn failed(&self, evidence: Evidence, now: Moment) {
+        self.target.learned.paths.update(|it| it.failed(self.subject, self.path(), evidence, now));
+    }
+
+    /// Logs that requests avoid the path, unless that is known. `evidence` says in words what has happened.
+    pub(crate) fn log_failure(&self, kind: Evidence, evidence: &str, now: Moment) {
+        if !self.target.learned.paths.update(|it| it.claim_log(self.subject, self.path(), now)) {
+            return;
+        }
+
+        let url = &self.target.address;
+        let ip = self.target.ip().map(display);
+        match self.via {
+            None => warn!(
+                %url, ip, evidence,
+                "this node cannot connect to a target, and tries the relays of its region"
+            ),
+            // The requests may have been long polls.
+            Some(via) if kind == Evidence::NoAnswer => {
+                info!(%url, ip, %via, evidence, "requests for a target prefer other paths");
+            }
+            Some(via) => {
+                warn!(%url, ip, %via, evidence, "requests for a target prefer other paths")
+            }
+        }
+    }
+
+    pub(crate) fn reached(&self, now: Moment) {
+        let paths = &self.target.learned.paths;
+        if !paths.has_failures() {
+            return;
+        }
+        let was_logged = paths.update(|it| it.reached(self.subject, self.path(), now));
+        if !was_logged {
+            return;
+        }
+
+        let url = &self.target.address;
+        let ip = self.target.ip().map(display);
+        match self.via {
+            None => info!(%url, ip, "this node reaches a target directly again"),
+            Some(via) => info!(%url, ip, %via, "a path reaches its target again"),
+        }
+    }
+
+    fn path(&self) -> Path {
+        self.via.map_or(Path::Direct, |relay| relay.path)
+    }
+}

@@ -1,0 +1,82 @@
+//! The `PathHealth` of one target, shared by all threads. They take no lock while all paths work.
+
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tradewind_model::lock::Locked;
+use tradewind_model::moment::Moment;
+use tradewind_routing::path_health::{Blockage, Evidence, Path, PathHealth, PathStanding, Subject};
+
+/// Which paths reach one target.
+#[derive(Debug, Default)]
+pub struct TargetPaths {
+    health: Mutex<PathHealth>,
+    // Invariant: `update` keeps these two equal to what `health` says.
+    has_failures: AtomicBool,
+    avoids_direct: AtomicBool,
+}
+
+impl TargetPaths {
+    /// Whether the last attempt says nothing about the target, because it ended at the relays.
+    pub fn is_blocked(&self) -> bool {
+        self.has_failures() && self.health.locked().blockage.is_some()
+    }
+
+    /// Whether all relays have refused the last attempt, and that is recent.
+    pub fn is_refused(&self, now: Moment) -> bool {
+        self.has_failures() && self.health.locked().is_refused(now)
+    }
+
+    /// Whether the direct path has failed, and has not passed a probe since.
+    #[inline]
+    pub(crate) fn avoids_direct(&self) -> bool {
+        self.avoids_direct.load(Relaxed)
+    }
+
+    pub(crate) fn standing(&self, subject: Subject, path: Path, now: Moment) -> PathStanding {
+        if !self.has_failures() {
+            return PathStanding::Clear;
+        }
+        self.health.locked().standing(subject, path, now)
+    }
+
+    pub(crate) fn avoided(&self, subject: Subject, now: Moment) -> Vec<Path> {
+        self.health.locked().avoided(subject, now)
+    }
+
+    /// Avoids the direct path. Returns whether that is new, so that the caller has to begin its probes.
+    pub(crate) fn suspect_direct(&self, now: Moment) -> bool {
+        self.update(|health| {
+            let is_new = !health.avoids_direct();
+            health.failed(Subject::Target, Path::Direct, Evidence::NoAnswer, now);
+            is_new
+        })
+    }
+
+    /// A request takes this relay, perhaps as its trial.
+    pub(crate) fn begin_request(&self, relay: Path, now: Moment) {
+        if self.has_failures() {
+            self.update(|health| health.begin_request(relay, now));
+        }
+    }
+
+    /// Records whether an attempt has ended at the relays.
+    pub(crate) fn set_blockage(&self, blockage: Option<Blockage>) {
+        if blockage.is_some() || self.has_failures() {
+            self.update(|health| health.blockage = blockage);
+        }
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        self.has_failures.load(Relaxed)
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut PathHealth) -> T) -> T {
+        let mut health = self.health.locked();
+        let result = change(&mut health);
+        self.has_failures.store(!health.is_clear(), Relaxed);
+        self.avoids_direct.store(health.avoids_direct(), Relaxed);
+        result
+    }
+}

@@ -1,0 +1,59 @@
+//! What the logs of a real node say about retries and ejections, with and without a fault.
+
+use serde_json::{Value, json};
+
+use crate::harness::{DEADLINE, RulesNode, eventually, free_ports, http_with};
+use crate::target::{response, serve};
+
+fn lines_with(log: &str, text: &str) -> Vec<Value> {
+    let lines = log.lines().filter(|line| line.contains(text));
+    lines.filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+#[test]
+fn the_logs_explain_a_failed_request_and_name_an_ejection_once() {
+    let healthy = serve(|_| response(200, &[], "here"));
+    let dead = free_ports(1)[0];
+    let rule = |id: &str, target| {
+        let targets = [json!({ "url": format!("http://{target}") })];
+        json!({ "id": id, "data": { "match": { "hosts": [id] }, "targets": targets } })
+    };
+    let rules = format!("---\n{}\n---\n{}", rule("dead", dead), rule("healthy", healthy));
+    let access_log = tempfile::NamedTempFile::new().unwrap();
+    let flags = ["--access-log", access_log.path().to_str().unwrap()];
+    let level = [("RUST_LOG", "info,tradewind_proxy::forward=debug")];
+    let node = RulesNode::with_variables("n1", &rules, &flags, &level);
+
+    let status = |host, id| {
+        let fields = [("host", host), ("x-request-id", id)];
+        http_with(node.traffic, "GET", "/", &fields, None).map(|answer| answer.status)
+    };
+    eventually(DEADLINE, "the rules are active", || {
+        status("healthy", "early").filter(|it| *it == 200)
+    });
+    assert_eq!(status("dead", "the-failed-one"), Some(502));
+    for _ in 0..20 {
+        assert_eq!(status("dead", "later"), Some(502));
+        assert_eq!(status("healthy", "later"), Some(200));
+    }
+
+    let log = node.process.log();
+    let steps = lines_with(&log, "the-failed-one");
+    let messages: Vec<_> = steps.iter().map(|line| &line["message"]).collect();
+    let attempt = ["sending a request", "a send has failed"];
+    let expected =
+        [&attempt[..], &["waiting before the next send"], &attempt, &["no further attempt"]];
+    assert_eq!(messages, expected.concat());
+
+    let [ejection] = &lines_with(&log, "is ejected")[..] else { panic!("{log}") };
+    assert_eq!(ejection["rule"], "dead");
+    assert_eq!(ejection["failures"], 5);
+    assert_eq!(ejection["evidence"], "refuses connections");
+
+    let record = |text| {
+        let written = || std::fs::read_to_string(access_log.path()).unwrap();
+        eventually(DEADLINE, text, || lines_with(&written(), text).pop())
+    };
+    assert_eq!(record("the-failed-one")["no_retry"], "no_attempts_left");
+    assert_eq!(record("healthy").get("no_retry"), None);
+}
