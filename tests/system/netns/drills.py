@@ -160,9 +160,7 @@ def run(binary, seed, logs=None):
 def drill(arguments, seed):
     result = run(arguments.binary, seed, arguments.logs)
     # A drill that is no worse than a perfect one needs no comparison.
-    # The last release has no TCP rules.
-    is_comparable = arguments.beside and Plan(seed).protocol != "tcp"
-    if is_comparable and result.unserved and any(invariants.no_worse(result.unserved, 0)):
+    if arguments.beside and result.unserved and any(invariants.no_worse(result.unserved, 0)):
         other = run(arguments.beside, seed)
         if other.unserved is None:
             result.violations.append(("error", f"the drill did not run with {arguments.beside}"))
