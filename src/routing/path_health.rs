@@ -17,7 +17,8 @@ const UNSERVED_TTL: Duration = Duration::from_secs(30);
 const REFUSAL_TTL: Duration = Duration::from_secs(10);
 /// A path that no request has tried for so long after its avoidance is forgotten, as its node may be gone.
 const FORGET_AFTER: Duration = Duration::from_secs(3_600);
-/// After a recovery, no failure is logged for this long, so that a flapping path cannot fill the log.
+/// After a relay or parent has recovered, their failures are not logged for this long, so that a flapping
+/// target cannot fill the log. The direct path changes only with its probes.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 /// Beyond so many entries, the one whose avoidance ends first gives way.
 const MAX_ENTRIES: usize = 1_024;
@@ -155,12 +156,17 @@ impl PathHealth {
         }
     }
 
-    /// Whether the caller shall log that this path is avoided. That is true once until it works again.
+    /// Whether the caller shall log the failure of this path. That is true once until it works again,
+    /// however many rules and checks it concerns.
     pub fn claim_log(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
-        let Some(entry) = self.failed.get_mut(&(subject, path)) else { return false };
-        if entry.is_logged || entry.avoided_until <= now || now < self.next_log {
+        if path != Path::Direct && now < self.next_log {
             return false;
         }
+        if self.failed.iter().any(|((_, other), entry)| *other == path && entry.is_logged) {
+            return false;
+        }
+
+        let Some(entry) = self.failed.get_mut(&(subject, path)) else { return false };
         entry.is_logged = true;
         true
     }
@@ -177,7 +183,7 @@ impl PathHealth {
     /// Records that a path has reached the target. Returns whether its failure was logged.
     pub fn reached(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
         let was_logged = self.failed.remove(&(subject, path)).is_some_and(|entry| entry.is_logged);
-        if was_logged {
+        if was_logged && path != Path::Direct {
             self.next_log = now + LOG_PAUSE;
         }
 
@@ -243,11 +249,10 @@ mod tests {
     }
 
     #[test]
-    fn one_unanswered_request_is_neither_avoided_nor_logged() {
+    fn one_unanswered_request_only_makes_the_next_one_a_trial() {
         let mut paths = PathHealth::default();
         paths.failed(Target, RELAY, Evidence::NoAnswer, at(0));
         assert_eq!(paths.standing(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
-        assert!(!paths.claim_log(Target, RELAY, at(0)));
         assert!(!paths.reached(Target, RELAY, at(1)));
     }
 
@@ -267,20 +272,23 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_failure_is_logged_once_and_a_flapping_path_rarely() {
-        let logged = |is_flapping: bool| {
+    fn a_lasting_failure_is_logged_once_and_a_flapping_relay_rarely() {
+        for (path, is_flapping, expected) in
+            [(RELAY, false, 1), (RELAY, true, 10), (Path::Direct, true, 100)]
+        {
             let mut paths = PathHealth::default();
             let mut lines = 0;
             for second in 0..100 {
-                paths.failed(Target, RELAY, Evidence::NoConnection, at(second));
-                lines += u32::from(paths.claim_log(Target, RELAY, at(second)));
+                for subject in [Target, Check(1)] {
+                    paths.failed(subject, path, Evidence::NoConnection, at(second));
+                    lines += u32::from(paths.claim_log(subject, path, at(second)));
+                }
                 if is_flapping {
-                    paths.reached(Target, RELAY, at(second));
+                    paths.reached(Target, path, at(second));
                 }
             }
-            lines
-        };
-        assert_eq!([logged(false), logged(true)], [1, 10]);
+            assert_eq!(lines, expected, "{path:?}");
+        }
     }
 
     #[test]

@@ -106,12 +106,15 @@ impl Observation {
 
 /// What a target does wrong, in words that follow its name.
 fn evidence(rule: &ActiveRule, index: usize, fault: Fault) -> &'static str {
-    let last_error = *rule.upstreams[index].known.last_error.locked();
+    let target = &rule.upstreams[index].known;
+    if target.endpoint.learned.paths.is_blocked() {
+        return "is not reached over any relay";
+    }
+
+    let last_error = *target.last_error.locked();
     match (fault, last_error) {
         (Fault::Unreachable | Fault::NoResponse, Some(error)) => error.as_str(),
-        (Fault::Unreachable | Fault::NoResponse, None) => {
-            "gives no response, or no relay leads to it"
-        }
+        (Fault::Unreachable | Fault::NoResponse, None) => "gives no response",
         (Fault::TimedOut, _) => "does not respond in time",
         (Fault::CutShort, _) => "does not respond before its clients give up",
         (Fault::Unavailable { .. }, _) => "responds with 502, 503, 504 or gRPC's UNAVAILABLE",

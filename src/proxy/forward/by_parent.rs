@@ -90,7 +90,7 @@ impl Sender<'_> {
         let now = self.exchange.worker.clock.now();
         let path = path_over(parent, self.attempt.route, self.attempt.index);
         path.failed(Evidence::Unserved, now);
-        path.log_failure(Evidence::Unserved, detail, now);
+        path.log_failure(detail, now);
     }
 
     fn parent_failure(&mut self, cause: Cause) -> SendFailure {

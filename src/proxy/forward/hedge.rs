@@ -100,10 +100,11 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
     sender.attempt = ended.attempt;
 
     let failure = match ended.result {
-        Ok(response) => match sender.review(response, plan) {
-            Ok(response) => return Ok(response),
-            Err(failure) => failure,
-        },
+        Ok(mut response) => {
+            let Some(failure) = sender.review(&mut response, plan) else { return Ok(response) };
+            sender.hold(response);
+            failure
+        }
         Err(GivenUp { error, failure }) => {
             sender.last_error = error;
             failure

@@ -89,19 +89,28 @@ impl<'a> PathWatch<'a> {
             return;
         }
 
-        let (evidence, detail) = match cause {
-            Cause::ConnectRefused => (Evidence::NoConnection, Failure::ConnectRefused.detail()),
-            Cause::ConnectTimeout => (Evidence::NoConnection, Failure::ConnectTimeout.detail()),
-            Cause::NameUnknown => (Evidence::NoConnection, Failure::NameUnknown.detail()),
-            Cause::ResponseTimeout => (Evidence::NoAnswer, "two requests in a row got no answer"),
+        let path = self.path();
+        let error = match cause {
+            Cause::ConnectRefused => Failure::ConnectRefused,
+            Cause::ConnectTimeout => Failure::ConnectTimeout,
+            Cause::NameUnknown => Failure::NameUnknown,
+            // Long polls look the same, so this is no warning.
+            Cause::ResponseTimeout => {
+                let url = &path.target.address;
+                tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
+                return path.failed(Evidence::NoAnswer, now);
+            }
             _ => return,
         };
-        self.path().failed(evidence, now);
+        path.failed(Evidence::NoConnection, now);
 
-        // The only relay of a region keeps its requests.
+        // Without a better relay, no request changes its path.
         let region = relay.endpoint.address.via.as_deref().unwrap_or_default();
-        if self.worker.relaying.relays.load().count(region) > 1 {
-            self.path().log_failure(evidence, detail, now);
+        for other in self.worker.relaying.relays.load().of_region(region) {
+            let other_path = PathToTarget { via: Some(other), ..path };
+            if other.is_reachable() && !other.is_detour() && !other_path.is_avoided(now) {
+                return path.log_failure(error.detail(), now);
+            }
         }
     }
 
@@ -158,7 +167,7 @@ async fn probe_direct_path(target: Weak<TargetState>, pool: Rc<Pool>, clock: Clo
         let probed = timeout(PROBE_TIMEOUT, pool.reach(&target.endpoint)).await;
         match probed.unwrap_or(Err(Failure::ConnectTimeout)) {
             Ok(_) => return path.reached(clock.now()),
-            Err(error) => path.log_failure(Evidence::NoConnection, error.detail(), clock.now()),
+            Err(error) => path.log_failure(error.detail(), clock.now()),
         }
 
         drop(target);

@@ -1,7 +1,7 @@
 //! The loop that forwards a request, a passed-through connection or a TCP connection, as its plan says.
 
 use tracing::debug;
-use tradewind_routing::plan::{NextSend, Plan, SendFailure, Step};
+use tradewind_routing::plan::{NextSend, Plan, Scope, SendFailure, Step};
 
 use crate::forward::attempt::TargetResponse;
 use crate::forward::sender::{GivenUp, Sender};
@@ -47,6 +47,9 @@ fn log_step(sender: &Sender<'_>, step: &Step) {
         ),
         Step::Wait(pause) => {
             debug!(request_id = request_id(sender), ?pause, "waiting before the next send");
+        }
+        Step::Stop(..) if sender.scope == Scope::Attempt => {
+            debug!(request_id = request_id(sender), "a hedged attempt has failed");
         }
         Step::Stop(reason, failure) => debug!(
             request_id = request_id(sender),

@@ -1,4 +1,6 @@
 //! Carries out the steps of a request's plan, and keeps what lasts from one send to the next.
+//!
+//! A `Sender` is also the plan's `Environment` (`environment.rs`), through which the plan ends an attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +90,7 @@ impl<'r> Sender<'r> {
 
         // Rare paths are boxed, which keeps the future of an ordinary request small.
         let connection = next.connection;
-        let result = match next.path {
+        let mut result = match next.path {
             Some(Path::Direct) if self.has_fallback() => {
                 Box::pin(self.send_beside_fallback(connection, plan)).await
             }
@@ -99,7 +101,14 @@ impl<'r> Sender<'r> {
             Some(relay) => Box::pin(self.send_to_relay(relay, connection, plan)).await,
             None => Err(SendFailure::no_path()),
         };
-        self.review(result?, plan)
+
+        if let Ok(response) = &mut result
+            && let Some(failure) = self.review(response, plan)
+        {
+            self.hold(result?);
+            return Err(failure);
+        }
+        result
     }
 
     pub(super) async fn wait(&mut self, pause: Duration) {
@@ -124,9 +133,13 @@ impl<'r> Sender<'r> {
         Ok(held.response)
     }
 
-    /// Passes a response on, or holds it back so that the plan can decide on a retry.
+    /// Records a response. Returns it as a failure if the plan shall decide on a retry.
     #[inline]
-    pub(super) fn review(&mut self, mut response: TargetResponse, plan: &Plan<'_>) -> SendResult {
+    pub(super) fn review(
+        &mut self,
+        response: &mut TargetResponse,
+        plan: &Plan<'_>,
+    ) -> Option<SendFailure> {
         self.exchange.recorder.attempt_ended(Ok(response.head.status().as_u16()));
         if let Some(earlier) = self.held.take() {
             retry::discard(earlier.response.lease);
@@ -138,11 +151,14 @@ impl<'r> Sender<'r> {
             );
         }
 
-        let Some(failure) = self.objection_to(&mut response, plan) else { return Ok(response) };
+        self.objection_to(response, plan)
+    }
+
+    /// Ends the attempt with a response, and keeps that in case no further attempt brings another.
+    pub(super) fn hold(&mut self, response: TargetResponse) {
         self.attempt.respond(self.exchange, &response.head, response.at);
         let held = HeldResponse { attempt: self.attempt.take(), response, waited: self.waited };
         self.held = Some(Box::new(held));
-        Err(failure)
     }
 
     /// Records the current attempt, and limits its time if it is a trial that a retry can follow.

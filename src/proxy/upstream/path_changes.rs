@@ -26,7 +26,7 @@ impl PathToTarget<'_> {
     }
 
     /// Logs that requests avoid the path, unless that is known. `evidence` says in words what has happened.
-    pub(crate) fn log_failure(&self, kind: Evidence, evidence: &str, now: Moment) {
+    pub(crate) fn log_failure(&self, evidence: &str, now: Moment) {
         if !self.target.learned.paths.update(|it| it.claim_log(self.subject, self.path(), now)) {
             return;
         }
@@ -38,10 +38,6 @@ impl PathToTarget<'_> {
                 %url, ip, evidence,
                 "this node cannot connect to a target, and tries the relays of its region"
             ),
-            // The requests may have been long polls.
-            Some(via) if kind == Evidence::NoAnswer => {
-                info!(%url, ip, %via, evidence, "requests for a target prefer other paths");
-            }
             Some(via) => {
                 warn!(%url, ip, %via, evidence, "requests for a target prefer other paths")
             }

@@ -40,7 +40,7 @@ pub enum Blame {
     Target,
 }
 
-/// How far a request has come.
+/// How far a request has come with one send. An earlier send of a repeatable request may have come further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// The target has certainly not processed it.

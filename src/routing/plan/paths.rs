@@ -3,6 +3,8 @@
 //! A fetch of the cache asks its parents first. After them, or without any, the request takes the direct
 //! path or the relays. With `via: fallback` it takes both, so the target fails only if both do.
 
+use std::ops::ControlFlow::Break;
+
 use super::environment::{Environment, Reach, Timing, Verdict};
 use super::failure::{Blame, Cause, SendFailure};
 use super::relays::RelayChoice;
@@ -68,7 +70,7 @@ impl AttemptPaths {
         let Some(path) = self.path else { return PathStep::Failed(failure) };
 
         if failure.blame == Blame::Connection {
-            if retries.may_resend(&failure) && self.replace_connection(path, &failure) {
+            if retries.allows_free_send(&failure) && self.replace_connection(path, &failure) {
                 return PathStep::SamePath;
             }
             failure = blame_beyond_connection(path, failure, retries);
@@ -195,7 +197,7 @@ impl AttemptPaths {
         env: &mut impl Environment,
     ) -> PathStep {
         let candidates = env.relays(self.target);
-        if let Some(last) = self.failed().relays.add_failure(relay, failure, &candidates, env) {
+        if let Break(last) = self.failed().relays.add_failure(relay, failure, &candidates, env) {
             return PathStep::Failed(last);
         }
         if !self.may_take_next_path(&failure, retries, time, env) {
@@ -213,7 +215,7 @@ impl AttemptPaths {
         time: Timing,
         env: &impl Environment,
     ) -> bool {
-        if !retries.may_resend(failure) {
+        if !retries.allows_free_send(failure) {
             return false;
         }
         if !failure.is_unreached() && failure.cause != Cause::CheckFails {

@@ -3,6 +3,7 @@
 //! A relay may fail itself, or report that it does not reach the target. After such a report the target is
 //! probably down, so the attempt only asks further relays that have nothing against them.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use super::environment::{Environment, RelayCandidate, Verdict};
@@ -32,20 +33,20 @@ pub(super) struct RelayChoice {
 }
 
 impl RelayChoice {
-    /// Records a failure. Returns the failure of the whole attempt if no other path is worth trying.
+    /// Records a failure. Breaks with the failure of the whole attempt if no other path is worth trying.
     pub(super) fn add_failure(
         &mut self,
         relay: Path,
         failure: SendFailure,
         candidates: &[RelayCandidate],
         env: &mut impl Environment,
-    ) -> Option<SendFailure> {
+    ) -> ControlFlow<SendFailure> {
         self.failed.push((relay, failure));
 
         match failure.cause {
-            Cause::RelayRefused => None,
+            Cause::RelayRefused => Continue(()),
             // A request that had little time left says nothing about the relay.
-            Cause::RelaySilent if failure.is_cut_short => None,
+            Cause::RelaySilent if failure.is_cut_short => Continue(()),
             Cause::RelayBroken | Cause::RelaySilent => {
                 if self.is_worth_reconnecting(relay, failure.cause, candidates) {
                     self.reconnects += 1;
@@ -53,12 +54,12 @@ impl RelayChoice {
                 } else {
                     env.record(Verdict::RelayUnreachable);
                 }
-                None
+                Continue(())
             }
             // The tunnels that are open work, so the target stays in service.
             Cause::DetourFull => match self.best(candidates) {
-                Some(other) if other.is_reachable => None,
-                _ => Some(failure),
+                Some(other) if other.is_reachable => Continue(()),
+                _ => Break(failure),
             },
             _ => self.add_report(relay, failure, candidates, env),
         }
@@ -123,7 +124,7 @@ impl RelayChoice {
         failure: SendFailure,
         candidates: &[RelayCandidate],
         env: &mut impl Environment,
-    ) -> Option<SendFailure> {
+    ) -> ControlFlow<SendFailure> {
         // The target has passed its check at a relay that tried to connect, so it is not down everywhere.
         let report = match self.report {
             Some(earlier) if !failure.is_unreached() => {
@@ -135,9 +136,9 @@ impl RelayChoice {
 
         // The transit relay of a detour chooses the relay, so another path may lead to the same one.
         if relay.is_detour() && failure.is_unreached() || self.best(candidates).is_none() {
-            return Some(confirm(report, env));
+            return Break(confirm(report, env));
         }
-        None
+        Continue(())
     }
 
     fn may_try(&self, relay: &RelayCandidate) -> bool {

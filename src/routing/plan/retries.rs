@@ -111,7 +111,7 @@ impl<'r> Retries<'r> {
     }
 
     /// Whether the attempt may go on with a send that uses no retry.
-    pub(super) fn may_resend(&self, failure: &SendFailure) -> bool {
+    pub(super) fn allows_free_send(&self, failure: &SendFailure) -> bool {
         self.is_safe_after(failure) && self.has_free_send()
     }
 
@@ -121,11 +121,13 @@ impl<'r> Retries<'r> {
         failure: &SendFailure,
         path: Option<Path>,
     ) -> Result<(), StopReason> {
+        if matches!(failure.cause, Cause::Status(_))
+            && !self.names(failure.status, failure.grpc_status)
+        {
+            return Err(StopReason::NotInRetryOn);
+        }
         if failure.delivery != Delivery::Unsent && self.kind == RequestKind::Write {
             return Err(StopReason::NotIdempotent);
-        }
-        if !self.is_named(failure, path) && !self.is_retried_by_default(failure) {
-            return Err(StopReason::NotInRetryOn);
         }
         if failure.cause == Cause::Status(Pushback::Forbidden) {
             return Err(StopReason::Pushback);
@@ -136,11 +138,16 @@ impl<'r> Retries<'r> {
         if failure.body == BodyState::Lost {
             return Err(StopReason::BodyNotKept);
         }
+
+        // Last, because a stale connection would have been replaced whatever `retry.on` says.
+        if !self.is_retried_by_rule(failure, path) && !self.is_retried_by_default(failure) {
+            return Err(StopReason::NotInRetryOn);
+        }
         Ok(())
     }
 
     /// Whether the rule asks for a retry after this failure on this path.
-    pub(super) fn is_named(&self, failure: &SendFailure, path: Option<Path>) -> bool {
+    pub(super) fn is_retried_by_rule(&self, failure: &SendFailure, path: Option<Path>) -> bool {
         let on = &self.rule.retry.on;
         if failure.delivery == Delivery::Unsent {
             // A relay does not report whether a connection or a stream was refused.

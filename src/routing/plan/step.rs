@@ -62,7 +62,7 @@ words! {
         NotIdempotent = "not_idempotent",
         /// The rule does not retry this failure.
         NotInRetryOn = "not_in_retry_on",
-        /// The gRPC server has forbidden a retry.
+        /// The gRPC server has forbidden a retry, or asks for too long a pause.
         Pushback = "pushback",
         /// `retry.attempts` is used up.
         NoAttemptsLeft = "no_attempts_left",

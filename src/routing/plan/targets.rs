@@ -34,7 +34,7 @@ pub(super) struct TargetChoice {
     /// What the replicas of the current name have used of `MAX_REPLICA_FAILURES`.
     replica_failures: u8,
     /// How many targets were replaced because relays reported them as down.
-    replaced: u8,
+    replaced: usize,
 }
 
 pub(super) struct FailedAttempt {
@@ -49,7 +49,7 @@ pub(super) struct NextAttempt {
     cost: Cost,
 }
 
-/// What an attempt uses of `retry.attempts`.
+/// What an attempt uses of `retry.attempts`. The budget pays for all attempts but replacements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cost {
     Free,
@@ -120,9 +120,7 @@ impl TargetChoice {
     /// The target that takes an unsent request without a retry.
     fn replacement(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
         // A node in the target's region would not have chosen a target that fails its check.
-        if failed.failure.cause == Cause::CheckFails
-            && usize::from(self.replaced) < env.target_count()
-        {
+        if failed.failure.cause == Cause::CheckFails && self.replaced < env.target_count() {
             self.replaced += 1;
             return env.pick_target(&self.tried);
         }
@@ -242,7 +240,7 @@ impl TargetChoice {
         self.mark_tried(failed.target);
         let target = env.pick_target(&self.tried).ok_or(StopReason::NoOtherTarget)?;
         let has_failed = self.tried.contains(&target);
-        if has_failed && !retries.is_named(&failed.failure, failed.path) {
+        if has_failed && !retries.is_retried_by_rule(&failed.failure, failed.path) {
             return Err(StopReason::NoOtherTarget);
         }
 

@@ -27,6 +27,8 @@ pub(super) struct RelayConsensus {
     down_until: Moment,
     /// The check passes at a relay until this moment, unless the next round of reports lacks that.
     passes_until: Moment,
+    /// The last round in which all reports said the same.
+    agreed: Moment,
 }
 
 impl Check {
@@ -65,17 +67,20 @@ impl Check {
         now: Moment,
     ) {
         let passes_by_report = reports.iter().any(|(_, fails)| !fails);
-        let evidence = Evidence::CheckFails(VERDICT_TTL);
+        let is_disputed = passes_by_report && reports.iter().any(|(_, fails)| *fails);
+        // Relays probe at different times, so they disagree for a while whenever the target changes.
+        let usual_dispute = 2 * (self.health.interval + self.health.timeout);
+        let is_lasting = is_disputed && now.since(self.at_relays.locked().agreed) > usual_dispute;
+
         for (relay, fails) in reports {
             let path = self.path_over(relay);
             if !fails {
                 path.reached(now);
                 continue;
             }
-            path.failed(evidence, now);
-            if passes_by_report {
+            path.failed(Evidence::CheckFails(VERDICT_TTL), now);
+            if is_lasting {
                 path.log_failure(
-                    evidence,
                     "the health check fails at this relay, and passes at another",
                     now,
                 );
@@ -85,6 +90,9 @@ impl Check {
         let passes = passes_by_report || too_old.iter().any(|relay| !self.fails_at(relay, now));
         self.follow_relays(now, |consensus| {
             consensus.passes_until = if passes { now + VERDICT_TTL } else { now };
+            if !is_disputed {
+                consensus.agreed = now;
+            }
             if !reports.is_empty() {
                 consensus.down_until = if passes_by_report { now } else { now + VERDICT_TTL };
             }

@@ -121,10 +121,10 @@ fn a_plan_says_why_it_stops() {
     let cases = [
         (PLAIN, (Cause::BadUpload, PossiblyDelivered)),
         (Setup { kind: RequestKind::Write, ..PLAIN }, closed),
-        (PLAIN, status(Pushback::None)),
+        (Setup { kind: RequestKind::Write, ..PLAIN }, status(Pushback::None)),
         (on_503, status(Pushback::Forbidden)),
         (Setup { attempts: 1, ..PLAIN }, closed),
-        (Setup { body: BodyState::Lost, ..on_503 }, status(Pushback::None)),
+        (Setup { body: BodyState::Lost, ..on_503 }, (Cause::StaleConnection, PossiblyDelivered)),
         (Setup { targets: &[(0, 1)], ..PLAIN }, closed),
         (on_503, status(Pushback::Pause(Duration::from_secs(60)))),
         (Setup { retries_per_second: 0, ..PLAIN }, closed),
