@@ -82,8 +82,8 @@ impl Prober {
                 if let Some(region) = self.relaying.elsewhere(&check.endpoint.address) {
                     poller.follow(region, &check);
                 } else {
-                    if let Some(region) = &check.endpoint.fallback {
-                        poller.follow(region, &check);
+                    if let Some(fallback) = &check.endpoint.fallback {
+                        poller.follow(&fallback.region, &check);
                     }
                     let (check, pool) = (Arc::downgrade(&check), pool.clone());
                     let probing =

@@ -37,8 +37,8 @@ pub struct Endpoint {
     pub(super) is_named_by_host: bool,
     /// None if the CAs of the node apply.
     pub(crate) trust: Option<TargetTrust>,
-    /// The region of its relays, if the target has `via: fallback`. Connections do not depend on it.
-    pub(crate) fallback: Option<Arc<str>>,
+    /// Present if the target has `via: fallback`. Connections do not depend on it.
+    pub(crate) fallback: Option<Arc<Fallback>>,
     /// Whether it is a node that passes requests on to targets of its region.
     pub(crate) is_relay: bool,
     /// Whether connections begin with a PROXY header. Only for health checks, which share none.
@@ -47,6 +47,14 @@ pub struct Endpoint {
     pub(crate) is_passed: bool,
     /// No part of the identity.
     pub learned: Arc<Learned>,
+}
+
+/// The second path to a target that is usually reached directly. It is behind a thin pointer, because each
+/// request moves its endpoint several times.
+#[derive(Debug)]
+pub(crate) struct Fallback {
+    /// The region of the relays.
+    pub(crate) region: Arc<str>,
 }
 
 /// What was learned of a target from its connections; shared by all traffic threads.
@@ -197,13 +205,13 @@ impl Endpoint {
 
     pub(crate) fn key(&self) -> TargetKey {
         let Endpoint { address, server_name, http1_only, trust, .. } = self;
-        let fallback = self.fallback.clone();
+        let fallback = self.fallback.as_ref().map(|fallback| fallback.region.clone());
         (address.clone(), server_name.clone(), *http1_only, trust.clone(), fallback, self.ip())
     }
 
     /// The region whose relays forward the requests of other nodes to this target.
     pub(crate) fn relay_region(&self) -> Option<&Arc<str>> {
-        self.address.via.as_ref().or(self.fallback.as_ref())
+        self.address.via.as_ref().or(self.fallback.as_ref().map(|fallback| &fallback.region))
     }
 
     /// The address of its replica.

@@ -16,7 +16,7 @@ use super::RoutesState;
 use super::predecessors::Predecessors;
 use crate::routes::active::{ResolvedName, TargetList, TargetState, Upstream};
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
-use crate::upstream::endpoint::{Endpoint, TargetKey};
+use crate::upstream::endpoint::{Endpoint, Fallback, TargetKey};
 use crate::upstream::names::Replica;
 
 impl RoutesState {
@@ -114,7 +114,7 @@ impl RoutesState {
 
         let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let mut endpoint = endpoint(target, replica.clone(), trust);
-            endpoint.fallback = fallback;
+            endpoint.fallback = fallback.map(|region| Arc::new(Fallback { region }));
             let cell = replica.as_ref().map(|_| self.cell_of_new_replica(&endpoint));
             let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
             self.targets.insert(key, Arc::downgrade(&known));
