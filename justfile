@@ -115,7 +115,7 @@ procedures: release
 relays *arguments: release
     tests/system/netns/relays.py {{ binary }} "$@"
 
-# Random faults between nodes and targets, such as `just drills 1-30` (needs nft and grpcio)
+# Random faults between nodes and targets, such as `just drills 1-30` (needs nft, HAProxy and grpcio)
 [group('system tests in network namespaces, as root')]
 drills +seeds: release
     tests/system/netns/drills.py {{ binary }} "$@"

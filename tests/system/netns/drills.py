@@ -3,11 +3,12 @@
 
     tests/system/netns/drills.py target/release/tradewind 1-30 77
 
-Each seed stands for a rule, one fault and its repair. A drill runs them with real nodes for about a minute, and checks
-the invariants of docs/internals/guarantees.md. Drills mostly wait, and each has its own namespaces, so many run at once.
+Each seed stands for a rule and two drills. One has a fault and its repair. The other is harmless: it has an unusual healthy
+workload or a passing pause, and is compared with HAProxy. A drill runs real nodes for about a minute, and checks the
+invariants of docs/internals/guarantees.md. Drills mostly wait, and each has its own namespaces, so many run at once.
 Two idle cores are enough for 15 drills of a release build, or for four of a debug build.
 
-Needs root, ip, nft, openssl, Python 3.11 and grpcio.
+Needs root, ip, nft, openssl, HAProxy, Python 3.11 and grpcio.
 """
 
 import argparse
@@ -19,6 +20,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -26,12 +28,16 @@ import time
 from pathlib import Path
 
 import drills_diagnosis as diagnosis
+import drills_harmless as harmless
 import drills_invariants as invariants
-from drills_clients import PROMPT_TIME, RATE, Clients
-from drills_plan import ENTRIES, JUDGED_TIME, SETTLE_TIME, USERS, Plan
-from drills_world import world
+from drills_clients import PROMPT_TIME, Clients, eventually
+from drills_haproxy import HaproxyWorld
+from drills_plan import JUDGED_TIME, SETTLE_TIME, HarmlessPlan, Plan
+from drills_world import World, world
 
-WARM_UP_TIMEOUT, CLEAN_UP_TIMEOUT, DRILL_TIMEOUT = 30, 15, 300
+PLANS = {plan.kind: plan for plan in (Plan, HarmlessPlan)}
+WORLDS = {"tradewind": World, "haproxy": HaproxyWorld}
+CLEAN_UP_TIMEOUT, DRILL_TIMEOUT = 15, 300
 TIME_BEFORE_FAULT = 4
 CHECK_INTERVAL = 2
 MIN_NAMED_SHARE = 0.95
@@ -58,31 +64,16 @@ class Result:
     unserved: int | None = None
     figures: str = ""
     is_named: bool | None = None
-
-
-async def eventually(claim, seconds):
-    end = time.monotonic() + seconds
-    while not (holds := claim()) and time.monotonic() < end:
-        await asyncio.sleep(0.25)
-    return holds
+    harm: dict = dataclasses.field(default_factory=dict)
 
 
 async def exercise(plan, fleet):
     clients = Clients(plan)
     record = invariants.Record(plan, clients.requests, clients.tunnels)
 
-    def is_warm():
-        recent = [it for it in clients.requests if it.ended][-2 * RATE :]
-        return sum(it.is_served and not plan.target_of(it.replica).is_standby for it in recent) == 2 * RATE
-
     def is_clean():
         record.resources_after = fleet.resources()
         return not any(invariants.clean(record))
-
-    async def spend(phase, seconds):
-        start = time.monotonic()
-        await asyncio.sleep(seconds)
-        record.spans[phase] = (start, time.monotonic())
 
     async def watch():
         while not (clients.stopping.is_set() or plan.loses_orchestrator):
@@ -90,25 +81,16 @@ async def exercise(plan, fleet):
             record.problems += await asyncio.to_thread(fleet.problems)
 
     traffic = asyncio.create_task(clients.run())
-    if not await eventually(is_warm, WARM_UP_TIMEOUT):
-        raise SystemExit(f"drills: the primaries do not serve even before the fault: {clients.requests[-RATE:]}")
+    await clients.warm_up()
     record.resources_before = fleet.resources()
-    # A hash gives way to load from eight open requests on, and each tunnel counts as one.
-    pauses = [1, 1, None] if plan.policy == "hash" else [1, 1, 1, 1, None, None]
-    kinds = itertools.product(ENTRIES, pauses) if plan.has_tunnels else []
-    tunnels = [
-        asyncio.create_task(clients.hold_tunnel(entry, user, pause))
-        for (entry, pause), user in zip(kinds, USERS, strict=False)
-    ]
-    if not await eventually(lambda: len(clients.tunnels) == len(tunnels), WARM_UP_TIMEOUT):
-        raise SystemExit(f"drills: the tunnels do not open even before the fault: {tunnels}")
+    tunnels = await clients.open_tunnels()
 
-    await spend("before", TIME_BEFORE_FAULT)
+    await record.spend("before", TIME_BEFORE_FAULT)
     await asyncio.to_thread(fleet.inject)
     watching = asyncio.create_task(watch())
-    await spend("during", plan.fault.seconds)
+    await record.spend("during", plan.fault.seconds)
     await asyncio.to_thread(fleet.repair)
-    await spend("after", SETTLE_TIME + JUDGED_TIME)
+    await record.spend("after", SETTLE_TIME + JUDGED_TIME)
 
     clients.stopping.set()
     await asyncio.gather(traffic, watching)
@@ -128,12 +110,20 @@ async def exercise(plan, fleet):
     return Result(violations, [*invariants.trace(record), *said], unserved, figures, is_named)
 
 
-def run_isolated(binary, seed, logs):
-    plan = Plan(seed, has_fallback(binary))
-    with world(binary, plan) as fleet:
-        result = asyncio.run(exercise(plan, fleet))
-        if logs:
-            fleet.save_logs(logs / str(seed))
+async def exercise_harmless(plan, fleet):
+    record = await harmless.exercise(plan, fleet)
+    harm = harmless.harm(record)
+    figures = ", ".join(f"{count} {what}" for what, count in harm.items() if count) or "no harm"
+    violations = [("once", text) for text in invariants.no_post_twice(record)]
+    return Result(violations, list(invariants.trace(record)), figures=figures, harm=harm)
+
+
+def run_isolated(arguments, seed):
+    plan = PLANS[arguments.kind](seed, has_fallback(arguments.binary))
+    with world(arguments.binary, plan, WORLDS[arguments.isolated]) as fleet:
+        result = asyncio.run(exercise(plan, fleet) if plan.kind == "fault" else exercise_harmless(plan, fleet))
+        if arguments.logs:
+            fleet.save_logs(arguments.logs / f"{seed}-{plan.kind}")
     print("result:", json.dumps(dataclasses.asdict(result)))
 
 
@@ -144,10 +134,12 @@ def has_fallback(binary):
     return subprocess.run(command, input=json.dumps(rule), text=True, capture_output=True, check=False).returncode == 0
 
 
-def run(binary, seed, logs=None):
+def run(binary, plan, logs=None, proxy="tradewind"):
     with STARTING:
         time.sleep(START_INTERVAL)
-    command = [*UNSHARE, sys.executable, __file__, binary, str(seed), "--isolated", *(["--logs", logs] if logs else [])]
+    command = [*UNSHARE, sys.executable, __file__, binary, str(plan.seed), "--kind", plan.kind, "--isolated", proxy]
+    if logs:
+        command += ["--logs", logs]
     try:
         done = subprocess.run(command, env=ENVIRONMENT, text=True, capture_output=True, timeout=DRILL_TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
@@ -157,11 +149,20 @@ def run(binary, seed, logs=None):
     return Result([("error", "the drill ended early")], (done.stdout + done.stderr).splitlines())
 
 
-def drill(arguments, seed):
-    result = run(arguments.binary, seed, arguments.logs)
+def drill(arguments, plan):
+    result = run(arguments.binary, plan, arguments.logs)
     # A drill that is no worse than a perfect one needs no comparison.
+    if any(result.harm.values()):
+        peer = run(arguments.binary, plan, proxy="haproxy")
+        if peer.harm:
+            result.violations += [("harmless", text) for text in harmless.violations(result.harm, peer.harm)]
+            result.figures += f"; with HAProxy, {peer.figures}"
+        else:
+            result.violations.append(("error", "the drill did not run with HAProxy"))
+            result.trace += peer.trace
+
     if arguments.beside and result.unserved and any(invariants.no_worse(result.unserved, 0)):
-        other = run(arguments.beside, seed)
+        other = run(arguments.beside, plan)
         if other.unserved is None:
             result.violations.append(("error", f"the drill did not run with {arguments.beside}"))
             result.trace += other.trace
@@ -175,20 +176,21 @@ def run_all(arguments, plans):
     broken = collections.defaultdict(set)
     named = collections.Counter()
     with concurrent.futures.ThreadPoolExecutor(arguments.jobs) as pool:
-        for plan, result in zip(plans, pool.map(lambda it: drill(arguments, it.seed), plans), strict=True):
+        for plan, result in zip(plans, pool.map(lambda it: drill(arguments, it), plans), strict=True):
             lines = [f"seed {plan.seed} {'FAILED' if result.violations else 'held'}: {plan}: {result.figures}"]
             named[result.is_named] += 1
             for invariant, text in result.violations:
-                broken[invariant].add(plan.seed)
+                broken[invariant].add(plan)
                 lines.append(f"  {invariant}: {text}")
             if result.violations or result.is_named is False or arguments.trace:
                 lines += [f"    {line}" for line in result.trace]
-                lines.append(f"    repeat it with: {sys.argv[0]} {arguments.binary} {plan.seed} --logs DIRECTORY")
+                again = f"{sys.argv[0]} {arguments.binary} {plan.seed} --kind {plan.kind}"
+                lines.append(f"    repeat it with: {again} --logs DIRECTORY")
             print("\n".join(lines), flush=True)
     failed = set().union(*broken.values())
     print(f"drills: {len(plans) - len(failed)} of {len(plans)} held")
-    for invariant, seeds in broken.items():
-        print(f"drills: {invariant} failed with the seeds", *sorted(seeds))
+    for invariant, affected in broken.items():
+        print(f"drills: {invariant} failed with the seeds", *sorted(plan.seed for plan in affected))
     costly = named[True] + named[False]
     print(f"drills: check named {named[True]} of the {costly} faults that cost requests")
     are_named = named[True] + arguments.tolerate >= int(MIN_NAMED_SHARE * costly)
@@ -212,6 +214,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=program)
     parser.add_argument("seeds", type=seed_range, nargs="+", help="numbers, or ranges such as 1-30")
+    parser.add_argument("--kind", choices=PLANS, help="run only this drill of each seed")
     parser.add_argument("--beside", type=program, metavar="BINARY", help="compare with this released program")
     parser.add_argument("--jobs", type=int, default=15, metavar="N", help="run so many at once (default: 15)")
     parser.add_argument("--tolerate", type=int, default=0, metavar="N", help="so many may fail, but none with `once`")
@@ -219,18 +222,23 @@ def main():
     parser.add_argument("--list", action="store_true", help="only describe the drills")
     parser.add_argument("--trace", action="store_true", help="print the trace also if a drill holds")
     parser.add_argument("--logs", type=Path, metavar="DIRECTORY", help="keep the logs of the nodes there")
-    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--isolated", choices=WORLDS, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     seeds = list(itertools.chain(*arguments.seeds))
     if arguments.isolated:
-        run_isolated(arguments.binary, seeds[0], arguments.logs)
+        run_isolated(arguments, seeds[0])
         return
+
     knows_fallback = has_fallback(arguments.binary)
-    plans = [plan for seed in seeds if re.search(arguments.only, str(plan := Plan(seed, knows_fallback)))]
+    kinds = [arguments.kind] if arguments.kind else PLANS
+    plans = [PLANS[kind](seed, knows_fallback) for seed in seeds for kind in kinds]
+    plans = [plan for plan in plans if re.search(arguments.only, str(plan))]
     if not plans:
         parser.error("--only matches none of these drills; --list shows their descriptions")
     if arguments.list:
         print("\n".join(f"seed {plan.seed}: {plan}" for plan in plans))
+    elif "harmless" in kinds and not shutil.which("haproxy"):
+        parser.error("harmless drills need HAProxy; install it, or add --kind fault")
     elif not run_all(arguments, plans):
         sys.exit(1)
 

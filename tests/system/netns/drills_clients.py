@@ -14,6 +14,7 @@ from drills_replica import frame, read_frame, read_http, skip_tls_record, tls_gr
 # Requests a second, for all nodes together.
 RATE = 20
 PROMPT_TIME, CLIENT_TIMEOUT = 2.5, 10
+WARM_UP_TIMEOUT = 30
 # A large message needs packets of the full size.
 SMALL, LARGE = 130, 4000
 HTTP_PORT, TLS_PORT, TCP_PORT = 8080, 8443, 8022
@@ -39,6 +40,7 @@ class Request:
     # Calls and messages count as POST, because they must not be repeated either.
     method: str
     begun: float
+    path: str = "/"
     ended: float = 0
     replica: str = ""
     error: str = ""
@@ -59,8 +61,12 @@ class Tunnel:
 
 
 class Clients:
-    def __init__(self, plan):
+    def __init__(self, plan, timeout=CLIENT_TIMEOUT):
+        self.plan = plan
         self.protocol = plan.protocol
+        self.timeout = timeout
+        # The path and the seconds of work of the users whose requests are not the usual quick ones.
+        self.slow_users = {}
         self.rng = random.Random(plan.seed)
         self.requests = []
         self.tunnels = []
@@ -76,18 +82,40 @@ class Clients:
         due = time.monotonic()
         async with asyncio.TaskGroup() as tasks:
             while not self.stopping.is_set():
-                tasks.create_task(self.send(*next(turns)))
+                entry, user = next(turns)
+                tasks.create_task(self.send(entry, user, *self.slow_users.get(user, ())))
                 due = max(due + 1 / RATE, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
 
-    async def send(self, entry, user):
+    async def warm_up(self):
+        def is_warm():
+            recent = [it for it in self.requests if it.ended][-2 * RATE :]
+            return sum(it.is_served and not self.plan.target_of(it.replica).is_standby for it in recent) == 2 * RATE
+
+        if not await eventually(is_warm, WARM_UP_TIMEOUT):
+            raise SystemExit(f"drills: the primaries do not serve even at the start: {self.requests[-RATE:]}")
+
+    async def open_tunnels(self):
+        """Returns the tasks that hold the tunnels, once all are open."""
+        # A hash gives way to load from eight open requests on, and each tunnel counts as one.
+        pauses = [1, 1, None] if self.plan.policy == "hash" else [1, 1, 1, 1, None, None]
+        kinds = itertools.product(ENTRIES, pauses) if self.plan.has_tunnels else []
+        tasks = [
+            asyncio.create_task(self.hold_tunnel(entry, user, pause))
+            for (entry, pause), user in zip(kinds, USERS, strict=False)
+        ]
+        if not await eventually(lambda: len(self.tunnels) == len(tasks), WARM_UP_TIMEOUT):
+            raise SystemExit(f"drills: the tunnels do not open even at the start: {tasks}")
+        return tasks
+
+    async def send(self, entry, user, path="/", work=0):
         method = self.rng.choice(["GET", "GET", "PUT", "POST", "POST"]) if self.protocol == "http" else "POST"
-        request = Request(len(self.requests), entry, user, method, time.monotonic())
+        request = Request(len(self.requests), entry, user, method, time.monotonic(), path)
         self.requests.append(request)
         exchange = {"http": self.fetch, "grpc": self.call}.get(self.protocol, self.visit)
         try:
-            async with asyncio.timeout(CLIENT_TIMEOUT):
-                request.replica = (await exchange(request, self.message(request.number))).decode().strip()
+            async with asyncio.timeout(self.timeout):
+                request.replica = (await exchange(request, self.message(request.number, work))).decode().strip()
         except TimeoutError:
             request.error = "timeout"
         except (OSError, EOFError):
@@ -96,9 +124,9 @@ class Clients:
             request.error = str(error)
         request.ended = time.monotonic()
 
-    def message(self, number):
+    def message(self, number, work=0):
         size, reply_size = self.rng.choices([SMALL, SMALL, LARGE], k=2)
-        return f"{number} {reply_size}".encode().ljust(size)
+        return f"{number} {reply_size} {work}".encode().ljust(size)
 
     def headers(self, user):
         return {"x-user": user} | ({"cookie": self.cookies[user]} if user in self.cookies else {})
@@ -118,19 +146,20 @@ class Clients:
         return reply
 
     async def fetch(self, request, message):
+        line = f"{request.method} {request.path}"
         async with self.connect(request.entry, request.user) as stream:
             if request.method == "GET":
-                return await self.http(stream, request.user, "GET", {"x-message": message.decode().strip()})
-            return await self.http(stream, request.user, request.method, {"content-length": len(message)}, message)
+                return await self.http(stream, request.user, line, {"x-message": message.decode().strip()})
+            return await self.http(stream, request.user, line, {"content-length": len(message)}, message)
 
     async def visit(self, request, message):
         async with self.connect(request.entry, request.user) as stream:
             return await converse(stream, message)
 
-    async def http(self, stream, user, method, headers, body=b""):
+    async def http(self, stream, user, method_and_path, headers, body=b""):
         reader, writer = stream
         lines = "".join(f"{name}: {value}\r\n" for name, value in (self.headers(user) | headers).items())
-        writer.write(f"{method} / HTTP/1.1\r\nhost: {HOST}\r\n{lines}\r\n".encode() + body)
+        writer.write(f"{method_and_path} HTTP/1.1\r\nhost: {HOST}\r\n{lines}\r\n".encode() + body)
         (_, status, *_), response_headers, reply = await read_http(reader)
         self.keep_cookie(user, response_headers)
         if status not in ("101", "200"):
@@ -143,7 +172,7 @@ class Clients:
         reader, writer = await asyncio.open_connection(NODES[entry], port, local_addr=(user, 0))
         try:
             if self.protocol == "websocket":
-                await self.http((reader, writer), user, "GET", UPGRADE)
+                await self.http((reader, writer), user, "GET /", UPGRADE)
             if self.protocol == "passthrough":
                 writer.write(tls_greetings()[0])
                 await skip_tls_record(reader)
@@ -166,6 +195,13 @@ class Clients:
                     tunnel.is_closed = True
                 finally:
                     tunnel.longest_silence = max(tunnel.longest_silence, time.monotonic() - sent)
+
+
+async def eventually(claim, seconds):
+    end = time.monotonic() + seconds
+    while not (holds := claim()) and time.monotonic() < end:
+        await asyncio.sleep(0.25)
+    return holds
 
 
 async def converse(stream, message):

@@ -1,8 +1,10 @@
 """The invariants of the drills, as docs/internals/guarantees.md states them. Each one yields its violations."""
 
+import asyncio
 import collections
 import dataclasses
 import math
+import time
 
 from drills_clients import PING, RATE
 from drills_plan import ENTRIES, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
@@ -28,6 +30,11 @@ class Record:
     problems: list = dataclasses.field(default_factory=list)
     resources_before: dict = dataclasses.field(default_factory=dict)
     resources_after: dict = dataclasses.field(default_factory=dict)
+
+    async def spend(self, phase, seconds):
+        start = time.monotonic()
+        await asyncio.sleep(seconds)
+        self.spans[phase] = (start, time.monotonic())
 
     def sent(self, phase, entry=None, settle_time=SETTLE_TIME):
         """The requests of a phase, without those that the nodes had no time to prepare for."""
@@ -67,11 +74,15 @@ def served(record):
         yield f"{len(reads)} GET requests failed because one replica was killed"
 
 
-def once(record):
-    fault = record.plan.fault
+def no_post_twice(record):
     posts = collections.Counter(request.number for request, _, _ in record.arrived() if request.method == "POST")
     if repeated := [number for number, count in posts.items() if count > 1]:
         yield f"the POST requests {repeated} arrived twice"
+
+
+def once(record):
+    yield from no_post_twice(record)
+    fault = record.plan.fault
     delays = {
         request.number: round(at - request.ended, 1)
         for request, replica, at in record.arrived()

@@ -56,6 +56,8 @@ class Fault:
 
 
 class Plan:
+    kind = "fault"
+
     def __init__(self, seed, has_fallback=True):
         rng = random.Random(seed)
         self.seed = seed
@@ -228,7 +230,43 @@ class Plan:
         }
         words += [name for name, is_set in options.items() if is_set]
         subject = f"{len(fault.victims)} of a" if fault.victims else fault.node
-        return ", ".join(words) + "; " + " ".join(filter(None, [fault.kind, subject, f"for {fault.seconds} s"]))
+        return ", ".join(words) + f"; {self.kind}: " + " ".join(filter(None, [fault.kind, subject, f"for {fault.seconds} s"]))
+
+
+class HarmlessPlan(Plan):
+    """The rule of the same seed, with an unusual healthy workload or a passing pause in place of the fault."""
+
+    kind = "harmless"
+
+    def __init__(self, seed, has_fallback=True):
+        super().__init__(seed, has_fallback)
+        # With shorter timeouts, the rule itself would ask for failures and retries.
+        self.timeouts = "default"
+        self.loses_orchestrator = False
+
+    def _draw_fault(self, rng, unused):
+        kinds = ["gap", "gap", "freeze"]
+        if self.has_requests:
+            kinds += ["lock"]
+        if not self.has_tunnels:
+            kinds += ["slow-calls", "long-polls", "broken-client"]
+        if self.protocol == "http":
+            kinds += ["bursts"]
+
+        match kind := rng.choice(kinds):
+            case "gap":
+                return Fault(kind, rng.randint(1, rng.choice([15, 45])), links=self._all_ways())
+            case "freeze":
+                return Fault(kind, rng.randint(1, 4), victims=self.targets[0].replicas[:1])
+            case _:
+                return Fault(kind, rng.randint(12, 20))
+
+    def _all_ways(self):
+        """The links without which at least fra1 reaches no replica."""
+        replicas = [it for target in self.targets for it in target.replicas]
+        if self.via == "region":
+            return both_ways([NODES["fra1"]], [*replicas, *NODES.values()])
+        return both_ways(NODES.values(), replicas)
 
 
 def both_ways(these, those):

@@ -1,7 +1,7 @@
 """The application of the drills. Each replica is a process, which notes every request in a journal and then answers.
 
-A message is the number of its request and the size of the wanted reply. A reply is the replica's address. Both are
-padded with spaces. WebSockets and passed connections carry them in WebSocket frames.
+A message is the number of its request, the size of the wanted reply, and the seconds of extra work. A reply is the
+replica's address. Both are padded with spaces. WebSockets and passed connections carry them in WebSocket frames.
 """
 
 import asyncio
@@ -21,6 +21,11 @@ from drills_plan import HOST, PORT
 
 DIRECTORY = Path("/run/drill")
 SERVICE_TIME = 0.02
+# In place of the seconds of work, this asks for a server error.
+BROKEN = -1
+# While this file exists, all replicas wait as for a lock in their database. Only their health checks pass.
+LOCK = DIRECTORY / "lock"
+LOCK_POLL_INTERVAL = 0.25
 # RFC 6455, sections 1.3 and 5.2.
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 FINAL_BINARY, MASKED, LENGTH_FOLLOWS = 0x82, 0x80, 126
@@ -78,9 +83,15 @@ async def read_http(reader):
     return first.split(), headers, await reader.readexactly(int(headers.get("content-length", 0)))
 
 
+def work_of(message):
+    return float(message.split()[2]) if message else 0
+
+
 class Replica:
-    def __init__(self, address):
+    def __init__(self, address, is_small=False):
         self.address = address
+        # A small server has a short backlog, and works on one request at a time.
+        self.is_small = is_small
         # The replica answers 503 while this file exists.
         self.failure_mark = DIRECTORY / f"{address}.fails"
 
@@ -92,7 +103,7 @@ class Replica:
             asyncio.run(self.serve_streams(protocol, ready))
 
     def receive(self, message):
-        number, size = message.decode().split()
+        number, size, _ = message.decode().split()
         os.write(self.journal, f"{number} {self.address} {time.monotonic()}\n".encode())
         return self.address.encode().ljust(int(size))
 
@@ -101,13 +112,17 @@ class Replica:
             reply = self.receive(message)
             if self.failure_mark.exists():
                 context.abort(grpc.StatusCode.UNAVAILABLE, "out of service")
-            time.sleep(SERVICE_TIME)
+            if work_of(message) == BROKEN:
+                context.abort(grpc.StatusCode.INTERNAL, "damaged account")
+            while LOCK.exists():
+                time.sleep(LOCK_POLL_INTERVAL)
+            time.sleep(SERVICE_TIME + work_of(message))
             return reply
 
         def check(*_):
             return NOT_SERVING if self.failure_mark.exists() else SERVING
 
-        server = grpc.server(concurrent.futures.ThreadPoolExecutor(16))
+        server = grpc.server(concurrent.futures.ThreadPoolExecutor(512))
         for service, method, handler in [("shop", "Order", order), ("grpc.health.v1.Health", "Check", check)]:
             methods = {method: grpc.unary_unary_rpc_method_handler(handler)}
             server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(service, methods)])
@@ -127,17 +142,22 @@ class Replica:
                 while True:
                     writer.write(frame(self.receive(await read_frame(reader))))
 
-        server = await asyncio.start_server(serve, self.address, PORT, backlog=1024)
+        server = await asyncio.start_server(serve, self.address, PORT, backlog=5 if self.is_small else 1024)
         ready.set()
         await server.serve_forever()
 
     async def serve_until_upgrade(self, reader, writer):
         while True:
-            _, headers, body = await read_http(reader)
+            (_, path, _), headers, body = await read_http(reader)
             message = body or headers.get("x-message", "").encode()
             reply = self.receive(message) if message else b""
+            while path != "/healthz" and LOCK.exists():
+                await asyncio.sleep(LOCK_POLL_INTERVAL)
+
             if self.failure_mark.exists():
                 writer.write(b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n")
+            elif work_of(message) == BROKEN:
+                writer.write(b"HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n")
             elif key := headers.get("sec-websocket-key"):
                 accept = base64.b64encode(hashlib.sha1((key + WEBSOCKET_GUID).encode()).digest())
                 writer.write(
@@ -146,5 +166,11 @@ class Replica:
                 )
                 return
             else:
-                await asyncio.sleep(SERVICE_TIME)
+                await self.work(SERVICE_TIME + work_of(message))
                 writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(reply), reply))
+
+    async def work(self, seconds):
+        if self.is_small:
+            time.sleep(seconds)  # noqa: ASYNC251 - such a server accepts no connection meanwhile.
+        else:
+            await asyncio.sleep(seconds)

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from drills_clients import HTTP_PORT, TCP_PORT, TLS_PORT
 from drills_plan import HUB, NODES, REPLICAS, USERS
-from drills_replica import DIRECTORY, Replica
+from drills_replica import DIRECTORY, LOCK, Replica
 from network import ID, PATIENCE, connected, machines, run, until
 
 # Idle connections outlive a drill, so they are limited to tell them from a leak.
@@ -28,7 +28,7 @@ PROCESSES.set_forkserver_preload(["drills"])
 
 
 @contextlib.contextmanager
-def world(binary, plan):
+def world(binary, plan, kind):
     """Only for the first process of new namespaces, whose end removes all files, networks and processes."""
     if os.getpid() != 1:
         raise SystemExit("drills: a drill needs its own namespaces, so start it without --isolated")
@@ -40,7 +40,7 @@ def world(binary, plan):
     tempfile.tempdir = "/run"
     addresses = [HUB, *(NODES[name] for name in plan.nodes)]
     with machines(binary, addresses, [""] * len(addresses)) as (hub, *others):
-        made = World(plan, hub, dict(zip(plan.nodes, others, strict=True)))
+        made = kind(plan, hub, dict(zip(plan.nodes, others, strict=True)))
         try:
             made.start()
             yield made
@@ -62,12 +62,15 @@ class World:
     def start(self):
         self.enter_hub()
         (DIRECTORY / "journal").touch()
-        self.orchestrator = self.hub.starts(f"tradewind orchestrator --data ./orchestrator --advertise {HUB}")
         self.hub.does(
             "openssl req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=drill "
             f"-addext subjectAltName=DNS:drill.example -out {DIRECTORY}/tls.pem -keyout {DIRECTORY}/tls.key"
         )
         self.start_replicas([replica for target in self.plan.targets for replica in target.replicas])
+        self.start_proxies()
+
+    def start_proxies(self):
+        self.orchestrator = self.hub.starts(f"tradewind orchestrator --data ./orchestrator --advertise {HUB}")
         until(lambda: self.hub.tries("tradewind status"), "the orchestrator")
         for name in self.machines:
             self.start_node(name, "--join " + self.hub.does(f"tradewind join-token --id {name} --region {name[:3]}"))
@@ -93,7 +96,8 @@ class World:
     def start_replicas(self, addresses):
         for address in addresses:
             ready = PROCESSES.Event()
-            process = PROCESSES.Process(target=Replica(address).run, args=(self.plan.protocol, ready))
+            replica = Replica(address, is_small=self.plan.fault.kind == "bursts")
+            process = PROCESSES.Process(target=replica.run, args=(self.plan.protocol, ready))
             process.start()
             self.replicas[address] = process
             if not ready.wait(PATIENCE):
@@ -128,6 +132,8 @@ class World:
             case "503":
                 for address in fault.victims:
                     Replica(address).failure_mark.touch()
+            case "lock":
+                LOCK.touch()
             case "deployment":
                 self.start_replicas(fault.successors)
             case "dead-relay":
@@ -149,6 +155,8 @@ class World:
             case "503":
                 for address in fault.victims:
                     Replica(address).failure_mark.unlink()
+            case "lock":
+                LOCK.unlink()
             case "deployment":
                 self.signal_victims(signal.SIGKILL)
             case "dead-relay":
