@@ -1,13 +1,28 @@
 //! Socket options for connections of clients and to targets.
 
+use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
 use rustix::net::sockopt;
 use socket2::SockRef;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::sock_diag::{self, Waiting};
+
+/// Connects without completing the handshake, so that the server's application sees nothing. MySQL, for
+/// example, blocks an address after 100 connections without a login.
+///
+/// The kernel holds back the last ACK for 200 ms. Dropping the stream within that time resets it instead.
+pub async fn connect_unseen(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // Without the options, the server sees an empty connection.
+    if sockopt::set_tcp_quickack(&socket, false).is_ok() {
+        let _ = sockopt::set_socket_linger(&socket, Some(Duration::ZERO));
+    }
+    socket.connect(address).await
+}
 
 /// Enables TCP keep-alive probes (RFC 9293, section 3.8.4): the kernel ends a connection whose peer
 /// does not respond. Without them a tunnel to a machine that is gone would stay open for ever. The

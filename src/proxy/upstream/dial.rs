@@ -57,6 +57,13 @@ pub(crate) enum Opened {
     Http2(Box<Multiplexed>),
 }
 
+/// Whether the application at the other end gets a connection.
+#[derive(Clone, Copy)]
+enum Visibility {
+    Seen,
+    Unseen,
+}
+
 /// A new TCP connection.
 struct Connected {
     stream: TcpStream,
@@ -119,7 +126,7 @@ impl Dialer {
         let distance = self.distance_of(endpoint);
         loop {
             // An error means that all remaining addresses have failed.
-            let connect = |address| self.connect(endpoint, address, distance);
+            let connect = |address| self.connect(endpoint, address, distance, Visibility::Seen);
             let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
             let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
             let ip = connected.address.ip();
@@ -147,10 +154,17 @@ impl Dialer {
         }
     }
 
-    /// Measures the round trip to the target with a connection that is closed at once.
+    /// Measures the round trip to the target with a connection that its application does not see.
     pub(crate) async fn reach(&self, endpoint: &Endpoint) -> Result<Duration, Failure> {
         let distance = self.distance_of(endpoint);
-        let connect = |address| self.connect(endpoint, address, distance);
+        // A PROXY header and the tunnel of a detour need a whole connection.
+        let visibility = if endpoint.announces || endpoint.is_relay {
+            Visibility::Seen
+        } else {
+            Visibility::Unseen
+        };
+        let connect = |address| self.connect(endpoint, address, distance, visibility);
+
         let mut addresses = self.addresses(endpoint).await?;
         let mut newer = self.resolver.newer(endpoint, &addresses);
         let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
@@ -188,6 +202,7 @@ impl Dialer {
         endpoint: &Endpoint,
         address: SocketAddr,
         distance: Option<Duration>,
+        visibility: Visibility,
     ) -> Result<Connected, Failure> {
         if !endpoint.is_relay && self.relaying.elsewhere(&endpoint.address).is_some() {
             // Another machine may have the address in this region.
@@ -196,13 +211,18 @@ impl Dialer {
         if endpoint.is_passed && self.resolver.is_traffic_port(address) {
             return Err(Failure::AddressRefused);
         }
+
         let (ip, begun) = (address.ip(), Instant::now());
         let mut attempt = Attempt { replica: endpoint.replica.as_deref(), ip, begun };
         if let Some(delay) = distance {
             // The TCP handshake takes a round trip.
             tokio::time::sleep(delay * 2).await;
         }
-        let result = TcpStream::connect(address).await.map_err(|error| connect_failure(&error));
+        let result = match visibility {
+            Visibility::Seen => TcpStream::connect(address).await,
+            Visibility::Unseen => tcp::connect_unseen(address).await,
+        };
+        let result = result.map_err(|error| connect_failure(&error));
         if let Some(replica) = attempt.replica.take() {
             replica.connected(ip, result.is_ok());
         }
@@ -227,6 +247,7 @@ impl Dialer {
         let path = Path::new(endpoint.learned.clone());
         let mut remote =
             Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None, path };
+
         let (stream, rtt) = self.whole_path(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
             Scheme::Http => (stream, false),
@@ -254,6 +275,7 @@ impl Dialer {
                 (Box::new(ClosingTls::new(stream)) as Box<dyn Stream>, http2)
             }
         };
+
         if http2 {
             return Ok((Opened::Http2(Box::new(Multiplexed::open(stream, remote).await?)), rtt));
         }

@@ -238,7 +238,7 @@ impl Pool {
         self.idle.take().into_values().any(|idle| !idle.is_empty())
     }
 
-    /// Measures the round trip to the target with a connection that is closed at once.
+    /// Measures the round trip to the target with a connection that its application does not see.
     pub(crate) async fn reach(&self, to: &Endpoint) -> Result<Duration, Failure> {
         self.dialer.reach(to).await
     }

@@ -14,7 +14,7 @@ use tradewind_model::rule::Scheme;
 use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
-use crate::tests::bed::{Bed, PATIENCE, block_on, forward, status};
+use crate::tests::bed::{Bed, PATIENCE, block_on, closed_port, forward, status};
 use crate::upstream::dial::{Dialer, Opened};
 use crate::upstream::happy_eyeballs::STAGGER;
 use crate::upstream::idle_budget::IdleBudget;
@@ -73,10 +73,25 @@ fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
     assert_eq!(net_at(now + Duration::from_secs(299)), 90.0, "not long enough ago");
     let near = net_at(now + Duration::from_secs(301));
     assert!(near < 80.0, "{near} ms");
-    listener.accept().expect("that was a connection");
+    let due = state.lock().unwrap().unvisited(1, now + Duration::from_secs(302));
+    assert!(due.is_empty(), "once is enough");
+}
+
+#[test]
+fn a_probe_tells_an_open_port_from_a_closed_one_without_reaching_the_application() {
+    const PROBES: usize = 20;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    net_at(now + Duration::from_secs(302));
-    assert!(listener.accept().is_err(), "once is enough");
+    let probe = |address: SocketAddr| {
+        let (endpoint, dialer) = named(Scheme::Http, address.port(), &[address.ip()]);
+        block_on(dialer.reach(&endpoint))
+    };
+
+    assert!((0..PROBES).all(|_| probe(listener.local_addr().unwrap()).is_ok()));
+    // A thread that gets no processor for 200 ms lets the kernel complete that handshake.
+    let seen = listener.incoming().map_while(Result::ok).count();
+    assert!(seen < PROBES / 2, "{seen}");
+    assert!(probe(closed_port()).is_err());
 }
 
 /// A target named `both`, and who finds these addresses for it.
