@@ -145,6 +145,7 @@ pub(super) fn start_tasks(
         let (messages, state) = (messages.clone(), server.rules_file.clone());
         background::spawn(rules_file::watch_file(path, read, clock, messages, state, over.clone()));
     }
+
     let configured =
         names::Names { seeds: options.seeds.clone(), fixed: options.neighbours.clone() };
     let outputs = names::Outputs {
@@ -160,17 +161,20 @@ pub(super) fn start_tasks(
         excluded: targets.fleet.clone(),
     };
     background::spawn(addresses.run(over.clone()));
+
     let (view, routes) = (server.view.clone(), server.routes.clone());
     let active = server.active.clone();
     keep_membership(options, server, &over);
     let (page, orchestrators) = (server.page.clone(), server.orchestrators.clone());
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     background::spawn(server.page.clone().report_links(messages.clone(), over.clone()));
+
     let limits = server.shared_limits.clone();
     background::spawn(levels_file::save_regularly(limits.file.clone(), over.clone()));
     background::spawn(bucket_levels::run(limits.clone(), peers.clone(), over.clone()));
     background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
     background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
+
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());
     let tls = server.traffic.tls(&server.traffic.listeners());
     let redirects = tls.is_some_and(|tls| tls.redirect_port.is_some());

@@ -196,6 +196,7 @@ impl Http {
                 }
             });
         }
+
         let said = ProblemDocument::from_json(&answer.body).map_err(|_| {
             Failure::failed(format!("{}{path} answered {}", self.base, answer.status))
                 .next(PEER_PORT)
@@ -208,6 +209,7 @@ impl Http {
         if let Some(version) = said.member("currentVersion").and_then(Value::as_u64) {
             lines.push(format!("  the current version is v{version}"));
         }
+
         let detail = if said.detail_text().is_empty() { said.title() } else { said.detail_text() };
         let (base, status, code) = (&self.base, answer.status, said.code());
         let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));

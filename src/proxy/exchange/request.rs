@@ -152,6 +152,7 @@ impl Exchange {
         let upgrade = UpgradeRequest::by(&mut parts, presence, &body);
         // A gRPC error has the status 200, which would open the tunnel.
         let call = if upgrade.is_stream() { None } else { Call::of(&parts) };
+
         Exchange {
             worker,
             client,

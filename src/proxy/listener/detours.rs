@@ -56,6 +56,7 @@ pub(super) async fn carry(
     else {
         return;
     };
+
     let Some(counts) = worker.relaying.tunnels.as_deref() else { return };
     let is_for_probes = purpose == TUNNEL_FOR_PROBES;
     let has_room = is_for_probes || !worker.shedding.refuses(&worker.metrics.in_flight);
@@ -65,10 +66,12 @@ pub(super) async fn carry(
         let _ = near.write_u8(TUNNEL_FULL).await.and(near.shutdown().await);
         return;
     };
+
     let Some(mut far) = connect(&region, node, worker).await else { return };
     if near.write_u8(TUNNEL_OPEN).await.is_err() || near.flush().await.is_err() {
         return;
     }
+
     let (moved, has_half_closed) = (Cell::new(Instant::now()), Notify::new());
     let (near_end, far_end) = (SharedEnd::new(&mut near), SharedEnd::new(&mut far));
     let both = async {
@@ -91,6 +94,7 @@ pub(super) async fn carry(
             sleep_until(moved.get() + silence).await;
         }
     };
+
     let is_in_order = tokio::select! {
         both = both => both.is_ok(),
         () = ending => false,

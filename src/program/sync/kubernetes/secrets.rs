@@ -85,6 +85,7 @@ impl SecretSync {
         let mut watching = JoinSet::new();
         let health = self.prefix.health.clone();
         watching.spawn(super::watch::watch(self.api.clone(), SECRETS, sender, health));
+
         let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         loop {
             tokio::select! {

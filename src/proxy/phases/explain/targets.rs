@@ -55,6 +55,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     let steering =
         running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_left_out());
     let level = |index: usize| steering.map(|steering| steering.placed[index]);
+
     let explained = explanation(running, now).targets;
     let is_rival = |own: usize, other: usize| {
         let is_same_level = level(own) == level(other);
@@ -69,6 +70,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
+
     let of_name = |replicas: Range<usize>| {
         let is_in_service =
             |at: usize| matches!(explained[at].standing, Standing::Ready | Standing::Unknown);
