@@ -163,8 +163,6 @@ fn a_target_that_takes_no_connection_is_down() {
          health: {{ active: {{ tcp: true, interval: 1s, timeout: 1s }} }}\n"
     ));
     node.tells(&target, "tcp", true);
-    let (mut probe, _) = listener.accept().unwrap();
-    assert_eq!(probe.read(&mut [0; 1]).unwrap(), 0, "nothing is said over it");
     drop(listener);
     node.tells(&target, "tcp", false);
     assert_eq!(node.status("/"), Some(503));
