@@ -36,7 +36,7 @@ use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 18;
+pub const RULE_FORMAT: u32 = 19;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]

@@ -209,6 +209,9 @@ impl<'a> Facts<'a> {
             if causes.targets.len() < NAMED_CAUSES {
                 causes.text.push_str(&format!("; {address} {}", fault.text));
             }
+            if let Some(advice) = &fault.hot_key {
+                causes.text.push_str(&format!("; {advice}"));
+            }
             causes.targets.push(address);
         }
         if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {

@@ -16,6 +16,7 @@ use crate::detector::{MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
+use crate::traffic::hot_keys;
 use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_nodes};
 use crate::traffic::replicas::ReplicaRows;
 
@@ -35,6 +36,8 @@ pub struct Fault<'a> {
     pub(super) fails_requests: bool,
     /// Requests a second.
     affected: f64,
+    /// The advice if a hash gives the target far more than its share.
+    pub(super) hot_key: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,6 +130,7 @@ pub fn faults<'a>(
     let indispensable = indispensable(overview, traffic, rules, now);
     let avoiding = avoiding_nodes(traffic, rules, now);
     let fallbacks = traffic.outcomes.fallbacks();
+    let hot_keys = LazyCell::new(|| hot_keys::advice(overview, rules));
     let passed = LazyCell::new(|| passthrough_targets(rules));
     for (address, target) in &overview.targets {
         let url = address.to_string();
@@ -180,9 +184,11 @@ pub fn faults<'a>(
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
             let fails_requests = target.attempts.unsuccessful() > 0;
+            let may_be_overload = matches!(kind, Kind::Slow | Kind::Ejected | Kind::Unreachable);
+            let hot_key = if may_be_overload { hot_keys.get(address).cloned() } else { None };
             faults.insert(
                 address,
-                Fault { kind, text, since: target.since, fails_requests, affected: 0.0 },
+                Fault { kind, text, since: target.since, fails_requests, affected: 0.0, hot_key },
             );
         }
     }
@@ -294,6 +300,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                     since: Some(own.began()),
                     fails_requests: true,
                     affected: own.rate,
+                    hot_key: None,
                 };
                 faults.insert(&target.address, fault);
             }
@@ -322,7 +329,10 @@ pub(super) fn findings(
 
 fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
     let (address, fault) = same[0];
-    let (severity, kind, next) = fault.kind.problem(address);
+    let (severity, kind, mut next) = fault.kind.problem(address);
+    if let Some(advice) = &fault.hot_key {
+        next = format!("{next}; {advice}");
+    }
     let colon = if fault.kind == Kind::Slow { ":" } else { "" };
     let mut text = format!("{address}{colon} {}", fault.text);
     if same.len() > 1 {

@@ -7,6 +7,7 @@ mod disputes;
 mod downtimes;
 mod evidence;
 pub mod fleet_traffic;
+pub(crate) mod hot_keys;
 mod origins;
 pub mod outcomes;
 pub mod overview;

@@ -30,6 +30,8 @@ pub struct RuleExtensions {
     pub fallbacks: BTreeSet<TargetAddress>,
     /// `match.ports`, whose meaning `Ports::of` knows.
     pub ports: Vec<String>,
+    /// `balance.boundedLoad`.
+    pub has_bounded_load: bool,
 }
 
 /// Where an active health check is sent, and what passes it.
@@ -62,6 +64,7 @@ impl RuleExtensions {
         check: CheckOptions { port: None, scheme: None, statuses: Vec::new(), announces: false },
         fallbacks: BTreeSet::new(),
         ports: Vec::new(),
+        has_bounded_load: false,
     };
 
     /// Those of this rule.

@@ -88,7 +88,11 @@ pub(super) fn pick_target(
                 is_sticky: upstreams.sticky().is_some(),
                 set: exchange.chosen_set,
             };
-            let all = (upstreams.len(), |index: usize| upstreams.candidate(index, &cells));
+            let candidate = |index: usize| Candidate {
+                has_load_bound: rule.policy.has_bounded_load,
+                ..upstreams.candidate(index, &cells)
+            };
+            let all = (upstreams.len(), candidate);
             let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
             if let (Balance::Latency, Picked::Target(chosen), 2..) =
                 (criteria.balance, picked, all.0)
@@ -120,7 +124,11 @@ pub(super) fn pick_replica(
         return (!rule.upstreams[index].candidate(&cells).down).then_some(index);
     }
     // A relay also serves targets that its own clients do not use.
-    let candidate = |at: usize| Candidate { weight: 1, ..rule.upstreams[at].candidate(&cells) };
+    let candidate = |at: usize| Candidate {
+        weight: 1,
+        has_load_bound: rule.policy.has_bounded_load,
+        ..rule.upstreams[at].candidate(&cells)
+    };
     let candidates: Vec<_> = replicas.clone().map(candidate).collect();
     let tried = tried.iter().filter(|at| replicas.contains(at)).map(|at| at - replicas.start);
     let (tried, mut how) = (tried.collect::<Vec<_>>(), criteria(rule, exchange));

@@ -24,6 +24,7 @@ use crate::routes::auth_sources::{AuthSources, RuleSources};
 #[derive(Debug)]
 pub struct RulePolicy {
     pub(crate) balance: Balance,
+    pub(crate) has_bounded_load: bool,
     pub(crate) timeouts: Timeouts,
     pub(crate) retry: Retry,
     /// Whether neither the rule nor one of its sites has `retry.on`.
@@ -81,6 +82,7 @@ impl RulePolicy {
             (filters::activate(id, &rule.filters), RuleExtensions::of(rule));
         RulePolicy {
             balance: rule.balance.clone(),
+            has_bounded_load: extensions.has_bounded_load,
             timeouts: rule.timeouts.clone(),
             retry: rule.retry.clone(),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
@@ -156,6 +158,7 @@ impl RulePolicy {
         });
         RulePolicy {
             balance: first.balance.clone(),
+            has_bounded_load: first.has_bounded_load,
             timeouts: given.timeouts.complete(),
             retry: given.retry.complete(),
             has_default_retry_on: given.retry.on.is_empty(),

@@ -150,6 +150,8 @@ fn convert(candidate: Candidate<'_>) -> balance::pick::Candidate<'_> {
         set,
         identity,
         down,
+        // Callers have no other way to ask for the bound.
+        has_load_bound: true,
         ..balance::pick::Candidate::new(&cell.inner)
     }
 }

@@ -21,6 +21,7 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (12, "match.any[].not[].", "peerAddress", Never, Refused),
     (6, "balance.", "regions spillBelow", Never, Applies),
     (6, "balance.", "sticky", Never, Refused),
+    (19, "balance.", "boundedLoad", Never, Applies),
     (0, "balance.hash.", "header cookie", Never, Refused),
     (0, "timeouts.", "connect", MostSpecific, Applies),
     (0, "timeouts.", "perTry", MostSpecific, Refused),

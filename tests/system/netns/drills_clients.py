@@ -97,8 +97,7 @@ class Clients:
 
     async def open_tunnels(self):
         """Returns the tasks that hold the tunnels, once all are open."""
-        # A hash gives way to load from eight open requests on, and each tunnel counts as one.
-        pauses = [1, 1, None] if self.plan.policy == "hash" else [1, 1, 1, 1, None, None]
+        pauses = [1, 1, 1, 1, None, None]
         kinds = itertools.product(ENTRIES, pauses) if self.plan.has_tunnels else []
         tasks = [
             asyncio.create_task(self.hold_tunnel(entry, user, pause))

@@ -55,7 +55,7 @@ class Record:
 
 
 def are_few(part, whole):
-    """A node tests an ejected target with real requests, and a hash gives way to load."""
+    """A node tests an ejected target with real requests."""
     return len(part) <= max(3, 0.05 * len(whole))
 
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{Action, Balance, HashKey, Rule};
 
-use crate::tests::bed::{Bed, Origin, closed_port, eventually, field, forward, status};
+use crate::tests::bed::{Bed, Origin, closed_port, eventually, field, forward, read_until, status};
 
 /// Says which of the origins it is, by its port.
 fn named(_: &str, stream: &mut TcpStream) -> bool {
@@ -204,4 +205,26 @@ fn the_distance_to_a_target_without_requests_is_measured() {
     let cell = &routes.routes().next().unwrap().payload.upstreams[1].known.cell;
     eventually("the guess is replaced", || cell.net_ms() < 5_000.0);
     assert!(cell.readings(bed.clock.now()).is_none(), "without a request");
+}
+
+#[test]
+fn a_key_keeps_its_target_under_load_unless_the_rule_bounds_the_load() {
+    fn streaming(_: &str, stream: &mut TcpStream) -> bool {
+        stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n.").is_ok()
+    }
+    for (has_bounded_load, expected) in [(false, 1), (true, 2)] {
+        let origins = [Origin::start(streaming), Origin::start(streaming)];
+        let addresses = origins.each_ref().map(|it| it.address);
+        let mut rule = balanced(&addresses, Balance::Hash(HashKey::ClientIp));
+        rule.filters
+            .extend(RuleExtensions { has_bounded_load, ..RuleExtensions::NONE }.into_entry());
+        let bed = Bed::start(rule);
+
+        let mut clients = [(); 16].map(|()| bed.client());
+        for client in &mut clients {
+            client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+            read_until(client, "\r\n\r\n").unwrap();
+        }
+        assert_eq!(origins.iter().filter(|it| !it.is_left_alone()).count(), expected);
+    }
 }

@@ -33,6 +33,8 @@ pub struct Candidate<'a> {
     pub down: bool,
     /// It is used only if no other target in this scope is available, as before its first check.
     pub last_resort: Option<Scope>,
+    /// Whether a hash passes it over while it has far more than its share (`balance.boundedLoad`).
+    pub has_load_bound: bool,
 }
 
 /// The targets that are preferred to a last resort, the fewest first.
@@ -60,6 +62,7 @@ impl<'a> Candidate<'a> {
             pool_identity: None,
             down: false,
             last_resort: None,
+            has_load_bound: false,
         }
     }
 

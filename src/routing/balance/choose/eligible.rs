@@ -142,7 +142,10 @@ impl Eligible<'_> {
 
     /// The key chooses the name, and then one of its replicas.
     fn by_hash(&self, key: u64) -> Option<usize> {
-        let open = |(index, _): &Usable| self.candidates[*index].cell.open();
+        let open = |(index, _): &Usable| {
+            let candidate = &self.candidates[*index];
+            if candidate.has_load_bound { candidate.cell.open() } else { 0 }
+        };
         let of_name = |name: &[Usable]| Claim::of(&self.candidates[name[0].0]);
         let name =
             hash::choose(self.names(&self.targets), of_name, |it| it.iter().map(open).sum(), key)?;

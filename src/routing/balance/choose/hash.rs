@@ -1,11 +1,12 @@
-//! The same target for the same key, at every node, as long as it can take it.
+//! The same target for the same key, at every node.
 //!
 //! Weighted rendezvous hashing (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker
 //! 2005): every target has a score for a key, the highest has it. A target that joins or leaves
-//! moves only the keys that it gets or had. Loads are bounded (Mirrokni, Thorup and Zadimoghaddam
-//! 2016): a target with more than its share under way is passed over for the next by score, so that
-//! one hot key cannot drown it. Scores depend on addresses and keys alone, so nodes agree without
-//! talking.
+//! moves only the keys that it gets or had. Scores depend on addresses and keys alone, so nodes agree
+//! without talking.
+//!
+//! With `balance.boundedLoad`, a target with more than its share under way is passed over for the next by
+//! score, so that one hot key cannot drown it (Mirrokni, Thorup and Zadimoghaddam 2016).
 
 use super::candidate::Candidate;
 

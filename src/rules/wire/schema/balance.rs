@@ -10,6 +10,7 @@ use tradewind_model::limits::{MAX_PRIORITY, REGION_STEPS, SELECTORS};
 use tradewind_model::rule::balance::{
     Balance, BalanceOptions, HashKey, RegionName, RegionPreference, SameSite, Sticky,
 };
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::target::Target;
 use tradewind_model::words;
 
@@ -26,6 +27,7 @@ const COOKIE_PATH_BYTES: usize = 1024;
 /// Reads `balance`: the policy, and what else is given.
 pub(super) fn read(
     data: &mut Section<'_>,
+    extensions: &mut RuleExtensions,
     findings: &mut Findings,
 ) -> (Balance, Option<Box<BalanceOptions>>) {
     let Some(mut section) = data.section("balance", findings) else {
@@ -41,6 +43,13 @@ pub(super) fn read(
         let flaw = Flaw::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
         let hint = "the cookie keeps visitors on their targets: leave policy and hash out";
         findings.add(&section.pointer_to("sticky"), flaw.hint(hint));
+    }
+
+    extensions.has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
+    if extensions.has_bounded_load && !section.has("hash") {
+        let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
+        let hint = "leave it out, or choose by load with policy: least_requests";
+        findings.add(&section.pointer_to("boundedLoad"), flaw.hint(hint));
     }
     (balance, (options != BalanceOptions::default()).then(|| Box::new(options)))
 }
@@ -279,6 +288,7 @@ mod tests {
             ("regions: [{ use: [[iad]] }]", "no target for any node"),
             ("regions: [{ use: [[any]] }, { from: [fra], use: [[own]] }]", "never applies"),
             ("sticky: { cookie: a }, policy: hash, hash: { clientIp: true }", "policy: hash"),
+            ("boundedLoad: true", "needs policy: hash"),
             ("sticky: { cookie: 'a b' }", "not a cookie name"),
             ("sticky: { cookie: a, maxAge: 1500ms }", "whole number of seconds"),
             ("sticky: { cookie: a, maxAge: 25h }", "more than a day"),

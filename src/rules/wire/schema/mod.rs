@@ -62,9 +62,9 @@ pub(crate) fn read_data(
     if let Some(Action::Ready(_)) = &action {
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
-    let (balance, balance_options) = balance::read(&mut data, findings);
     let mut extensions =
         RuleExtensions { fallbacks, ports: matching.ports, ..RuleExtensions::NONE };
+    let (balance, balance_options) = balance::read(&mut data, &mut extensions, findings);
     let mut given = Given {
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
