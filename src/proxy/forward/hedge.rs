@@ -15,6 +15,7 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
 use tradewind_routing::balance::hedge::Hedging;
 use tradewind_routing::balance::sticky::Visit;
+use tradewind_routing::path_health::Path;
 use tradewind_routing::plan::Plan;
 
 use crate::exchange::Exchange;
@@ -99,6 +100,7 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
     sender.waited += begun.elapsed();
     sender.attempt = ended.attempt;
 
+    let path = sender.attempt.path.node().map_or(Path::Direct, |node| node.path);
     let failure = match ended.result {
         Ok(mut response) => {
             let Some(failure) = sender.review(&mut response, plan) else { return Ok(response) };
@@ -110,7 +112,7 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
             failure
         }
     };
-    let next = plan.after_attempt(failure, sender.timing(), sender);
+    let next = plan.after_hedge(path, failure, sender.timing(), sender);
     plan_loop::follow(plan, sender, next).await
 }
 

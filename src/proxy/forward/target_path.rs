@@ -14,3 +14,14 @@ pub(crate) enum TargetPath {
     /// Another node has made it ready for the target, and this one connects to it.
     Relayed,
 }
+
+impl TargetPath {
+    /// The relay or the parent.
+    #[inline]
+    pub(crate) fn node(&self) -> Option<&Arc<Relay>> {
+        match self {
+            TargetPath::Relay(node) | TargetPath::Parent(node) => Some(node),
+            TargetPath::Direct | TargetPath::Relayed => None,
+        }
+    }
+}

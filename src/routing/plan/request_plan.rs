@@ -51,9 +51,20 @@ impl<'r> Plan<'r> {
         self.continue_attempt(step, time, env)
     }
 
-    /// The step after an attempt that has no path left. A hedged request enters its plan here, because
-    /// its racing attempts have plans of their own.
-    pub fn after_attempt(
+    /// The step after a hedged attempt, which has had a plan of its own, has failed on this path.
+    pub fn after_hedge(
+        &mut self,
+        path: Path,
+        failure: SendFailure,
+        time: Timing,
+        env: &mut impl Environment,
+    ) -> Step {
+        self.attempt.path = Some(path);
+        self.after_attempt(failure, time, env)
+    }
+
+    /// The step after an attempt that has no path left.
+    fn after_attempt(
         &mut self,
         failure: SendFailure,
         time: Timing,

@@ -140,3 +140,23 @@ fn a_plan_says_why_it_stops() {
     });
     assert_eq!(reasons, StopReason::ALL);
 }
+
+#[test]
+fn a_hedged_request_that_its_relay_has_not_sent_is_retried_like_a_refused_stream() {
+    let rule = Rule::new(Setup {
+        reach: Reach::Relays,
+        relays: 1,
+        on: &[RetryOn::RefusedStream],
+        ..PLAIN
+    });
+    let failure =
+        SendFailure::new(Cause::ConnectRefused, Delivery::Unsent, http::StatusCode::BAD_GATEWAY);
+    for (path, is_retried) in [(relay(0), true), (Path::Direct, false)] {
+        let mut request = rule.request();
+        let Step::Send(first) = request.step else { panic!() };
+        request.node.sends.push(first);
+        let step =
+            request.plan.after_hedge(path, failure, request.node.timing(), &mut request.node);
+        assert_eq!(matches!(step, Step::Send(_)), is_retried);
+    }
+}

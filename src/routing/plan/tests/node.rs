@@ -86,7 +86,7 @@ pub(super) struct Node<'r> {
 /// A request with its next step, which is never a wait.
 #[derive(Clone)]
 pub(super) struct Request<'r> {
-    plan: Plan<'r>,
+    pub(super) plan: Plan<'r>,
     pub(super) node: Node<'r>,
     pub(super) step: Step,
 }
@@ -269,7 +269,7 @@ impl Node<'_> {
         failure
     }
 
-    fn timing(&self) -> Timing {
+    pub(super) fn timing(&self) -> Timing {
         let waited = self.waited;
         Timing { now: Moment::START + waited, waited, left: REQUEST_TIMEOUT.saturating_sub(waited) }
     }
