@@ -61,10 +61,9 @@ pub enum Evidence {
 }
 
 /// Whether requests should take a path, the best first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathStanding {
     /// Nothing is known against the path.
-    #[default]
     Clear,
     /// Since this moment, a request may find out whether the path works again.
     DueForTrial(Moment),

@@ -149,6 +149,12 @@ impl<'r> TargetAttempt<'r> {
         self.longest = trial.unwrap_or(Duration::MAX);
     }
 
+    /// How long one send may wait for its response head.
+    #[inline]
+    pub(super) fn per_try(&self) -> Duration {
+        self.route.payload.policy.timeouts.per_try.min(self.longest)
+    }
+
     /// The request is sent; its latency counts from here.
     pub(crate) fn sent(&mut self, at: Moment) {
         if let Some(observation) = &mut self.observation {

@@ -58,8 +58,7 @@ impl Sender<'_> {
         self.attempt.is_repeatable = self.is_repeatable(plan);
 
         let begun = Instant::now();
-        let per_try = self.attempt.route.payload.policy.timeouts.per_try.min(self.attempt.longest);
-        let available = self.timing().left.min(per_try);
+        let available = self.timing().left.min(self.attempt.per_try());
         let result = tokio::select! {
             biased;
             result = self.transmit(connection, plan) => result,

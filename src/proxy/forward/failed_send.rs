@@ -154,6 +154,18 @@ pub(super) fn cause_at_target(error: Failure) -> Cause {
     }
 }
 
+/// The error for a cause that has only one.
+pub(super) fn error_of_cause(cause: Cause) -> Option<Failure> {
+    match cause {
+        Cause::NoPath => Some(Failure::NoRelay),
+        Cause::CheckFails => Some(Failure::NoTarget),
+        Cause::ConnectRefused => Some(Failure::ConnectRefused),
+        Cause::ConnectTimeout => Some(Failure::ConnectTimeout),
+        Cause::NameUnknown => Some(Failure::NameUnknown),
+        _ => None,
+    }
+}
+
 /// What went wrong between this proxy and a target, or between the client and this proxy.
 pub(super) fn error_of_exchange(broken: &ExchangeError, progress: &Progress) -> Failure {
     if let Some(failure) = progress.failure() {

@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderName};
 use tradewind_routing::plan::Pushback;
 
 use crate::exchange::{Exchange, grpc};
+use crate::transport::relay_headers::number;
 
 const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
@@ -48,11 +49,7 @@ pub(super) fn edit_request(exchange: &Exchange, outgoing: &mut HeaderMap) {
 pub(super) fn state_attempts(exchange: &Exchange, fields: &mut HeaderMap) {
     let own = exchange.previous_attempts.get();
     if own > 0 {
-        let of_client = number(&exchange.parts.headers, &PREVIOUS_ATTEMPTS).unwrap_or(0);
+        let of_client: u64 = number(&exchange.parts.headers, &PREVIOUS_ATTEMPTS).unwrap_or(0);
         fields.insert(PREVIOUS_ATTEMPTS, of_client.saturating_add(own.into()).into());
     }
-}
-
-fn number(fields: &HeaderMap, name: &HeaderName) -> Option<u64> {
-    fields.get(name)?.to_str().ok()?.parse().ok()
 }

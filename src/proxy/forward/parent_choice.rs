@@ -51,8 +51,9 @@ impl<'a> TargetParents<'a> {
                 learned.round_trips().over_regions().nearest(self.own_region, &self.regions)?
             }
         };
+        let path = path_of_rule(self.route, self.index);
         let parents = self.parents.for_key(region, key, |parent| {
-            path_over(parent, self.route, self.index).is_avoided(now)
+            PathToTarget { via: Some(&parent.relay), ..path }.is_avoided(now)
         });
         if parents.is_empty() { Err(NoParent::Unavailable) } else { Ok(parents) }
     }
@@ -77,17 +78,21 @@ impl<'a> TargetParents<'a> {
     }
 }
 
-/// The path of a rule's fetches over a parent. The parent chooses among the replicas of a name, so the
-/// first replica keeps what is known for all of them.
+/// The path of a rule's fetches over a parent.
 pub(super) fn path_over<'a>(
     parent: &'a Parent,
     route: &'a ActiveRoute,
     index: usize,
 ) -> PathToTarget<'a> {
+    PathToTarget { via: Some(&parent.relay), ..path_of_rule(route, index) }
+}
+
+/// A parent chooses among the replicas of a name, so the first replica keeps what is known for all of them.
+fn path_of_rule(route: &ActiveRoute, index: usize) -> PathToTarget<'_> {
     let upstreams = &route.payload.upstreams;
     PathToTarget {
         target: &upstreams[upstreams.replicas_of(index).start].known.endpoint,
-        via: Some(&parent.relay),
+        via: None,
         subject: Subject::Rule(hash::identity(route.id.as_str().as_bytes())),
     }
 }

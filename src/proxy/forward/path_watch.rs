@@ -14,6 +14,7 @@ use tradewind_routing::plan::{Cause, Connection, Plan, SendFailure};
 
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
+use crate::forward::failed_send::error_of_cause;
 use crate::forward::sender::{SendResult, Sender};
 use crate::routes::active::{TargetState, Upstreams};
 use crate::transport::failure::Failure;
@@ -90,18 +91,13 @@ impl<'a> PathWatch<'a> {
         }
 
         let path = self.path();
-        let error = match cause {
-            Cause::ConnectRefused => Failure::ConnectRefused,
-            Cause::ConnectTimeout => Failure::ConnectTimeout,
-            Cause::NameUnknown => Failure::NameUnknown,
-            // Long polls look the same, so this is no warning.
-            Cause::ResponseTimeout => {
-                let url = &path.target.address;
-                tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
-                return path.failed(Evidence::NoAnswer, now);
-            }
-            _ => return,
-        };
+        // Long polls look the same, so this is no warning.
+        if cause == Cause::ResponseTimeout {
+            let url = &path.target.address;
+            tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
+            return path.failed(Evidence::NoAnswer, now);
+        }
+        let Some(error) = error_of_cause(cause) else { return };
         path.failed(Evidence::NoConnection, now);
 
         // Without a better relay, no request changes its path.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use http::Method;
 use tokio::time::Instant;
-use tradewind_model::rule::Timeouts;
 use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
 
 use crate::exchange::{grpc, spliced};
@@ -62,8 +61,8 @@ impl Sender<'_> {
         }
         self.attempt.sent(worker.clock.at(begun.into_std()));
 
-        let Timeouts { per_try, idle, .. } = self.attempt.route.payload.policy.timeouts;
-        let per_try = per_try.min(self.attempt.longest);
+        let idle = self.attempt.route.payload.policy.timeouts.idle;
+        let per_try = self.attempt.per_try();
         let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
         let result = self.attempt.wait_for_head(&mut lease, &deadlines).await;
         let ended = Instant::now();

@@ -9,11 +9,12 @@ use tokio::time::Instant;
 use tradewind_model::moment::Moment;
 use tradewind_routing::path_health::Path;
 use tradewind_routing::plan::{
-    Cause, Delivery, NextSend, Plan, Purpose, Scope, SendFailure, StopReason, Timing,
+    Delivery, NextSend, Plan, Purpose, Scope, SendFailure, StopReason, Timing,
 };
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::failed_send::error_of_cause;
 use crate::forward::retry::RetryBody;
 use crate::forward::target_path::TargetPath;
 use crate::forward::{grpc_retry, retry};
@@ -254,13 +255,6 @@ impl<'r> Sender<'r> {
 
     /// The error for the client. An attempt may end with what an earlier path has shown about its target.
     fn error_of(&self, failure: &SendFailure) -> Failure {
-        match failure.cause {
-            Cause::NoPath => Failure::NoRelay,
-            Cause::CheckFails => Failure::NoTarget,
-            Cause::ConnectRefused => Failure::ConnectRefused,
-            Cause::ConnectTimeout => Failure::ConnectTimeout,
-            Cause::NameUnknown => Failure::NameUnknown,
-            _ => self.last_error,
-        }
+        error_of_cause(failure.cause).unwrap_or(self.last_error)
     }
 }
