@@ -2,7 +2,8 @@
 //!
 //! A signature takes up to several milliseconds. After a slice of such work, the thread serves all other
 //! sockets, and further handshakes wait. As with CoDel, a burst may queue, but a queue that keeps growing
-//! is cut short. Without that, the thread would sign only for clients that have already left.
+//! is cut short once clients give up in it. Without that, the thread would sign only for clients that are
+//! about to leave. As long as all of them wait, shedding would only serve fewer.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,7 +21,9 @@ const PRECEDENCE: u32 = 3;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A queue that has grown in so many intervals is no burst.
 const BURST_INTERVALS: u32 = 5;
-/// The wait to which it is then limited.
+/// Waiting costs clients once one has left for so many that are served. Some always cancel.
+const SERVED_PER_LEAVER: usize = 10;
+/// The wait to which such a queue is limited.
 const TARGET_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -44,6 +47,7 @@ struct Backlog<T> {
     since: Instant,
     arrived: usize,
     served: usize,
+    left: usize,
 }
 
 /// The permission to do the expensive part of a handshake now.
@@ -108,6 +112,7 @@ impl<T> Backlog<T> {
             since: now,
             arrived: 0,
             served: 0,
+            left: 0,
         }
     }
 
@@ -120,19 +125,33 @@ impl<T> Backlog<T> {
     }
 
     /// Starts so many handshakes. `start` returns false for one whose client has left.
-    fn serve(&mut self, count: usize, now: Instant, start: impl FnMut(T) -> bool) {
-        let oldest_first = std::iter::from_fn(|| self.waiting.pop_front());
-        self.served +=
-            oldest_first.map(start).filter(|has_started| *has_started).take(count).count();
+    fn serve(&mut self, count: usize, now: Instant, mut start: impl FnMut(T) -> bool) {
+        let goal = self.served.saturating_add(count);
+        while self.served < goal
+            && let Some(oldest) = self.waiting.pop_front()
+        {
+            if start(oldest) {
+                self.served += 1;
+            } else {
+                self.left += 1;
+            }
+        }
         if now - self.since < INTERVAL {
             return;
         }
+
         let change = if self.arrived > self.served { 1 } else { -1 };
         self.growths = self.growths.saturating_add_signed(change).min(BURST_INTERVALS);
         let within_target = self.served as f64 * TARGET_WAIT.div_duration_f64(now - self.since);
-        self.limit =
-            if self.growths == BURST_INTERVALS { within_target as usize } else { usize::MAX };
-        (self.since, self.arrived, self.served) = (now, 0, 0);
+        let is_shedding = self.limit < usize::MAX;
+        let loses_clients = self.left * SERVED_PER_LEAVER > self.served;
+        let sheds = self.growths == BURST_INTERVALS && (is_shedding || loses_clients);
+        self.limit = if sheds { within_target as usize } else { usize::MAX };
+
+        self.since = now;
+        self.arrived = 0;
+        self.served = 0;
+        self.left = 0;
     }
 }
 
@@ -144,7 +163,7 @@ mod tests {
     fn waits(patience: u64, arrivals: impl Fn(u64) -> usize) -> Vec<u64> {
         let start = Instant::now();
         let (mut backlog, mut waits) = (Backlog::new(start), Vec::new());
-        for now in 0..30_000 {
+        for now in 0..45_000 {
             (0..arrivals(now)).for_each(|_| backlog.push(now));
             backlog.serve(1, start + Duration::from_millis(now), |came| {
                 let is_waiting = now - came < patience;
@@ -158,15 +177,23 @@ mod tests {
     #[test]
     fn a_burst_is_served_completely_and_so_are_the_visitors_behind_it() {
         let arrivals = |now| if now < 1_000 { 9 } else { usize::from(now % 10 == 0) };
-        assert_eq!(waits(10_000, arrivals).len(), 9_000 + 2_900);
+        assert_eq!(waits(10_000, arrivals).len(), 9_000 + 4_400);
+    }
+
+    #[test]
+    fn a_queue_that_grows_for_long_sheds_nobody_while_its_clients_wait() {
+        let arrivals = |now| if now < 12_000 { 1 + usize::from(now % 4 == 0) } else { 0 };
+        assert_eq!(waits(10_000, arrivals).len(), 15_000);
     }
 
     #[test]
     fn lasting_overload_uses_the_whole_capacity_with_short_waits() {
         for (factor, patience) in [(2, 3_000), (2, 10_000), (12, 3_000), (12, 10_000)] {
             let waits = waits(patience, |_| factor);
-            assert!(waits.len() > 29_990, "{factor} {patience}");
-            assert!(waits[16_000..].iter().all(|wait| *wait <= 501), "{factor} {patience}");
+            assert!(waits.len() > 44_990, "{factor} {patience}");
+            // Clients leave after twice their patience at the latest, and the queue then has to drain.
+            let drained = 3 * patience as usize + 2_000;
+            assert!(waits[drained..].iter().all(|wait| *wait <= 501), "{factor} {patience}");
         }
     }
 
