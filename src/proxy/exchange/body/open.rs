@@ -102,6 +102,11 @@ impl OpenBody {
         });
     }
 
+    /// A TCP target has closed its connection at once.
+    pub(super) fn closed_at_once(&self, now: Moment) {
+        self.route.payload.upstreams[self.index].known.cell.closed_at_once(now);
+    }
+
     /// Reports the outcome, unless it is known already.
     pub(super) fn decide(&mut self, outcome: RequestOutcome) {
         if let Some(mut undecided) = self.undecided.take() {

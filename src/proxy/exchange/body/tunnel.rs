@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::yield_now;
@@ -28,6 +29,9 @@ use crate::transport::splice::tunnel::{Failed, SharedEnd, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
 use crate::upstream::silence::Watched;
+
+/// A TCP target that closes within this time, and without a dialogue, has probably turned its client away.
+const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// The target's side of a tunnel, waiting for the client's side.
 pub(crate) struct Tunnel {
@@ -241,7 +245,7 @@ impl Running<'_> {
             Err(error) => Err(Failed::Reading(error)),
         };
         if self.carried.is_some_and(Carried::is_tcp) && !self.up.has_ended.get() {
-            self.recorder.closed_by_target();
+            self.note_close_by_target();
         }
         if !is_orderly_end(copied, self.carried.is_none()) || self.is_broken.get() {
             // Over HTTP/2 the connection's task sends what was written; a reset discards it.
@@ -250,6 +254,14 @@ impl Running<'_> {
         }
         self.down.has_ended.set(true);
         client.shutdown().await.map_err(|_| ())
+    }
+
+    fn note_close_by_target(&self) {
+        let recorder = self.recorder;
+        recorder.closed_by_target();
+        if recorder.begun.elapsed() < AT_ONCE && !recorder.has_bytes_both_ways() {
+            self.open.borrow().closed_at_once(recorder.worker.clock.now());
+        }
     }
 
     /// A TLS target is judged by its first byte. For a TCP target, it is enough to accept the connection.

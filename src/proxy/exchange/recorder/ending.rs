@@ -45,6 +45,11 @@ impl RequestRecorder {
         }
     }
 
+    pub(crate) fn has_bytes_both_ways(&self) -> bool {
+        let record = self.record.borrow();
+        record.sent > 0 && record.received > 0
+    }
+
     /// A tunnel ends before it has delivered all its bytes.
     pub(crate) fn cut_off(&self) {
         self.record.borrow_mut().is_cut_off = true;

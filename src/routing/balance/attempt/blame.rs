@@ -86,6 +86,12 @@ impl TargetCell {
         }
     }
 
+    /// A TCP target has closed a connection at once. That is normal for some protocols, so it is no failure.
+    /// It only keeps the target from looking idle beside others whose connections last.
+    pub fn closed_at_once(&self, now: Moment) {
+        self.address.health.errors.add(true, now);
+    }
+
     /// Clients can cause refusals, so these eject nobody.
     fn refused(&self, now: Moment) {
         for health in self.healths() {

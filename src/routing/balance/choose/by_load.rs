@@ -55,6 +55,18 @@ impl Eligible<'_> {
         Some(best.index)
     }
 
+    /// The less loaded of two targets. `other` does not win by having quick errors.
+    pub(super) fn less_loaded(&self, one: usize, other: usize) -> usize {
+        let load = |at: usize| f64::from(self.candidates[at].cell.open()) / self.weight(at);
+        if load(other) >= load(one) {
+            return one;
+        }
+
+        let errors = self.candidates[other].cell.errors(self.now);
+        let sum = errors.likely + self.candidates[one].cell.errors(self.now).likely;
+        if is_suspect(errors, sum, 2) { one } else { other }
+    }
+
     fn loaded(&self, index: usize, streams: bool) -> Loaded {
         let (cell, weight) = (self.candidates[index].cell, self.weight(index));
         let mut load = f64::from(cell.address.health.waiting());

@@ -96,11 +96,9 @@ impl Eligible<'_> {
             Balance::RoundRobin => self.in_turn(among, turn, selector)?,
             // Mitzenmacher, The Power of Two Choices.
             _ => {
-                let load = |at: usize| f64::from(self.candidates[at].cell.open()) / self.weight(at);
                 let one = self.draw(among, |_| true, rng)?;
                 self.draw(among, |at| at != one, rng)
-                    .filter(|at| load(*at) < load(one))
-                    .unwrap_or(one)
+                    .map_or(one, |other| self.less_loaded(one, other))
             }
         };
         // Another target takes over while this one has as many requests as its slow start allows.

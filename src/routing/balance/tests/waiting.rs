@@ -103,3 +103,32 @@ fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
     cell.end(first, after(9), SUCCESS, &selector, &Outlier::default(), 0.5);
     assert!(!cell.is_avoided_for_hang(after(9)));
 }
+
+#[test]
+fn a_target_that_closes_each_connection_at_once_gets_no_more_than_its_share() {
+    for balance in [Balance::Latency, Balance::LeastRequests] {
+        let mut service = super::names::Service::new(&balance, &[1, 1], &[]);
+        let mut closed = 0;
+        for key in 0..1_000 {
+            service.now = service.now + ms(50.0);
+            let index = service.pick(key, &[]).unwrap();
+            let cell = &service.replicas[index].cell;
+            let attempt = cell.begin(&service.selector, None, service.now);
+            cell.end(
+                attempt,
+                service.now + ms(1.0),
+                SUCCESS,
+                &service.selector,
+                &service.outlier,
+                0.5,
+            );
+            if index == 0 {
+                cell.closed_at_once(service.now);
+                closed += 1;
+            } else {
+                cell.body_begin();
+            }
+        }
+        assert!((100..550).contains(&closed), "{balance:?}: {closed}");
+    }
+}
