@@ -8,7 +8,7 @@ use rand::RngExt;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
-use tradewind_routing::balance::{Attempt, Ejected, TargetCell, Witness};
+use tradewind_routing::balance::{Attempt, Ejected, Stake, TargetCell, Witness};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, ActiveRule};
@@ -93,7 +93,7 @@ impl Observation {
             // A redirect to a login does not show that the path works: this target may only lack the
             // visitor's session.
             Some((witness, true)) if outcome == RequestOutcome::Good && doubts.load(Relaxed) => {
-                doubts.store(confirm_errors(rule, witness.path()), Relaxed);
+                doubts.store(compare_errors(rule, self.index, witness), Relaxed);
             }
             _ => {}
         }
@@ -124,11 +124,6 @@ fn evidence(rule: &ActiveRule, index: usize, fault: Fault) -> &'static str {
 
 #[cold]
 fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &str) {
-    // With `maxEjected: 0%` the rule ignores ejections.
-    if route.payload.policy.outlier.max_ejected <= 0.0 {
-        return;
-    }
-
     let upstream = &route.payload.upstreams[index];
     let ip = if ejected.is_of_name { None } else { upstream.replica() };
     tracing::warn!(
@@ -143,16 +138,18 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
     );
 }
 
-/// This path has worked, so the targets at which it fails are to blame. Returns whether
-/// errors of other paths are still in doubt.
-fn confirm_errors(rule: &ActiveRule, path: u32) -> bool {
-    let (mut left, cells) = (false, rule.cells());
+/// A request has succeeded at the target with this index, so others at which such requests fail may be to
+/// blame. Returns whether errors are still in doubt.
+fn compare_errors(rule: &ActiveRule, index: usize, success: Witness) -> bool {
+    let is_costly = rule.binds_requests() || rule.upstreams.is_standby(index);
+    let stake = if is_costly { Stake::Moving } else { Stake::Steering };
+
+    let cells = rule.cells();
     let targets = rule.upstreams.iter().map(|upstream| &upstream.known.cell);
+    let mut has_doubts = false;
     for cell in targets.clone().chain(targets.filter_map(TargetCell::name)).map(|it| cells.of(it)) {
-        match cell.doubted_path() {
-            Some(doubted) if doubted == path => cell.confirm_errors(),
-            doubted => left |= doubted.is_some(),
-        }
+        cell.compare_errors(success, stake);
+        has_doubts |= cell.doubted_error().is_some();
     }
-    left
+    has_doubts
 }

@@ -23,10 +23,7 @@ impl Environment for Sender<'_> {
     }
 
     fn level(&self, target: usize) -> Level {
-        match self.attempt.route.payload.upstreams.steering() {
-            Some(steering) => steering.placed[target].unwrap_or_default(),
-            None => Level::default(),
-        }
+        self.attempt.route.payload.upstreams.level(target)
     }
 
     fn binding(&self, target: usize) -> Binding {

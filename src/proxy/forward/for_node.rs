@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::header::SET_COOKIE;
 use http::{HeaderName, Response};
 use tradewind_model::ids::RuleId;
 use tradewind_routing::balance::Standing;
@@ -17,7 +18,7 @@ use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::selection::pick_replica;
 use crate::forward::sender::{GivenUp, Sender};
-use crate::forward::{attempts, plan_loop, response, retry};
+use crate::forward::{attempts, plan_loop, response, retry, witness};
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::transport::body::Progress;
 use crate::transport::client_body::ClientBody;
@@ -91,16 +92,24 @@ fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
 async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) -> Option<usize> {
     let (rule, now) = (&route.payload, exchange.recorder.begun_at());
     let is_in_service = |index: &usize| {
-        let (upstream, cells) = (&rule.upstreams[*index], rule.cells());
-        match upstream.standing(&cells, now) {
-            Standing::Down | Standing::Ejected => false,
-            Standing::HalfOpen => !cells.of(&upstream.known.cell).hangs(now),
+        let cells = rule.cells();
+        let replica = rule.upstreams[*index].candidate(&cells);
+        match replica.standing(now) {
+            Standing::Down => false,
+            _ if rule.policy.outlier.max_ejected <= 0.0 => true,
+            Standing::Ejected => !replica.fails_for_everybody(now),
+            Standing::HalfOpen => !replica.cell.hangs(now),
             Standing::Ready | Standing::Unknown => true,
         }
     };
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
     let index =
         bound.filter(is_in_service).or_else(|| pick_replica(route, exchange, target, &[], now))?;
+    let replicas = rule.upstreams.replicas_of(index);
+    if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
+        return pick_replica(route, exchange, index, &avoided, now);
+    }
+
     // The other node cannot know that a target is unchecked. It has a better one if this one fails.
     let has_passed = |other: &Upstream| other.check.as_ref().is_some_and(|it| it.has_passed());
     if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
@@ -122,7 +131,12 @@ fn respond(
     let tag = sticky.map(|it| it.values.load().tag(attempt.index).0).filter(|tag| *tag > 0);
     let mut response = response::for_client(attempt, answered, exchange)?;
     relay_headers::remove_all(response.headers_mut());
-    response.headers_mut().extend(tag.map(|tag| (relay_headers::REPLICA, tag.into())));
+    if exchange.recorder.is_comparison.get() && exchange.replica_tag.0 > 0 {
+        // The visitor stays at the usual replica, whose session this one would replace.
+        response.headers_mut().remove(SET_COOKIE);
+    } else {
+        response.headers_mut().extend(tag.map(|tag| (relay_headers::REPLICA, tag.into())));
+    }
     Ok(response)
 }
 

@@ -6,9 +6,9 @@
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 use tradewind_routing::balance::hedge::Hedging;
+use tradewind_routing::balance::pick;
 use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::balance::sets::SetNumber;
-use tradewind_routing::balance::{Standing, pick};
 
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;
@@ -57,10 +57,10 @@ pub(super) fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment
         Some(named) => named,
         None => pick_target(route, exchange, &[], now)?,
     };
-    let Some(avoided) = witness::compare_elsewhere(route, exchange, chosen) else {
+    let all = 0..route.payload.upstreams.len();
+    let Some(avoided) = witness::avoided_for_trial(&route.payload, exchange, chosen, all) else {
         return Some(chosen);
     };
-    exchange.recorder.is_comparison.set(true);
     pick_target(route, exchange, &avoided, now).or(Some(chosen))
 }
 
@@ -201,8 +201,6 @@ fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Opt
 fn authenticated_at(rule: &ActiveRule, exchange: &Exchange, now: Moment) -> Option<usize> {
     let bound = exchange.client.known_bound_connections()?;
     rule.upstreams.iter().enumerate().position(|(index, upstream)| {
-        bound.include(&upstream.known.endpoint)
-            && upstream.known.cell.standing(now) != Standing::Ejected
-            && rule.keeps_client(index, now)
+        bound.include(&upstream.known.endpoint) && rule.keeps_client(index, now)
     })
 }

@@ -1,45 +1,47 @@
-//! Errors that a target answers with: who met them, and whether the same path
-//! works elsewhere. `routing/balance/state/ejection.rs` says what follows.
+//! Errors that a target answers with: who has met them, and whether that client's requests work elsewhere.
+//! `routing/balance/state/witnesses.rs` says what follows.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_routing::balance::{Witness, hash};
 
 use crate::exchange::Exchange;
-use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::active::ActiveRule;
 
-/// Who sees the response to this request.
+/// Who sees the response to this request. A client is its hash key, or else its address.
 pub(crate) fn of(exchange: &Exchange) -> Witness {
-    Witness::new(hash::quick(exchange.client_text().as_bytes()).into(), path(exchange))
+    let address = || hash::quick(exchange.client_text().as_bytes()).into();
+    let path = hash::quick(exchange.parts.uri.path().as_bytes());
+    Witness::new(exchange.hash_key.unwrap_or_else(address), path)
 }
 
-/// The targets that a request shall avoid this once, instead of going to `chosen`: its path has
-/// failed there for long, and only another target can show whether the path or the target is broken.
-pub(crate) fn compare_elsewhere(
-    route: &ActiveRoute,
+/// The targets that a request shall avoid this once, instead of going to `chosen`. Such requests have failed
+/// there for long, and only another target `among` these can show whether the request or the target is broken.
+pub(crate) fn avoided_for_trial(
+    rule: &ActiveRule,
     exchange: &Exchange,
     chosen: usize,
+    among: Range<usize>,
 ) -> Option<Vec<usize>> {
-    let ActiveRule { upstreams, stats, policy, .. } = &route.payload;
-    if !stats.doubts.load(Relaxed) || upstreams.len() < 2 {
+    let ActiveRule { upstreams, stats, policy, .. } = rule;
+    if !stats.doubts.load(Relaxed) || among.len() < 2 || policy.outlier.max_ejected <= 0.0 {
         return None;
     }
-    let cells = route.payload.cells();
-    let cell = cells.of(&upstreams[chosen].known.cell);
-    let doubted = cell.doubted_path()?;
-    if doubted != path(exchange) || !cell.claim_comparison(&policy.outlier) {
+    let cells = rule.cells();
+    let cell = |index: usize| cells.of(&upstreams[index].known.cell);
+    let request = of(exchange);
+    if !cell(chosen).claim_trial_elsewhere(request, &policy.outlier) {
         return None;
     }
+    exchange.recorder.is_comparison.set(true);
+
+    // A standby is tried only if the request has failed at all other primaries too.
     let is_useless = |index: &usize| {
         let upstream = &upstreams[*index];
-        let fails_too = cells.of(&upstream.known.cell).doubted_path() == Some(doubted);
-        fails_too || upstream.weight == 0 || upstream.is_down()
+        cell(*index).would_fail(request) || upstream.weight == 0 || upstream.is_down()
     };
-    let useless: Vec<usize> = (0..upstreams.len()).filter(is_useless).collect();
+    let useless: Vec<usize> = among.clone().filter(is_useless).collect();
     // Where it has failed at all targets, one of them may have been repaired since.
-    Some(if useless.len() < upstreams.len() { useless } else { vec![chosen] })
-}
-
-fn path(exchange: &Exchange) -> u32 {
-    hash::quick(exchange.parts.uri.path().as_bytes())
+    Some(if useless.len() < among.len() { useless } else { vec![chosen] })
 }

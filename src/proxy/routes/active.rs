@@ -19,11 +19,11 @@ use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::outcome_counts::{Observed, TargetError};
 use tradewind_model::reports::traffic::Figures;
 use tradewind_model::rule::pool::PoolName;
-use tradewind_model::rule::{Rule, Target, TargetAddress};
+use tradewind_model::rule::{Balance, Rule, Target, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
 use tradewind_routing::balance::budget::Budget;
-use tradewind_routing::balance::levels::keeps_client;
+use tradewind_routing::balance::levels::{Level, keeps_client};
 use tradewind_routing::balance::pick::{Candidate, Scope};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
@@ -238,6 +238,18 @@ impl Upstreams {
         self.list()?.steering.as_deref()
     }
 
+    /// The priority and the regional step of a target.
+    pub(crate) fn level(&self, index: usize) -> Level {
+        self.steering().and_then(|steering| steering.placed[index].ok()).unwrap_or_default()
+    }
+
+    /// Whether a target has a later priority than the first one.
+    #[inline]
+    pub(crate) fn is_standby(&self, index: usize) -> bool {
+        let levels = self.steering().and_then(|steering| steering.levels.as_ref());
+        levels.is_some_and(|levels| levels.is_standby(index))
+    }
+
     /// The rule's sticky cookie.
     pub(crate) fn sticky(&self) -> Option<&StickyCookie> {
         self.steering()?.sticky.as_ref()
@@ -348,6 +360,12 @@ impl ActiveRule {
     /// Its targets as this rule sees them, which differs from other rules after errors.
     pub fn cells(&self) -> RuleCells {
         self.stats.selector.cells()
+    }
+
+    /// Whether a hash, a sticky cookie or `first` binds its requests to their targets.
+    pub(crate) fn binds_requests(&self) -> bool {
+        matches!(self.policy.balance, Balance::Hash(_) | Balance::First)
+            || self.upstreams.sticky().is_some()
     }
 
     /// Whether a client that a cookie or a connection binds to this target stays there.

@@ -21,8 +21,9 @@ use super::estimate::place::{Location, Place};
 use super::estimate::shared::{millis, ms_between};
 use super::estimate::{MAX_MS, MIN_MS};
 use super::state::cell::TargetCell;
-use super::state::ejection::{Ejected, State, Witness};
+use super::state::ejection::{Ejected, State};
 use super::state::selector::{Selector, SetNumber};
+use super::state::witnesses::Witness;
 
 /// One attempt of a request at a target.
 ///

@@ -143,18 +143,20 @@ impl TargetCell {
 
     /// The path for which the application answers with errors, as far as only one client saw them.
     pub fn doubted_path(&self) -> Option<u32> {
-        self.inner.doubted_path()
+        self.inner.doubted_error().map(balance::Witness::path)
     }
 
     /// The same path works elsewhere: its errors are the target's.
     pub fn confirm_errors(&self) {
-        self.inner.confirm_errors();
+        self.inner.health().ejection.confirm();
     }
 
     /// Whether the next request for the doubted path should go to another target, to find out
     /// whether the path works there. True once for every few errors that do not count yet.
     pub fn claim_comparison(&self, outlier: &Outlier) -> bool {
-        self.inner.claim_comparison(outlier)
+        self.inner
+            .doubted_error()
+            .is_some_and(|last| self.inner.claim_trial_elsewhere(last, outlier))
     }
 
     /// A body, or a tunnel, begins to flow.

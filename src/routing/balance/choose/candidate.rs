@@ -96,7 +96,7 @@ impl<'a> Candidate<'a> {
     }
 
     /// Whether it is ejected for a fault that all of its visitors would meet.
-    pub(crate) fn fails_for_everybody(&self, now: Moment) -> bool {
+    pub fn fails_for_everybody(&self, now: Moment) -> bool {
         self.cell.ejections_in(self.name, now).any(|it| it.concerns_everybody(now))
     }
 
@@ -118,6 +118,11 @@ pub struct Criteria<'a> {
 }
 
 impl Criteria<'_> {
+    /// Whether the policy binds the request to one target.
+    pub(super) fn is_binding(&self) -> bool {
+        self.hash_key().is_some() || matches!(self.balance, Balance::First)
+    }
+
     /// The client's key, if that decides where it goes.
     pub(super) fn hash_key(&self) -> Option<u64> {
         self.key.filter(|_| matches!(self.balance, Balance::Hash(_)))

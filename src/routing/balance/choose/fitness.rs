@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::Outlier;
 
-use super::candidate::Candidate;
+use super::candidate::{Candidate, Criteria};
 use crate::balance::state::cell::{Standing, TargetCell};
 
 /// The best first.
@@ -37,19 +36,24 @@ impl Fitness {
     /// Of the target with this index, for a request that has `tried` some before.
     pub(super) fn of(
         candidate: &Candidate<'_>,
-        outlier: &Outlier,
+        criteria: &Criteria<'_>,
         (index, tried): (usize, &[usize]),
         now: Moment,
     ) -> Fitness {
-        let (cell, ejects) = (candidate.cell, outlier.max_ejected > 0.0);
+        let cell = candidate.cell;
+        let is_out = || {
+            criteria.outlier.max_ejected > 0.0
+                && (!criteria.is_binding() || candidate.fails_for_everybody(now))
+        };
+
         match candidate.standing(now) {
             Standing::Down => Fitness::Down,
             _ if tried.contains(&index) => Fitness::Tried,
-            Standing::Ejected if ejects => Fitness::Ejected,
-            Standing::HalfOpen if ejects && tried.is_empty() && cell.is_free() => {
+            Standing::Ejected if is_out() => Fitness::Ejected,
+            Standing::HalfOpen if is_out() && tried.is_empty() && cell.is_free() => {
                 Fitness::DueForTrial
             }
-            Standing::HalfOpen if ejects => Fitness::OnTrial,
+            Standing::HalfOpen if is_out() => Fitness::OnTrial,
             standing => match Fitness::in_service(cell, now) {
                 Fitness::Open if standing == Standing::Unknown && !cell.is_free() => Fitness::Full,
                 fitness => fitness,

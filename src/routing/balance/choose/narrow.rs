@@ -52,7 +52,7 @@ impl<'a> Choice<'a> {
         for replica in candidates.iter().filter(|it| it.name.is_some()) {
             replica.cell.address.joined.replace(Moment::START, now);
         }
-        let of = |(at, one)| Fitness::of(one, criteria.outlier, (at, tried), now);
+        let of = |(at, one)| Fitness::of(one, &criteria, (at, tried), now);
         let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(of).collect();
         let is_one_name = is_one_name(candidates);
         let counted = if is_one_name {

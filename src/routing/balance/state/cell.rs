@@ -22,6 +22,7 @@ pub(crate) use self::health::Health;
 use super::ejection::State;
 use super::prior::Prior;
 use super::readings::Readings;
+use super::witnesses::{Stake, Witness};
 use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
 use crate::balance::estimate::place::{Location, SetNumber};
@@ -215,20 +216,27 @@ impl TargetCell {
         self.healths().any(|health| health.ejection.has_happened())
     }
 
-    /// The path for which the application answers with errors, as far as only one client saw them.
-    pub fn doubted_path(&self) -> Option<u32> {
-        self.health().ejection.doubted_path()
+    /// The last error, if only one client has met errors since the last success.
+    pub fn doubted_error(&self) -> Option<Witness> {
+        self.health().ejection.witnesses.doubted()
     }
 
-    /// The same path works elsewhere: its errors are the target's.
-    pub fn confirm_errors(&self) {
-        self.health().ejection.confirm();
+    /// Whether this request is like those whose errors are in doubt.
+    pub fn would_fail(&self, request: Witness) -> bool {
+        self.health().ejection.witnesses.would_fail(request)
     }
 
-    /// Whether the next request for the doubted path should go to another target, to find out
-    /// whether the path works there. True once for every few errors that do not count yet.
-    pub fn claim_comparison(&self, outlier: &Outlier) -> bool {
-        self.health().ejection.claim_comparison(outlier)
+    /// This request has succeeded at another target, which may show that doubted errors are this one's.
+    pub fn compare_errors(&self, success: Witness, stake: Stake) {
+        let ejection = &self.health().ejection;
+        if ejection.witnesses.are_confirmed_by(success, stake) {
+            ejection.confirm();
+        }
+    }
+
+    /// Whether this request should go to another target, to find out whether it works there.
+    pub fn claim_trial_elsewhere(&self, request: Witness, outlier: &Outlier) -> bool {
+        self.health().ejection.witnesses.claim_trial(request, outlier)
     }
 
     /// A body, or a tunnel, begins to flow.

@@ -10,10 +10,8 @@
 //! ```
 //!
 //! A failure with `Retry-After` also ejects those again that are out. A half-open target gets one
-//! request at a time; an aborted one decides nothing. Errors of the application count once more than
-//! one client or path has met them, or the path works elsewhere: a single visitor with a broken page
-//! must not move all others. If such errors go on without any success, the path is tried elsewhere.
-//! Sticky visitors stay at an ejected target until its failures are known to concern everybody.
+//! request at a time; an aborted one decides nothing. `witnesses` says which errors count, and whether
+//! they concern everybody. Bound requests stay at an ejected target until they do.
 //! Knows no latencies. Traffic threads share this without a lock: the state is one atomic word.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,6 +21,8 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::Fault;
 use tradewind_model::rule::Outlier;
+
+use super::witnesses::{Witness, Witnesses};
 
 /// Whether a target is in service, the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,37 +50,7 @@ pub(crate) struct Ejection {
     pub(crate) sending: AtomicU32,
     /// Those of them that are older than the ejection.
     sending_before: AtomicU32,
-    /// Errors since the last success that only one client has met at one path.
-    doubted: AtomicU32,
-    /// Those of them that do not count as failures yet.
-    withheld: AtomicU32,
-    /// How many of them there were when the path was last tried at another target.
-    compared: AtomicU32,
-    /// Who has met the errors since the last success: `NOBODY`, one witness, or `SEVERAL`.
-    witness: AtomicU64,
-    /// A bit for each of these witnesses, chosen by its hash; `EVERYBODY` once there is no doubt.
-    affected: AtomicU64,
-}
-
-/// Who met an error that the target answered with: hashes of client and path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Witness(u64);
-
-impl Witness {
-    /// This client, at this path.
-    pub fn new(client: u64, path: u32) -> Witness {
-        // Neither `NOBODY` nor `SEVERAL`.
-        Witness((client << 32 | u64::from(path)).clamp(NOBODY + 1, SEVERAL - 1))
-    }
-
-    /// The hash of the path.
-    pub fn path(self) -> u32 {
-        self.0 as u32
-    }
-
-    fn bit(self) -> u64 {
-        1 << (self.0 % WITNESS_BITS)
-    }
+    pub(crate) witnesses: Witnesses,
 }
 
 /// The evidence on which a target has just gone out of service, for the log.
@@ -131,11 +101,7 @@ impl Ejection {
     pub(crate) fn succeeded(&self, now: Moment) -> bool {
         self.failures_in_a_row.store(0, Relaxed);
         if self.has_failures() {
-            self.affected.store(0, Relaxed);
-            self.withheld.store(0, Relaxed);
-            self.witness.store(NOBODY, Relaxed);
-            self.doubted.store(0, Relaxed);
-            self.compared.store(0, Relaxed);
+            self.witnesses.clear();
         }
         if self.backoff.load(Relaxed) > 0 && !self.is_recent(now) {
             self.backoff.store(0, Relaxed);
@@ -167,24 +133,27 @@ impl Ejection {
 
     /// Whether a request has failed since the last success, even if that does not count yet.
     pub(crate) fn has_failures(&self) -> bool {
-        self.affected.load(Relaxed) != 0
+        !self.witnesses.is_empty()
     }
 
-    /// Whether it is ejected for more than the errors of one visitor or one page.
+    /// Whether it is ejected or on trial for more than the errors of a few clients.
     pub(crate) fn concerns_everybody(&self, now: Moment) -> bool {
-        let witnesses = self.affected.load(Relaxed).count_ones();
-        self.state(now) == State::Ejected && witnesses >= MANY_WITNESSES
+        matches!(self.state(now), State::Ejected | State::HalfOpen) && self.witnesses.are_many()
     }
 
     /// A request failed. Returns the evidence if that takes the target out of service, but not if it only
     /// keeps it out.
     pub(crate) fn failed(&self, failure: &Failure<'_>, now: Moment) -> Option<Ejected> {
-        let counted = self.weigh(failure, now);
+        let counted = self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now));
         if counted == 0 {
             return None;
         }
 
         let in_a_row = self.failures_in_a_row.fetch_add(counted, Relaxed) + counted;
+        if failure.outlier.max_ejected <= 0.0 {
+            return None;
+        }
+
         let retry_after = match failure.fault {
             Fault::Unavailable { retry_after } => retry_after,
             _ => None,
@@ -221,52 +190,9 @@ impl Ejection {
         })
     }
 
-    /// How many failures this one adds. Errors of the application add none while one client has met them
-    /// all at one path, and all of them with the first by another client or at another path.
-    fn weigh(&self, failure: &Failure<'_>, now: Moment) -> u32 {
-        let Some(witness) = failure.witness else {
-            self.affected.store(EVERYBODY, Relaxed);
-            return 1;
-        };
-        self.affected.fetch_or(witness.bit(), Relaxed);
-        if [NOBODY, witness.0].contains(&self.witness.load(Relaxed)) {
-            self.witness.store(witness.0, Relaxed);
-            self.doubted.fetch_add(1, Relaxed);
-            let is_withheld = failure.fault == Fault::Application;
-            self.withheld.fetch_add(is_withheld.into(), Relaxed);
-            return (!is_withheld).into();
-        }
-        self.witness.store(SEVERAL, Relaxed);
-        if self.is_half_open(now) {
-            // Nobody has had a success during a whole pause.
-            self.affected.store(EVERYBODY, Relaxed);
-        }
-        self.withheld.swap(0, Relaxed) + 1
-    }
-
-    /// The path of errors that do not count yet.
-    pub(crate) fn doubted_path(&self) -> Option<u32> {
-        let witness = self.witness.load(Relaxed);
-        (witness != NOBODY && witness != SEVERAL).then_some(witness as u32)
-    }
-
-    /// Whether enough errors are in doubt to try their path at another target; then not again until
-    /// there are as many more. A visitor who reloads a page a few times does not get that far.
-    pub(crate) fn claim_comparison(&self, outlier: &Outlier) -> bool {
-        let doubted = self.doubted.load(Relaxed);
-        let since = doubted.saturating_sub(self.compared.load(Relaxed));
-        let is_due = since >= MIN_DOUBTED.max(outlier.consecutive);
-        if is_due {
-            self.compared.store(doubted, Relaxed);
-        }
-        is_due
-    }
-
     /// Errors that were in doubt count, as do those that follow.
     pub(crate) fn confirm(&self) {
-        self.witness.store(SEVERAL, Relaxed);
-        self.affected.store(EVERYBODY, Relaxed);
-        self.failures_in_a_row.fetch_add(self.withheld.swap(0, Relaxed), Relaxed);
+        self.failures_in_a_row.fetch_add(self.witnesses.confirm(), Relaxed);
     }
 
     fn next_pause(&self, unit: f64, paid: bool) -> Duration {
@@ -326,16 +252,6 @@ impl Ejection {
     }
 }
 
-/// In `witness`: no answered error since the last success.
-const NOBODY: u64 = 0;
-/// In `witness`: several clients or paths have met errors, or the path works elsewhere.
-const SEVERAL: u64 = u64::MAX;
-/// In `affected`: the target does not answer at all, or there is other proof of its fault.
-const EVERYBODY: u64 = u64::MAX;
-/// The bits of `affected` that witnesses have. A prime number lets both client and path decide.
-const WITNESS_BITS: u64 = 61;
-/// Errors of so many different clients or paths, without any success, concern everybody.
-const MANY_WITNESSES: u32 = 4;
 /// In a phase: a request has to succeed before the target is in service.
 const NEEDS_SUCCESS: u64 = 1;
 /// What an ejection counts: the pause doubles with each, or with as many that were paid for.
@@ -344,9 +260,6 @@ const DOUBLING: u32 = 8;
 const MAX_DOUBLED: u32 = 5;
 /// The same after a trial that an exploration paid for: the budget keeps such trials rare.
 const MAX_DOUBLED_IF_PAID: u32 = 2;
-/// Errors in a row of one client at one path, after which that path is tried at another target.
-/// Otherwise a target that fails for its only client would never be ejected.
-const MIN_DOUBTED: u32 = 15;
 /// Pauses are as short as the first again this long after the last one.
 const BACKOFF_KEPT: Duration = Duration::from_secs(30);
 /// With so many besides the first there is no limit any more.

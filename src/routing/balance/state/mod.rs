@@ -7,5 +7,6 @@ pub(crate) mod ejection;
 pub(crate) mod readings;
 pub(crate) mod rule_cells;
 pub(crate) mod selector;
+pub(crate) mod witnesses;
 
 pub mod prior;

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 
 use super::*;
+use crate::balance::Witness;
 use crate::balance::choose::narrow::Choice;
-use crate::balance::state::ejection::{Ejection, Failure, State, Witness};
+use crate::balance::state::ejection::{Ejection, Failure, State};
 
 /// The states of the machine, and `HalfOpen` with a request under way.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -112,7 +113,7 @@ fn every_event_in_every_state_leads_where_the_table_says() {
 }
 
 #[test]
-fn errors_of_an_application_count_once_more_than_one_client_or_path_has_met_them() {
+fn errors_of_an_application_count_once_more_than_one_client_has_met_them() {
     let outlier = Outlier::default();
     let meets = |ejection: &Ejection, client, path| {
         let witness = Some(Witness::new(client, path));
@@ -128,13 +129,13 @@ fn errors_of_an_application_count_once_more_than_one_client_or_path_has_met_them
     };
     let one = Ejection::default();
     assert!((0..100).all(|_| !meets(&one, 1, 1)), "one visitor reloads a page");
-    assert_eq!(one.doubted_path(), Some(1));
+    assert_eq!(one.witnesses.doubted(), Some(Witness::new(1, 1)));
     assert!(meets(&one, 2, 1), "it fails for somebody else, too");
 
     let fast = Ejection::default();
     let met = (1..).take_while(|client| !meets(&fast, *client, 1)).count();
     assert_eq!(met + 1, outlier.consecutive as usize, "as fast as any other failure");
-    assert_eq!(fast.doubted_path(), None);
+    assert_eq!(fast.witnesses.doubted(), None);
 
     let elsewhere = Ejection::default();
     assert!((0..9).all(|_| !meets(&elsewhere, 1, 1)));

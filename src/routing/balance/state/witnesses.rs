@@ -1,0 +1,222 @@
+//! Who has met the errors of a target since its last success, and what follows from that.
+//!
+//! A damaged account fails at every target, and at many paths. So the errors of one client are in doubt
+//! until a request of that client for a failed path works elsewhere.
+
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+use tradewind_model::reports::outcome::Fault;
+use tradewind_model::rule::Outlier;
+
+/// Errors of so many different clients, without any success, concern everybody.
+const MANY_CLIENTS: u32 = 4;
+/// After so many errors of one client, another target is tried. A target that fails for its only client,
+/// such as a gateway, would otherwise never be ejected.
+const MIN_DOUBTED: u32 = 15;
+/// The failed paths that are remembered. If so many errors come without a repeated path, any path counts.
+const MAX_PATHS: u32 = 64;
+
+/// In `last`: no answered error since the last success.
+const NOBODY: u64 = 0;
+/// In `last`: several clients have met errors, or a failed path works elsewhere.
+const SEVERAL: u64 = u64::MAX;
+/// In `affected`: the target does not answer at all, or there is other proof of its fault.
+const EVERYBODY: u64 = u64::MAX;
+/// The bits of `affected` that clients have.
+const CLIENT_BITS: u64 = 61;
+
+/// Who sees a response: hashes of client and path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Witness(u64);
+
+/// What it costs to keep requests away from a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stake {
+    /// Requests may go to another target just as well.
+    Steering,
+    /// Bound requests would move, or a standby would open.
+    Moving,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Witnesses {
+    /// `NOBODY`, `SEVERAL`, or the last error of the only client.
+    last: AtomicU64,
+    /// A bit for each client, chosen by its hash; `EVERYBODY` once there is no doubt.
+    affected: AtomicU64,
+    /// The errors of the only client.
+    doubted: AtomicU32,
+    /// The doubted errors that do not count as failures yet.
+    withheld: AtomicU32,
+    /// The value of `doubted` at the last trial of another target.
+    compared: AtomicU32,
+    /// A ring with the paths of the doubted errors.
+    paths: OnceLock<Box<[AtomicU32]>>,
+}
+
+impl Witness {
+    /// This client, at this path.
+    pub fn new(client: u64, path: u32) -> Witness {
+        Witness((client << 32 | u64::from(path)).clamp(NOBODY + 1, SEVERAL - 1))
+    }
+
+    /// The hash of the path.
+    pub fn path(self) -> u32 {
+        self.0 as u32
+    }
+
+    fn client(self) -> u64 {
+        self.0 >> 32
+    }
+}
+
+impl Witnesses {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.affected.load(Relaxed) == 0
+    }
+
+    /// Whether the failures are more than those of a few clients.
+    pub(crate) fn are_many(&self) -> bool {
+        self.affected.load(Relaxed).count_ones() >= MANY_CLIENTS
+    }
+
+    pub(crate) fn clear(&self) {
+        self.affected.store(0, Relaxed);
+        self.withheld.store(0, Relaxed);
+        self.last.store(NOBODY, Relaxed);
+        self.doubted.store(0, Relaxed);
+        self.compared.store(0, Relaxed);
+    }
+
+    /// Records a failure, and returns how many failures count because of it. Errors of the application add
+    /// none while one client has met them all, and all of them with the first of another client.
+    pub(crate) fn add(&self, witness: Option<Witness>, fault: Fault, is_trial: bool) -> u32 {
+        let Some(witness) = witness else {
+            self.affected.store(EVERYBODY, Relaxed);
+            return 1;
+        };
+        self.affected.fetch_or(1 << (witness.client() % CLIENT_BITS), Relaxed);
+
+        if self.last.load(Relaxed) == NOBODY || self.is_only_client(witness) {
+            self.doubt(witness);
+            let is_withheld = fault == Fault::Application && !(is_trial && self.are_many());
+            self.withheld.fetch_add(is_withheld.into(), Relaxed);
+            return (!is_withheld).into();
+        }
+
+        self.last.store(SEVERAL, Relaxed);
+        if is_trial {
+            // Nobody has had a success during a whole pause.
+            self.affected.store(EVERYBODY, Relaxed);
+        }
+        self.withheld.swap(0, Relaxed) + 1
+    }
+
+    /// The last error, if one client has met them all.
+    pub(crate) fn doubted(&self) -> Option<Witness> {
+        match self.last.load(Relaxed) {
+            NOBODY | SEVERAL => None,
+            last => Some(Witness(last)),
+        }
+    }
+
+    /// Whether this request shall try another target. That is true once for every few doubted errors.
+    pub(crate) fn claim_trial(&self, request: Witness, outlier: &Outlier) -> bool {
+        let doubted = self.doubted.load(Relaxed);
+        let is_due = doubted.saturating_sub(self.compared.load(Relaxed))
+            >= MIN_DOUBTED.max(outlier.consecutive);
+        if !is_due || !self.would_fail(request) {
+            return false;
+        }
+        self.compared.store(doubted, Relaxed);
+        true
+    }
+
+    /// Whether the success of this request at another target shows that the doubted errors are this target's.
+    pub(crate) fn are_confirmed_by(&self, success: Witness, stake: Stake) -> bool {
+        let Some(last) = self.doubted() else { return false };
+        match stake {
+            Stake::Moving => self.doubted.load(Relaxed) >= MIN_DOUBTED && self.would_fail(success),
+            Stake::Steering if self.paths().all(|it| it == last.path()) => {
+                success.path() == last.path()
+            }
+            Stake::Steering => self.is_only_client(success),
+        }
+    }
+
+    /// Ends the doubt, and returns the errors that count from now on.
+    pub(crate) fn confirm(&self) -> u32 {
+        self.last.store(SEVERAL, Relaxed);
+        self.affected.store(EVERYBODY, Relaxed);
+        self.withheld.swap(0, Relaxed)
+    }
+
+    /// Whether the request is like those that have failed.
+    pub(crate) fn would_fail(&self, request: Witness) -> bool {
+        self.is_only_client(request)
+            && (self.paths().any(|path| path == request.path()) || self.fails_at_any_path())
+    }
+
+    fn fails_at_any_path(&self) -> bool {
+        let is_new = |(at, path)| self.paths().take(at).all(|earlier| earlier != path);
+        self.doubted.load(Relaxed) >= MAX_PATHS && self.paths().enumerate().all(is_new)
+    }
+
+    fn is_only_client(&self, witness: Witness) -> bool {
+        self.doubted().is_some_and(|last| last.client() == witness.client())
+    }
+
+    fn doubt(&self, witness: Witness) {
+        let paths = self.paths.get_or_init(|| (0..MAX_PATHS).map(|_| AtomicU32::new(0)).collect());
+        let slot = self.doubted.fetch_add(1, Relaxed) % MAX_PATHS;
+        paths[slot as usize].store(witness.path(), Relaxed);
+        self.last.store(witness.0, Relaxed);
+    }
+
+    fn paths(&self) -> impl Iterator<Item = u32> {
+        let slots = self.paths.get().into_iter().flatten();
+        slots.take(self.doubted.load(Relaxed) as usize).map(|path| path.load(Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After client 1 has got a 500 at each of these paths.
+    fn failed_at(paths: impl Iterator<Item = u32>) -> Witnesses {
+        let witnesses = Witnesses::default();
+        for path in paths {
+            assert_eq!(witnesses.add(Some(Witness::new(1, path)), Fault::Application, false), 0);
+        }
+        witnesses
+    }
+
+    #[test]
+    fn only_the_same_client_at_a_failed_path_can_show_that_its_errors_are_the_targets() {
+        for (errors, client, path, expected) in
+            [(15, 1, 3, true), (14, 1, 3, false), (200, 2, 3, false), (200, 1, 99, false)]
+        {
+            let witnesses = failed_at((0..8).cycle().take(errors));
+            let request = Witness::new(client, path);
+            assert!(!witnesses.are_many());
+            assert_eq!(witnesses.claim_trial(request, &Outlier::default()), expected);
+            assert_eq!(witnesses.are_confirmed_by(request, Stake::Moving), expected);
+            assert!(!witnesses.claim_trial(request, &Outlier::default()), "one trial is enough");
+        }
+    }
+
+    #[test]
+    fn a_gateway_whose_paths_never_repeat_still_leaves_a_broken_target() {
+        let next = Witness::new(1, 999);
+        assert!(failed_at(0..2).are_confirmed_by(next, Stake::Steering));
+        assert!(!failed_at([7; 9].into_iter()).are_confirmed_by(next, Stake::Steering));
+        assert!(!failed_at(0..63).claim_trial(next, &Outlier::default()));
+
+        let witnesses = failed_at(0..64);
+        assert!(witnesses.claim_trial(next, &Outlier::default()));
+        assert!(witnesses.are_confirmed_by(next, Stake::Moving));
+    }
+}
