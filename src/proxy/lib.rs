@@ -18,6 +18,8 @@ pub mod cache;
 
 mod forward;
 
+mod compare;
+
 pub mod exchange;
 
 pub mod routes;

@@ -9,6 +9,7 @@
 //! | [`matching`] | Which rule takes a request, and which rules protect it. |
 //! | [`balance`] | Which target gets it, and whether it is hedged. |
 //! | [`plan`] | Where it goes after a failure, or why it goes nowhere. |
+//! | [`evidence`] | Whether a silence is reason enough to move users or to end connections. |
 //! | [`path_health`] | Whether the direct path, a relay or a parent reaches a target. |
 //! | [`cache`] | What may be stored and reused, and which parent a miss goes to. |
 //! | [`pools`] | Which targets a rule has once its pools are filled in. |
@@ -21,6 +22,7 @@
 
 pub mod balance;
 pub mod cache;
+pub mod evidence;
 pub mod matching;
 pub mod path_health;
 pub mod plan;

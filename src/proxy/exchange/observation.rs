@@ -8,7 +8,7 @@ use rand::RngExt;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
-use tradewind_routing::balance::{Attempt, Ejected, Stake, TargetCell, Witness};
+use tradewind_routing::balance::{Attempt, Ejected, HangStep, Stake, TargetCell, Witness};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, ActiveRule};
@@ -32,20 +32,23 @@ impl Observation {
         Observation { index, attempt, own, response: None }
     }
 
-    /// Says which path the request is for.
-    pub(crate) fn ask_for(&mut self, route: &ActiveRoute, path: &str) {
+    /// Says which path the request is for. Returns whether the caller shall compare the target with others.
+    pub(crate) fn ask_for(&mut self, route: &ActiveRoute, path: &str) -> bool {
         let rule = &route.payload;
+        let index = self.index;
         let (cell, attempt) = self.at_cell(rule);
-        if let Some(ejected) =
-            cell.ask_for(attempt, path, &rule.stats.selector, &rule.policy.outlier)
-        {
+        let stake = || stake_of_ejection(rule, index);
+        let step = cell.ask_for(attempt, path, &rule.stats.selector, &rule.policy.outlier, stake);
+
+        if let Some(HangStep::Ejected(ejected)) = step {
             log_ejection(
                 route,
-                self.index,
+                index,
                 ejected,
                 "has stopped answering, and its requests are still open",
             );
         }
+        step == Some(HangStep::Compare)
     }
 
     /// Says since when the target owes a response, or that it does not while the client still sends.
@@ -102,6 +105,29 @@ impl Observation {
     fn at_cell<'a>(&'a mut self, rule: &'a ActiveRule) -> (&'a TargetCell, &'a mut Attempt) {
         (self.own.as_ref().unwrap_or(&rule.upstreams[self.index].known.cell), &mut self.attempt)
     }
+}
+
+/// A minority set, such as a canary, is cheap to lose if nobody is bound to it.
+fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
+    let upstreams = &rule.upstreams;
+    if upstreams[index].set.is_none() || rule.binds_requests() {
+        return Stake::Moving;
+    }
+
+    let cells = rule.cells();
+    let mut own_weight = 0;
+    let mut other_weight = 0;
+    for replicas in
+        upstreams.by_name().filter(|it| upstreams.level(it.start) == upstreams.level(index))
+    {
+        let first = &upstreams[replicas.start];
+        if first.set == upstreams[index].set {
+            own_weight += u64::from(first.weight);
+        } else if upstreams[replicas].iter().any(|it| !it.candidate(&cells).is_out_of_service()) {
+            other_weight += u64::from(first.weight);
+        }
+    }
+    if own_weight < other_weight { Stake::Steering } else { Stake::Moving }
 }
 
 /// What a target does wrong, in words that follow its name.

@@ -19,6 +19,7 @@ use tradewind_platform::telemetry::request_metrics::AttemptEnd;
 use tradewind_routing::path_health::Blockage;
 use tradewind_routing::plan::{Blame, Cause, SendFailure};
 
+use crate::compare::{Question, Tester};
 use crate::exchange::body::open::{OpenBody, Undecided};
 use crate::exchange::observation::Observation;
 use crate::exchange::worker::Worker;
@@ -97,8 +98,11 @@ impl<'r> TargetAttempt<'r> {
     #[inline]
     pub(super) fn announce(&mut self, exchange: &Exchange) {
         exchange.recorder.attempt(self.index);
-        if let Some(observation) = self.observation.as_mut().filter(|it| it.attempt.is_watched()) {
-            observation.ask_for(self.route, exchange.parts.uri.path());
+        if let Some(observation) = self.observation.as_mut()
+            && observation.attempt.is_watched()
+            && observation.ask_for(self.route, exchange.parts.uri.path())
+        {
+            Tester::new(exchange, self.route, Question::Answers).compare_in_background(self.index);
         }
     }
 

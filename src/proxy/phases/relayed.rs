@@ -21,6 +21,7 @@ use crate::cache::Cache;
 use crate::cache::bypass::Bypass;
 use crate::cache::parent::ChildRequest;
 use crate::cache::status::{CacheStatus, Forward};
+use crate::compare;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::grpc;
 use crate::exchange::upgrade::{BYTES, UpgradeRequest};
@@ -42,6 +43,11 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
     if exchange.parts.headers.contains_key(parent_headers::DISTANCE) {
         return Box::pin(distance_report(exchange)).await;
     }
+    if exchange.parts.headers.contains_key(relay_headers::TEST) {
+        let result = Box::pin(test_result(exchange)).await;
+        return result.unwrap_or_else(|| failure_response(RelayFailure::Relay));
+    }
+
     let recorder = exchange.recorder.clone();
     recorder.describe(&exchange.parts, exchange.client_text(), None);
     recorder.relayed_from(exchange.client.node().map_or("", |node| &node.name));
@@ -50,16 +56,20 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
             RelayFailure::Target { failure, .. } => failure,
             RelayFailure::Relay => Failure::NoRelay,
         });
-        let mut response = Response::new(ProxyBody::empty());
-        *response.status_mut() = StatusCode::BAD_GATEWAY;
-        response.headers_mut().insert(relay_headers::FAILURE, failure.value());
-        response
+        failure_response(failure)
     });
     recorder.respond(response.status());
     if grpc::is_call(&exchange.parts) {
         recorder.answers_call(response.headers());
     }
     keep_alive::decide(exchange, &mut response, None, false);
+    response
+}
+
+fn failure_response(failure: RelayFailure) -> Response<ProxyBody> {
+    let mut response = Response::new(ProxyBody::empty());
+    *response.status_mut() = StatusCode::BAD_GATEWAY;
+    response.headers_mut().insert(relay_headers::FAILURE, failure.value());
     response
 }
 
@@ -142,6 +152,17 @@ async fn distance_report(exchange: &Exchange) -> Response<ProxyBody> {
         response.headers_mut().insert(parent_headers::DISTANCE, micros.into());
     }
     response
+}
+
+/// The response to a request for the test of a target, which is neither logged nor counted.
+async fn test_result(exchange: &mut Exchange) -> Option<Response<ProxyBody>> {
+    exchange.recorder.omit();
+    if !is_admitted(exchange) {
+        return None;
+    }
+    let (route, target) = relayed_target(exchange)?;
+    exchange.outgoing = outgoing_url(&exchange.parts);
+    compare::relayed::answer(exchange, &route, target).await
 }
 
 /// Assigns the request to its rule. The other node has applied the rule's timeouts and its rewrite.

@@ -9,7 +9,7 @@ pub(crate) mod former;
 mod grpc_health;
 pub(crate) mod health_report;
 pub(crate) mod policy;
-mod probe;
+pub(crate) mod probe;
 mod probe_failure;
 pub mod prober;
 pub mod protection;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
-use http::{HeaderMap, Method, Request, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use tokio::time::timeout;
 use tradewind_model::rule::{ClientScheme, Probe, Scheme, TargetAddress};
 use tradewind_platform::telemetry::clock::Clock;
@@ -29,7 +29,7 @@ use crate::upstream::pool::{Lease, Pool};
 
 /// Whether the target is healthy for a host; `None` where this node lacks the resources for a probe, or the
 /// target is no longer a replica of its name.
-pub(super) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> Probed {
+pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> Probed {
     let (endpoint, longest) = (probed_endpoint(check), check.health.timeout);
     let resolved = timeout(longest, pool.addresses(&endpoint)).await;
     if endpoint.ip().is_some() && !endpoint.is_current() {
@@ -79,7 +79,7 @@ async fn probe_host(
         Probe::Http(path) => {
             let request = request(endpoint, host, Method::GET, path).header(ACCEPT, "*/*");
             let request = request.body(RequestBody::empty(&progress));
-            let (status, _) = send(endpoint, request, pool).await?;
+            let status = send(endpoint, request, pool).await?.0.status();
             if check.options.passes(status.as_u16()) {
                 Ok(())
             } else {
@@ -92,7 +92,8 @@ async fn probe_host(
                 .header(CONTENT_TYPE, "application/grpc")
                 .header(TE, "trailers")
                 .body(RequestBody::own(body, &progress));
-            let (status, lease) = send(endpoint, request, pool).await?;
+            let (head, lease) = send(endpoint, request, pool).await?;
+            let status = head.status();
             if status != StatusCode::OK {
                 return Err(ProbeFailure::Status(status));
             }
@@ -105,7 +106,8 @@ async fn probe_host(
     }
 }
 
-fn request(
+/// A request with the user agent of health checks.
+pub(crate) fn request(
     to: &Endpoint,
     host: Option<&str>,
     method: Method,
@@ -116,13 +118,13 @@ fn request(
     Request::builder().method(method).uri(path).header(HOST, authority).header(USER_AGENT, agent)
 }
 
-/// Sends a request; returns the response's status, and its body with the lease. An invalid request
+/// Sends a request; returns the response's head, and its body with the lease. An invalid request
 /// is an internal error, since rules are validated.
-async fn send(
+pub(crate) async fn send(
     endpoint: &Endpoint,
     request: http::Result<Request<RequestBody>>,
     pool: &Rc<Pool>,
-) -> Result<(StatusCode, Lease), Failure> {
+) -> Result<(Response<HeaderPresence>, Lease), Failure> {
     let mut request = request.map_err(|_| Failure::Internal)?;
     let mut lease = pool.open_apart(endpoint).await?;
     if lease.is_http2() {
@@ -140,7 +142,7 @@ async fn send(
     }
     let response = poll_fn(|cx| lease.poll_head(cx)).await;
     let response = response.map_err(|_| Failure::ConnectionEnded)?;
-    Ok((response.status(), lease))
+    Ok((response, lease))
 }
 
 /// Whether a gRPC response is successful and reports SERVING; `None` where it is incomplete.

@@ -28,6 +28,10 @@ pub(crate) const REPLICA: HeaderName = HeaderName::from_static("tradewind-replic
 pub(crate) const KEY: HeaderName = HeaderName::from_static("tradewind-key");
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
+/// The question of a request that only asks the relay to test the target.
+pub(crate) const TEST: HeaderName = HeaderName::from_static("tradewind-test");
+/// Makes such a request and its response large.
+pub(crate) const PADDING: HeaderName = HeaderName::from_static("tradewind-padding");
 /// Why there is no response of the target.
 pub(crate) const FAILURE: HeaderName = HeaderName::from_static("tradewind-failure");
 /// Milliseconds for which the relay waited for the target.

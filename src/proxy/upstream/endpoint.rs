@@ -17,6 +17,7 @@ use crate::upstream::names::Replica;
 use crate::upstream::path::PathState;
 use crate::upstream::round_trips::RoundTrips;
 use crate::upstream::seen_certificates::SeenCertificates;
+use crate::upstream::shared_tests::SharedTests;
 use crate::upstream::target_paths::TargetPaths;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
@@ -66,6 +67,7 @@ pub struct Learned {
     /// last one that was activated with it.
     pub(crate) rule: AtomicU64,
     pub paths: TargetPaths,
+    pub(crate) tests: SharedTests,
     pub(crate) behind_relay: BehindRelay,
     /// Present if the endpoint is a parent of the cache.
     pub(super) certificates: Option<Arc<SeenCertificates>>,

@@ -246,14 +246,14 @@ impl Relays {
     /// order that depends on `turn` (rendezvous hashing). So threads spread over the relays, and each
     /// stays with its relay and its connections while other relays come and go.
     /// The detour that is taken comes first, and the others follow the reachable relays.
-    pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<&Relay> {
+    pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<&Arc<Relay>> {
         let (direct, detours) = self.of_region(region).split_at(self.count(region));
-        let mut ordered: Vec<&Relay> = direct.iter().map(Arc::as_ref).collect();
+        let mut ordered: Vec<_> = direct.iter().collect();
         let weight = |relay: &Relay| (relay.seed ^ turn as u64).wrapping_mul(HASH_MULTIPLIER);
         // Cached, because another thread may change a state during the sort.
         ordered.sort_by_cached_key(|relay| (relay.state(), weight(relay)));
         if !detours.is_empty() {
-            ordered.extend(detours.iter().map(Arc::as_ref));
+            ordered.extend(detours);
             ordered.sort_by_cached_key(|relay| (!relay.is_reachable(), !relay.is_taken()));
         }
         ordered

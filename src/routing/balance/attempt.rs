@@ -14,6 +14,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
+pub use self::hangs::HangStep;
 use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
 use super::estimate::history::{Entry, Time};
 use super::estimate::path_times::PathKeys;

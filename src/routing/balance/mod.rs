@@ -66,7 +66,8 @@
 //! 2. If all targets of the place hang, its cost grows with the duration of the hang. Requests move to a
 //!    farther place as soon as that costs less.
 //! 3. The requests that already wait stay there until their timeout, unless [`hedge`] sends a copy. If
-//!    ordinary requests still go there after five seconds, they count as failures and eject the target.
+//!    ordinary requests still go there after five seconds, the target is compared with others. If it loses,
+//!    they count as failures and eject it.
 //! 4. Explorations still go to the target, and by default their clients wait for the rule's whole
 //!    timeout. If the rule retries timeouts (`"504"` in `retry.on`), an exploration gets only the short
 //!    time of [`TargetCell::trial`], and is then retried elsewhere.
@@ -131,7 +132,7 @@ pub mod sticky;
 #[cfg(test)]
 mod tests;
 
-pub use self::attempt::{Attempt, remaining_work};
+pub use self::attempt::{Attempt, HangStep, remaining_work};
 pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};

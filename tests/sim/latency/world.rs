@@ -13,7 +13,7 @@ use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 use tradewind_routing::balance::pick::unmeasured;
 use tradewind_routing::balance::prior::{PeerReport, triangulate};
-use tradewind_routing::balance::{Attempt, TargetCell, Witness};
+use tradewind_routing::balance::{Attempt, HangStep, Stake, TargetCell, Witness};
 
 use super::node::{Node, Policy};
 use super::target::Target;
@@ -52,6 +52,8 @@ enum Happening {
         target: usize,
     },
     Uploaded(Job),
+    /// The comparison that this request has begun then is over.
+    Compared(Job, Moment),
     Arrive(Job),
     /// The head of a streamed response reaches the node.
     Head(Job),
@@ -265,6 +267,7 @@ impl World {
                 let rtt = self.connect_time(node, target);
                 self.nodes[node].cells[target].observe_connect(rtt, self.now);
             }
+            Happening::Compared(job, begun) => self.compared(job, begun),
             Happening::Uploaded(job) => {
                 let Running { attempt, cell, .. } =
                     self.attempts.get_mut(&job.id).expect("uploads have no timeout");
@@ -312,9 +315,9 @@ impl World {
         let selector = &selectors[request.rule];
         let cell = selector.cells().of(&cells[target]).share();
         let mut attempt = cell.begin(selector, None, now);
-        if attempt.is_watched() {
-            cell.ask_for(&mut attempt, "/", selector, &Outlier::default());
-        }
+        let is_compared = attempt.is_watched()
+            && cell.ask_for(&mut attempt, "/", selector, &Outlier::default(), || Stake::Moving)
+                == Some(HangStep::Compare);
         attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();
         let trial = may_retry.then(|| cell.trial(selector, now)).flatten();
@@ -327,7 +330,22 @@ impl World {
         } else {
             self.wait(job, connecting, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));
         }
+        if is_compared {
+            self.at(COMPARISON_TIME, Happening::Compared(job, now));
+        }
         self.attempts.insert(job.id, Running { attempt, cell, head: None });
+    }
+
+    fn compared(&self, job: Job, begun: Moment) {
+        let hangs =
+            |at: usize| self.targets[at].hanging && self.targets[at].is_faulty_for(&job.request);
+        if hangs(job.target) && !(0..self.targets.len()).all(hangs) {
+            let Node { cells, selectors, .. } = &self.nodes[job.node];
+            selectors[job.request.rule]
+                .cells()
+                .of(&cells[job.target])
+                .lose_comparison(begun, self.now);
+        }
     }
 
     /// Takes or opens a connection to the chosen target, and returns how long that takes. Also opens
@@ -457,3 +475,6 @@ pub fn percentile(done: &[Done], percent: usize) -> f64 {
 const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(Fault::TimedOut);
 /// Between two nodes in the same house.
 const NEXT_DOOR_MS: f64 = 0.5;
+
+/// How long the tests of a hanging target take.
+const COMPARISON_TIME: Duration = Duration::from_secs(3);

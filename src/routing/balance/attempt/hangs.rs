@@ -1,7 +1,8 @@
 //! What an attempt shows about a hang, and when a hang counts as failures.
 //!
 //! Requests that may go to any target avoid a hang at once. Those that a hash, a cookie, `first`, a weight
-//! or a priority binds to their target move only with an ejection, which needs more evidence.
+//! or a priority binds to their target move only with an ejection, which needs more evidence: the hang has
+//! lasted, and either the target has lost a comparison or its clients give up.
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::balance::estimate::silence::Silence;
 use crate::balance::state::cell::{Standing, TargetCell};
 use crate::balance::state::ejection::Ejected;
 use crate::balance::state::selector::Selector;
+use crate::balance::state::witnesses::Stake;
 
 /// A hang of this duration is more than a pause of the garbage collector.
 const LASTING_HANG: Duration = Duration::from_secs(5);
@@ -23,6 +25,18 @@ const LASTING_HANG: Duration = Duration::from_secs(5);
 const LONG_POLL_MS: f64 = 20_000.0;
 /// An answer may take so many times as long as the slowest one of its path.
 const LONGEST_MARGIN: f64 = 1.5;
+/// The least time between the comparisons of one target, and for how long a lost one is evidence.
+const COMPARISON_INTERVAL_MS: f64 = 4_000.0;
+const COMPARISON_TTL_MS: f64 = 10_000.0;
+
+/// What follows from a request that is sent into a lasting hang.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HangStep {
+    /// The caller compares the target with others, and calls [`TargetCell::lose_comparison`] if it fails.
+    Compare,
+    /// The target has gone out of service.
+    Ejected(Ejected),
+}
 
 impl TargetCell {
     /// An attempt that has just begun asks for this path. If the target is certain to hang, that counts as
@@ -33,7 +47,8 @@ impl TargetCell {
         path: &str,
         selector: &Selector,
         outlier: &Outlier,
-    ) -> Option<Ejected> {
+        stake: impl FnOnce() -> Stake,
+    ) -> Option<HangStep> {
         let now = attempt.begun;
         let place = selector.place_at(attempt.place);
         let place = place.as_deref();
@@ -54,7 +69,15 @@ impl TargetCell {
         let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
         let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
-        if !is_in_service || !self.silences(place).any(|silence| silence.is_confirmed(now)) {
+        if !is_in_service || outlier.max_ejected <= 0.0 {
+            return None;
+        }
+
+        // Slow calls look the same. The comparison runs while further requests confirm the hang.
+        if !self.has_lost_comparison(now) && stake() == Stake::Moving {
+            return self.claim_comparison(now).then_some(HangStep::Compare);
+        }
+        if !self.silences(place).any(|silence| silence.is_confirmed(now)) {
             return None;
         }
 
@@ -63,7 +86,28 @@ impl TargetCell {
             self.judge(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
         // The trial must not wait for the requests that hang.
         selector.cells().of(self).health().restart(now);
-        ejected
+        ejected.map(HangStep::Ejected)
+    }
+
+    /// Whether the caller shall compare the target with others. That is true only every few seconds.
+    pub fn claim_comparison(&self, now: Moment) -> bool {
+        self.health().compared.claim(COMPARISON_INTERVAL_MS, now)
+    }
+
+    /// The target has failed the tests that began then, while another one passed. An answer to a real
+    /// request in the meantime takes precedence.
+    pub fn lose_comparison(&self, begun: Moment, now: Moment) {
+        if self.health().answered.load() < begun {
+            self.health().lost_comparison.store(now);
+        }
+    }
+
+    /// Whether the target has lost a comparison lately, and has answered nothing since.
+    pub fn has_lost_comparison(&self, now: Moment) -> bool {
+        self.healths().any(|health| {
+            let lost = &health.lost_comparison;
+            lost.age_ms(now) < COMPARISON_TTL_MS && lost.load() > health.answered.load()
+        })
     }
 
     /// When the target or its whole place began to hang, if either does.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::names::{POLICIES, Service};
 use super::*;
+use crate::balance::{HangStep, Stake};
 
 /// Clients that send 20 requests a second, and give up after some time.
 struct Clients {
@@ -12,6 +13,9 @@ struct Clients {
     /// How the requests end that have waited for that time.
     ending: RequestOutcome,
     waiting: VecDeque<(Moment, TargetCell, Attempt)>,
+    stake: Stake,
+    loses_comparisons: bool,
+    comparisons: VecDeque<(Moment, TargetCell)>,
 }
 
 impl Clients {
@@ -22,6 +26,9 @@ impl Clients {
             patience: Duration::from_secs(patience),
             ending: ABANDONED,
             waiting: VecDeque::new(),
+            stake: Stake::Moving,
+            loses_comparisons: true,
+            comparisons: VecDeque::new(),
         };
         clients.send(10, "/orders", |_| false);
         clients
@@ -37,12 +44,16 @@ impl Clients {
             let mut attempt = cell.begin(selector, None, *now);
             let id = now.as_nanos().to_string();
             let slug: String = id.bytes().map(|digit| char::from(digit - b'0' + b'a')).collect();
-            cell.ask_for(
-                &mut attempt,
-                &format!("{}/{id}", path.replace('*', &slug)),
-                selector,
-                outlier,
-            );
+            let path = format!("{}/{id}", path.replace('*', &slug));
+            let step = cell.ask_for(&mut attempt, &path, selector, outlier, || self.stake);
+            if step == Some(HangStep::Compare) && self.loses_comparisons {
+                self.comparisons.push_back((*now, cell.share()));
+            }
+            let done = self.comparisons.partition_point(|(begun, _)| now.since(*begun) >= ms(3e3));
+            for (begun, suspect) in self.comparisons.drain(..done) {
+                suspect.lose_comparison(begun, *now);
+            }
+
             if is_silent(index) {
                 self.waiting.push_back((*now + self.patience, cell, attempt));
             } else {
@@ -120,5 +131,20 @@ fn a_hang_is_noticed_at_paths_that_never_repeat_and_keeps_sticky_visitors_away()
     for _ in 0..20 {
         assert!(!clients.send(1, "/wiki/*", |at| at == 0).contains(&0));
         assert!(!clients.service.keeps_client(0));
+    }
+}
+
+#[test]
+fn a_target_that_passes_its_tests_is_left_only_if_clients_give_up_or_little_is_at_stake() {
+    for balance in &POLICIES {
+        for (patience, stake, is_left) in
+            [(50, Stake::Moving, false), (10, Stake::Moving, true), (50, Stake::Steering, true)]
+        {
+            let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
+            clients.loses_comparisons = false;
+            clients.stake = stake;
+            let chosen = clients.send(40, "/orders", |at| at == 0);
+            assert_eq!(chosen.contains(&1), is_left, "{balance:?} {patience} {stake:?}");
+        }
     }
 }

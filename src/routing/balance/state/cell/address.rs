@@ -36,6 +36,8 @@ pub(crate) struct Address {
     pub(crate) failing_rules: AtomicU32,
     /// When a health check that had failed passed again.
     pub(crate) recovered: SharedMoment,
+    /// When a connection was first late after the last answer.
+    pub(crate) unreached_since: SharedMoment,
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,

@@ -40,6 +40,9 @@ pub(crate) struct Health {
     pub(crate) silence: Silence,
     /// Until when it probably works on a late request that was given up. Any response ends that.
     pub(crate) occupied: SharedMoment,
+    /// When its last comparison began, and when it last lost one.
+    pub(crate) compared: SharedMoment,
+    pub(crate) lost_comparison: SharedMoment,
     /// For a name: when its failures in a row began, and how many replicas have had one of them.
     pub(super) failing_since: SharedMoment,
     pub(super) failed_replicas: AtomicU32,

@@ -1,0 +1,73 @@
+//! Which paths and which other targets a comparison tests.
+
+use rand::seq::SliceRandom;
+use tradewind_routing::plan::MAX_FAILED_RELAYS;
+
+use super::tester::{Paths, Tester, Via};
+use crate::routes::active::RouteTargets;
+
+/// Targets of one level and region often fail together, so only a few of them are tested.
+const MAX_ALIKE: usize = 2;
+const MAX_ALTERNATIVES: usize = 8;
+
+impl Tester {
+    /// A few of the `wanted` targets other than the suspect, the most promising first.
+    pub(crate) fn alternatives(
+        &self,
+        suspect: usize,
+        wanted: impl Fn(usize) -> bool,
+    ) -> Vec<usize> {
+        let upstreams = &self.route.payload.upstreams;
+        let among = match self.paths {
+            Paths::Direct => upstreams.replicas_of(suspect),
+            _ => 0..upstreams.len(),
+        };
+        let is_usable = |index: usize| {
+            (upstreams[index].weight > 0 || self.paths == Paths::Direct)
+                && !upstreams[index].is_down()
+        };
+        let mut others: Vec<usize> = among
+            .filter(|index| *index != suspect && is_usable(*index) && wanted(*index))
+            .collect();
+
+        let cells = self.route.payload.cells();
+        let now = self.worker.clock.now();
+        others.shuffle(&mut *self.worker.rng.borrow_mut());
+        others.sort_by_cached_key(|index| {
+            let other = upstreams[*index].candidate(&cells);
+            let is_sibling = upstreams[*index].known.identity == upstreams[suspect].known.identity;
+            (upstreams.level(*index), other.is_out_of_service(), other.cell.hangs(now), is_sibling)
+        });
+
+        let kind = |index: usize| (upstreams.level(index), &self.route.target(index).region);
+        let mut chosen: Vec<usize> = Vec::new();
+        for other in others {
+            let alike = chosen.iter().filter(|it| kind(**it) == kind(other)).count();
+            if alike < MAX_ALIKE && chosen.len() < MAX_ALTERNATIVES {
+                chosen.push(other);
+            }
+        }
+        chosen
+    }
+
+    /// The paths to a target, the best first. A relay that has failed its probe may be back by now.
+    pub(crate) fn paths_to(&self, target: usize) -> Vec<Via> {
+        let endpoint = self.endpoint(target);
+        let relaying = &self.worker.relaying;
+        let is_elsewhere = relaying.elsewhere(&endpoint.address).is_some();
+        let has_relays = match self.paths {
+            Paths::OfClients => is_elsewhere || endpoint.fallback.is_some(),
+            Paths::Direct => false,
+        };
+
+        let mut paths = if is_elsewhere { Vec::new() } else { vec![None] };
+        if has_relays && let Some(region) = endpoint.relay_region() {
+            let table = relaying.relays.load();
+            let ordered = table.in_order(region, self.worker.turn);
+            let relays = ordered.iter().filter(|it| !it.is_detour()).take(MAX_FAILED_RELAYS);
+            let detours = ordered.iter().filter(|it| it.is_detour() && it.is_reachable());
+            paths.extend(relays.chain(detours).map(|relay| Some((*relay).clone())));
+        }
+        paths
+    }
+}

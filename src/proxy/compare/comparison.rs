@@ -1,0 +1,119 @@
+//! The course of a comparison: the suspect fails, an alternative passes, and the suspect fails again.
+//!
+//! Alternatives are tested only after the suspect has failed, so a standby can sleep. The second test is
+//! needed because a gap or a lock may have hit both, and may have ended in between.
+
+use std::future::Ready;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::{timeout, timeout_at};
+use tradewind_routing::evidence::Finding;
+
+use super::tester::{Tester, Via, path_of};
+use crate::upstream::happy_eyeballs;
+use crate::upstream::shared_tests::{Test, TestResult};
+
+/// A test of this age still counts as fresh.
+const FRESH: Duration = Duration::from_secs(1);
+/// The time for the suspect's second test, besides its round trips.
+const LAST_CHANCE: Duration = Duration::from_secs(1);
+/// For TCP, TLS and a request.
+const ROUND_TRIPS: f64 = 3.0;
+
+impl Tester {
+    /// Compares one path to a target with its other paths, and with these other targets.
+    pub(crate) async fn compare(
+        &self,
+        target: usize,
+        via: &Via,
+        alternatives: &[usize],
+    ) -> Finding {
+        let first = self.start(target, via, FRESH);
+        let finding = tokio::select! {
+            biased;
+            result = first.unless_failed() => of_suspect(result),
+            finding = self.after_first_test(&first, target, via, alternatives) => finding,
+        };
+
+        let url = &*self.upstream(target).known.text;
+        tracing::debug!(rule = self.route.id.as_str(), url, ?finding, "a comparison has ended");
+        finding
+    }
+
+    /// Compares a target with all others. If it loses, its next silent requests count as failures.
+    pub(crate) fn compare_in_background(self, target: usize) {
+        tokio::task::spawn_local(async move {
+            let alternatives = self.alternatives(target, |_| true);
+            let Some(via) = self.paths_to(target).into_iter().next() else { return };
+            if alternatives.is_empty() {
+                return;
+            }
+
+            let clock = self.worker.clock;
+            let begun = clock.now();
+            let finding = self.compare(target, &via, &alternatives).await;
+            if matches!(finding, Finding::OtherTarget(_) | Finding::Untestable) {
+                let cells = self.route.payload.cells();
+                cells.of(&self.upstream(target).known.cell).lose_comparison(begun, clock.now());
+            }
+        });
+    }
+
+    /// The first of these targets that passes on any path. Each is tested only if those before it are late.
+    pub(super) async fn first_passing(&self, targets: &[usize]) -> Option<usize> {
+        let test = async |target: usize| {
+            let tests = self.start_all(target, &self.paths_to(target), FRESH);
+            Test::first_answer(&tests).await.map(|_| target).ok_or(())
+        };
+        let mut no_more = None::<Pin<Box<Ready<_>>>>;
+        happy_eyeballs::first(&mut targets.to_vec(), &mut no_more, test).await.ok()
+    }
+
+    async fn after_first_test(
+        &self,
+        first: &Test,
+        target: usize,
+        via: &Via,
+        alternatives: &[usize],
+    ) -> Finding {
+        let net_ms = self.upstream(target).known.cell.net_ms();
+        let round_trips = Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(LAST_CHANCE);
+        let _ = timeout(self.head_start(target), first.result()).await;
+
+        let mut other_paths = self.paths_to(target);
+        other_paths.retain(|other| path_of(other) != path_of(via));
+        let mut of_paths = self.start_all(target, &other_paths, FRESH);
+        let working = tokio::select! {
+            biased;
+            Some(path) = Test::first_answer(&of_paths) => Finding::OtherPath(path),
+            Some(other) = self.first_passing(alternatives) => Finding::OtherTarget(other),
+            else => return of_suspect(first.result().await),
+        };
+
+        let second = self.start(target, via, Duration::ZERO);
+        if matches!(working, Finding::OtherTarget(_)) {
+            of_paths.extend(self.start_all(target, &other_paths, Duration::ZERO));
+        }
+        let until = second.begins + LAST_CHANCE + round_trips;
+        if let Ok(result) = timeout_at(until, second.unless_failed()).await {
+            return of_suspect(result);
+        }
+
+        let best_path = of_paths.iter().find(|test| test.has_answer());
+        best_path.map_or(working, |test| Finding::OtherPath(test.path))
+    }
+
+    fn start_all(&self, target: usize, paths: &[Via], max_age: Duration) -> Vec<Test> {
+        paths.iter().map(|via| self.start(target, via, max_age)).collect()
+    }
+}
+
+/// The finding if only the suspect's own test counts.
+fn of_suspect(result: TestResult) -> Finding {
+    match result {
+        TestResult::Passed => Finding::SuspectPasses,
+        TestResult::Refused => Finding::Untestable,
+        TestResult::Failed => Finding::NothingPasses,
+    }
+}

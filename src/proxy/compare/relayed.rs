@@ -1,0 +1,94 @@
+//! Both sides of a test through a relay.
+//!
+//! The request is a relayed `OPTIONS /` with the question in a header. A relay runs the test itself, for the
+//! replicas of the target. Relays up to 0.5.0 pass the request on instead, which is nearly as good.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode};
+use http_body_util::BodyExt;
+use tokio::time::timeout;
+
+use super::tester::{Question, Tester, is_from_application};
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::routes::active::ActiveRoute;
+use crate::routes::probe;
+use crate::routes::relay_routes::settings_digest;
+use crate::transport::client_body::ClientBody;
+use crate::transport::failure::Failure;
+use crate::transport::relay_headers::{self, RelayFailure};
+use crate::upstream::relays::Relay;
+use crate::upstream::shared_tests::TestResult;
+
+/// Fills a packet even with the Huffman code of HPACK, so that a path which drops large ones fails.
+const PADDING: [u8; 1_500] = [b'X'; 1_500];
+/// More than any hello that a node passes through.
+const MAX_HELLO_BYTES: usize = 128 << 10;
+
+impl Tester {
+    pub(super) async fn ask_relay(&self, target: usize, relay: &Relay) -> TestResult {
+        let request = self
+            .options_request(target)
+            .header(relay_headers::TEST, self.question.as_str())
+            .header(relay_headers::RULE, self.route.id.as_str())
+            .header(relay_headers::TARGET, self.upstream(target).known.text.as_bytes())
+            .header(relay_headers::SETTINGS, format!("{:x}", settings_digest(&self.route, target)))
+            .header(relay_headers::PADDING, &PADDING[..])
+            .body(self.body());
+        let Ok((head, _)) = probe::send(&relay.endpoint, request, &self.worker.pool).await else {
+            return TestResult::Failed;
+        };
+
+        match RelayFailure::of(head.headers()) {
+            None if is_from_application(head.status()) => TestResult::Passed,
+            Some(RelayFailure::Target { failure: Failure::ConnectionEnded, .. }) => {
+                TestResult::Passed
+            }
+            Some(RelayFailure::Relay) => TestResult::Refused,
+            _ => TestResult::Failed,
+        }
+    }
+}
+
+/// Runs the test that another node asks for. Returns `None` if the question is unknown or unfit for the rule.
+pub(crate) async fn answer(
+    exchange: &mut Exchange,
+    route: &Arc<ActiveRoute>,
+    target: usize,
+) -> Option<Response<ProxyBody>> {
+    let question = match exchange.parts.headers.get(relay_headers::TEST)?.as_bytes() {
+        b"connects" => Question::Connects,
+        b"answers" => Question::Answers,
+        b"hello" if route.payload.policy.passthrough.is_some() => {
+            let reading = read_hello(exchange.body.take()?);
+            Question::AnswersHello(timeout(exchange.worker.bounds.handshake, reading).await.ok()??)
+        }
+        _ => return None,
+    };
+
+    let tester = Tester::new(exchange, route, question);
+    let mut replicas = tester.alternatives(target, |_| true);
+    if !tester.upstream(target).is_down() {
+        replicas.insert(replicas.len().min(1), target);
+    }
+
+    let mut response = Response::new(ProxyBody::empty());
+    if tester.first_passing(&replicas).await.is_none() {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    response.headers_mut().insert(relay_headers::PADDING, HeaderValue::from_bytes(&PADDING).ok()?);
+    Some(response)
+}
+
+async fn read_hello(mut body: ClientBody) -> Option<Bytes> {
+    let mut hello = Vec::new();
+    while let Some(frame) = body.frame().await {
+        hello.extend_from_slice(frame.ok()?.data_ref()?);
+        if hello.len() > MAX_HELLO_BYTES {
+            return None;
+        }
+    }
+    Some(hello.into())
+}

@@ -1,0 +1,18 @@
+//! The result of a comparison.
+
+use crate::path_health::Path;
+
+/// What a comparison has shown about its suspect, which is one path to one target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// The suspect works.
+    SuspectPasses,
+    /// The suspect fails, and this path reaches the same target.
+    OtherPath(Path),
+    /// The target fails on all paths, and the one with this index works.
+    OtherTarget(usize),
+    /// Nothing works, so the node waits.
+    NothingPasses,
+    /// The suspect's relay answers, but does not run the test.
+    Untestable,
+}

@@ -1,0 +1,19 @@
+//! What a node may do on which evidence: the more a wrong action costs, the more evidence it needs.
+//!
+//! Waiting cannot tell a dead server from a busy one, or a broken link from a short gap.
+//!
+//! | action | needs |
+//! |---|---|
+//! | Steer a free request, or give a connection no new requests | suspicion |
+//! | Repeat a GET on another path | suspicion, and a path that works |
+//! | Move bound requests, or open a standby | failures, or a wait and a comparison |
+//! | End open requests and tunnels | a timeout, or a long silence and a comparison |
+//!
+//! In a **comparison** the suspect fails a test, then an alternative passes, and then the suspect fails a
+//! fresh test. The proxy's module `compare` runs the tests, and this one says what follows from them.
+
+mod finding;
+mod patience;
+
+pub use self::finding::Finding;
+pub use self::patience::Patience;

@@ -1,0 +1,95 @@
+//! For how long a request waits beyond the default `timeouts.connect`.
+
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+
+use crate::balance::{Standing, TargetCell};
+
+/// How long a request waits for a silent target: as long as HAProxy's usual four tries of 5 s.
+const MAX_WAIT: Duration = Duration::from_secs(20);
+/// After a longer outage, requests fail quickly instead of piling up.
+const MAX_GAP: Duration = Duration::from_secs(60);
+
+/// Why a connection may be late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patience {
+    /// The target is not known to work, so a timeout is its failure.
+    Undeserved,
+    /// The target answers other requests. This one leaves only for a target that is just as good.
+    Busy,
+    /// The target or the network has gone silent. The request leaves if a comparison finds another way.
+    Silent,
+    /// Nothing has worked for too long. The request fails, but no target is to blame.
+    Exhausted,
+}
+
+impl TargetCell {
+    /// Whether it has answered before, and nothing speaks against it.
+    pub fn has_worked(&self, now: Moment) -> bool {
+        self.address.health.answered.load() != Moment::START
+            && matches!(self.standing_in(self.name(), now), Standing::Ready | Standing::Unknown)
+            && !self.has_lost_comparison(now)
+    }
+
+    /// Records that a connection which was begun then is late, and says whether to wait for it.
+    pub fn patience(&self, begun: Moment, now: Moment) -> Patience {
+        let answered = self.address.health.answered.load();
+        let unreached = &self.address.unreached_since;
+        if unreached.load() <= answered {
+            unreached.store(now);
+        }
+
+        if !self.has_worked(now) || begun.since(unreached.load()) >= MAX_GAP {
+            Patience::Undeserved
+        } else if answered > begun && now.since(begun) < MAX_WAIT {
+            Patience::Busy
+        } else if now.since(begun.max(answered)) < MAX_WAIT {
+            Patience::Silent
+        } else {
+            Patience::Exhausted
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Patience::*;
+    use super::*;
+
+    fn at(seconds: u64) -> Moment {
+        Moment::START + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_request_outwaits_a_gap_but_not_a_lasting_outage() {
+        let cell = TargetCell::new(None);
+        assert_eq!(cell.patience(at(1), at(3)), Undeserved, "it has never answered");
+
+        cell.health().answer(at(5));
+        for (begun, now, expected) in
+            [(100, 102, Silent), (100, 120, Exhausted), (150, 169, Silent), (162, 164, Undeserved)]
+        {
+            assert_eq!(cell.patience(at(begun), at(now)), expected, "{begun} {now}");
+        }
+
+        cell.health().answer(at(200));
+        assert_eq!(cell.patience(at(300), at(302)), Silent, "the next gap");
+    }
+
+    #[test]
+    fn answers_to_others_extend_the_wait_and_a_lost_comparison_ends_it() {
+        let cell = TargetCell::new(None);
+        cell.health().answer(at(15));
+        assert_eq!(
+            [16, 30, 35].map(|now| cell.patience(at(10), at(now))),
+            [Busy, Silent, Exhausted]
+        );
+
+        cell.lose_comparison(at(14), at(17));
+        assert!(cell.has_worked(at(17)), "it has answered during the comparison");
+        cell.lose_comparison(at(16), at(18));
+        assert_eq!(cell.patience(at(10), at(18)), Undeserved);
+        assert!(cell.has_worked(at(28)), "the result has expired");
+    }
+}
