@@ -201,6 +201,17 @@ impl<'r> TargetAttempt<'r> {
             _ if failure.cause == Cause::CheckFails => {
                 self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
             }
+            _ if matches!(failure.cause, Cause::LostRace(_))
+                && self.target().cell.has_worked(now) =>
+            {
+                self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
+            }
+            (Blame::Network, _) => {
+                if failure.cause == Cause::ConnectTimeout {
+                    *self.target().last_error.locked() = error.of_target();
+                }
+                self.end(label(outcome), RequestOutcome::Abandoned, now);
+            }
             (Blame::Connection, _) => self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, now),
             (Blame::Path, _) => self.end(AttemptEnd::ConnectError, RequestOutcome::Abandoned, now),
             (
@@ -238,7 +249,9 @@ impl<'r> TargetAttempt<'r> {
         endpoint.learned.paths.set_blockage(match (failure.cause, failure.blame) {
             (Cause::NoPath, _) if has_reachable_relay => Some(Blockage::Refused(now)),
             (Cause::CheckFails, _) => None,
-            (Cause::NoPath, _) | (_, Blame::Path) => Some(Blockage::Unreachable),
+            (Cause::NoPath | Cause::RelaySilent, _) | (_, Blame::Path) => {
+                Some(Blockage::Unreachable)
+            }
             _ => None,
         });
     }

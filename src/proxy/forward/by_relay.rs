@@ -38,9 +38,15 @@ impl Sender<'_> {
         self.attempt.path = TargetPath::Relay(relay.clone());
         self.attempt.is_repeatable = self.is_repeatable(plan);
 
+        let begun = Instant::now();
         let watch = PathWatch::begin(&self.attempt, Some(&relay));
         let result = match self.transmit_unless_lost(&relay, connection, plan).await {
-            Ok(response) => self.read_relay_response(response, plan),
+            Ok(response) => match self.read_relay_response(response, plan) {
+                Err(reported) if reported.cause == Cause::ConnectTimeout => {
+                    Err(Box::pin(self.outwait_report(reported, begun, plan)).await)
+                }
+                result => result,
+            },
             Err(failure) => Err(failure),
         };
         watch.end(&result);
@@ -66,7 +72,7 @@ impl Sender<'_> {
         let begun = Instant::now();
         tokio::select! {
             biased;
-            result = self.transmit(connection, plan) => return result,
+            result = self.transmit_beside_other_paths(connection, plan) => return result,
             () = until_replaceable(relay, worker, plan), if is_repeatable => {}
         }
 

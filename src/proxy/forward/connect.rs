@@ -1,12 +1,17 @@
 //! Finds or opens the connection for a send: to the target, or to the node that passes the request on.
 
+mod late_replica;
+pub(super) mod patience;
+
 use std::time::Duration;
 
 use http::Version;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 use tradewind_model::rule::Scheme;
-use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
+use tradewind_routing::plan::{Connection, Delivery, Plan, SendFailure};
 
+use self::patience::WaitEnd;
+use crate::compare::Question;
 use crate::exchange::{grpc, url};
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
@@ -14,13 +19,6 @@ use crate::forward::waiting::unless_evicted;
 use crate::transport::failure::Failure;
 use crate::upstream::connection_auth;
 use crate::upstream::pool::{Endpoint, Lease};
-
-/// Why there is no new connection.
-enum Unopened {
-    Failed(Failure),
-    /// The replica with this index was faster.
-    LostRace(usize),
-}
 
 impl Sender<'_> {
     /// A connection from the pool, if the send may use one.
@@ -54,36 +52,29 @@ impl Sender<'_> {
         kept
     }
 
-    /// Opens a connection within `timeouts.connect`.
+    /// Opens a connection. Beyond the default `timeouts.connect` it waits while nothing else is better.
     pub(super) async fn open_connection(&mut self, plan: &Plan<'_>) -> Result<Lease, SendFailure> {
         let worker = self.attempt.worker;
         let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);
         let begun = Instant::now();
         let until = self.exchange.head_deadline(self.attempt.progress.moved()).min(begun + limit);
 
-        let opened = timeout_at(until, self.dial(plan, until)).await;
+        let opened = tokio::select! {
+            biased;
+            opened = self.dial() => Ok(opened),
+            end = self.until_given_up(begun, until, plan) => Err(end),
+        };
         let ended = Instant::now();
         self.waited += ended - begun;
-        worker.lag.note(until.max(begun), ended);
 
-        let (mut lease, round_trip) =
-            match opened.unwrap_or(Err(Unopened::Failed(Failure::ConnectTimeout))) {
-                Ok(opened) => opened,
-                Err(Unopened::Failed(error)) => {
-                    let is_cut_short = self.had_less_than(limit, self.path_since);
-                    return Err(SendFailure {
-                        is_cut_short,
-                        ..self.connection_failure(error, Delivery::Unsent)
-                    });
-                }
-                Err(Unopened::LostRace(winner)) => {
-                    return Err(self.failure(
-                        Cause::LostRace(winner),
-                        Delivery::Unsent,
-                        Failure::ConnectTimeout,
-                    ));
-                }
-            };
+        let (mut lease, round_trip) = match opened {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(error)) => return Err(self.failure_to_connect(error, limit)),
+            Err(end) => {
+                let timeout = self.failure_to_connect(Failure::ConnectTimeout, limit);
+                return Err(self.explain_timeout(timeout, end));
+            }
+        };
 
         if self.authenticates() {
             self.keep_for_client(&mut lease);
@@ -120,7 +111,7 @@ impl Sender<'_> {
 
     /// The endpoint for this request, if that needs one of its own.
     #[inline]
-    pub(super) fn special_endpoint(&self, to: &Endpoint) -> Option<Box<Endpoint>> {
+    fn special_endpoint(&self, to: &Endpoint) -> Option<Box<Endpoint>> {
         if self.passes_bytes() {
             return Some(to.for_bytes());
         }
@@ -135,30 +126,40 @@ impl Sender<'_> {
     }
 
     /// A new connection with its round trip.
-    async fn dial(
-        &self,
-        plan: &Plan<'_>,
-        until: Instant,
-    ) -> Result<(Lease, Option<Duration>), Unopened> {
+    async fn dial(&self) -> Result<(Lease, Option<Duration>), Failure> {
         let pool = &self.attempt.worker.pool;
         let special = self.special_endpoint(self.next_hop());
         let to = special.as_deref().unwrap_or(self.next_hop());
         let is_tunnel = self.attempt.carries_tunnel(self.exchange);
         if self.authenticates() {
-            return Box::pin(pool.open_for_connection_auth(to, is_tunnel))
-                .await
-                .map_err(Unopened::Failed);
+            return Box::pin(pool.open_for_connection_auth(to, is_tunnel)).await;
+        }
+        Box::pin(unless_evicted(self.attempt.progress, pool.open(to, is_tunnel))).await
+    }
+
+    /// Returns when a connection that is still being opened is no longer worth waiting for.
+    async fn until_given_up(&self, begun: Instant, limit: Instant, plan: &Plan<'_>) -> WaitEnd {
+        let waiting = async {
+            if self.may_outwait(limit) {
+                return self.outwait(Question::Connects, begun, limit, plan).await;
+            }
+            sleep_until(limit).await;
+            self.attempt.worker.lag.note(limit.max(begun), Instant::now());
+            WaitEnd::Timeout
+        };
+        if !self.attempt.upstream().has_siblings || !self.is_last_hop() || self.authenticates() {
+            return waiting.await;
         }
 
-        let opening = Box::pin(unless_evicted(self.attempt.progress, pool.open(to, is_tunnel)));
-        if !self.attempt.upstream().has_siblings || !self.is_last_hop() {
-            return opening.await.map_err(Unopened::Failed);
-        }
         tokio::select! {
-            biased;
-            opened = opening => opened.map_err(Unopened::Failed),
-            winner = Box::pin(self.faster_replica(plan.tried(), until)) => Err(Unopened::LostRace(winner)),
+            end = waiting => end,
+            Some(winner) = Box::pin(self.faster_replica(plan.tried(), limit)) => WaitEnd::FasterTarget(winner),
         }
+    }
+
+    fn failure_to_connect(&mut self, error: Failure, limit: Duration) -> SendFailure {
+        let is_cut_short = self.had_less_than(limit, self.path_since);
+        SendFailure { is_cut_short, ..self.connection_failure(error, Delivery::Unsent) }
     }
 
     #[inline]

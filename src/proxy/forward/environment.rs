@@ -84,6 +84,10 @@ impl Environment for Sender<'_> {
         candidates
     }
 
+    fn proven_path(&self) -> Option<Path> {
+        self.proven_path.as_deref().copied()
+    }
+
     #[inline]
     fn parents(&self, target: usize) -> Vec<Path> {
         match &self.exchange.parent {

@@ -3,19 +3,27 @@
 //! The kernel of a frozen target still accepts connections, so only that answer shows that the target
 //! works. A hello has no effect by itself, and can go to another target until the client has an answer.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use http::{Response, StatusCode};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 use tradewind_routing::balance::Standing;
 use tradewind_routing::plan::{Cause, Delivery, Plan, SendFailure};
 
+use crate::compare::Question;
 use crate::exchange::Exchange;
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::forward::attempt::TargetResponse;
+use crate::forward::connect::patience::WaitEnd;
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::pool::Lease;
+
+/// A shorter silence may be a pause, which moves no bound client and opens no standby.
+const LASTING_SILENCE: Duration = Duration::from_secs(5);
 
 impl Sender<'_> {
     /// Sends the hello over a new connection, and waits for the first bytes of the target. `of_relay` is the
@@ -39,16 +47,17 @@ impl Sender<'_> {
 
         // Without an alternative, a late answer is better than none, and the hello counts as delivered.
         let begun = Instant::now();
-        let connect = policy.timeouts.connect;
-        let mut until = exchange.head_deadline(exchange.begun());
-        let mut delivery = Delivery::PossiblyDelivered;
-        if self.has_alternative(plan) {
-            until = until.min(begun + connect);
-            delivery = Delivery::Unsent;
-        }
+        let has_alternative = self.has_alternative(plan);
+        let delivery = if has_alternative { Delivery::Unsent } else { Delivery::PossiblyDelivered };
+        let deadline = exchange.head_deadline(exchange.begun());
 
         self.attempt.sent(clock.at(begun.into_std()));
-        let answer = timeout_at(until, lease.send_hello(hello)).await;
+        let answer = tokio::select! {
+            biased;
+            is_answered = lease.send_hello(hello) => Ok(is_answered),
+            Some(end) = self.until_hello_is_given_up(hello, begun, plan), if has_alternative => Err(end),
+            () = sleep_until(deadline) => Err(WaitEnd::Timeout),
+        };
         self.waited += begun.elapsed();
 
         match answer {
@@ -57,12 +66,42 @@ impl Sender<'_> {
                 Ok(TargetResponse { head, lease, at: clock.now() })
             }
             Ok(false) => Err(self.failure(Cause::BadResponse, delivery, Failure::BadResponse)),
-            Err(_) => {
-                let is_cut_short = self.excuse_own_delay(begun, until - begun)
+            Err(end) => {
+                let connect = policy.timeouts.connect;
+                let allowed =
+                    if has_alternative { deadline.min(begun + connect) } else { deadline };
+                let is_cut_short = self.excuse_own_delay(begun, allowed - begun)
                     || !plan.tried().is_empty() && begun.elapsed() < connect;
-                Err(SendFailure { is_cut_short, ..self.timeout_failure(&lease, delivery) })
+                let timeout =
+                    SendFailure { is_cut_short, ..self.timeout_failure(&lease, delivery) };
+                Err(self.explain_timeout(timeout, end))
             }
         }
+    }
+
+    /// Returns when the hello shall go elsewhere; `None` if there is no better place.
+    async fn until_hello_is_given_up(
+        &self,
+        hello: &Bytes,
+        begun: Instant,
+        plan: &Plan<'_>,
+    ) -> Option<WaitEnd> {
+        let rule = &self.attempt.route.payload;
+        let usual_limit = begun + rule.policy.timeouts.connect;
+        sleep_until(begun + rule.policy.timeouts.connect / 2).await;
+
+        let mut others = (0..rule.upstreams.len()).filter(|other| *other != self.attempt.index);
+        let is_free = others.any(|other| self.is_free_to_take(other, plan));
+        let limit = if is_free { usual_limit } else { begun + LASTING_SILENCE };
+        let now = self.attempt.worker.clock.now();
+        if !self.may_outwait(limit) || !rule.cells().of(&self.attempt.target().cell).has_worked(now)
+        {
+            sleep_until(usual_limit).await;
+            return Some(WaitEnd::Timeout);
+        }
+
+        let end = self.outwait(Question::AnswersHello(hello.clone()), begun, limit, plan).await;
+        (end != WaitEnd::NothingWorks).then_some(end)
     }
 
     /// Whether another attempt could reach another server, which has not failed itself.

@@ -16,7 +16,6 @@ pub(super) mod for_node;
 mod grpc_retry;
 pub(super) mod hedge;
 mod hello;
-mod late_replica;
 pub(super) mod outgoing_head;
 pub(super) mod parent_choice;
 pub(super) mod parent_distances;

@@ -2,6 +2,7 @@
 //!
 //! A failed direct path of `via: fallback` is tested with empty connections, so no request waits for that.
 
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,11 +10,14 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::evidence::Finding;
 use tradewind_routing::path_health::{Evidence, Subject};
-use tradewind_routing::plan::{Cause, Connection, Plan, SendFailure};
+use tradewind_routing::plan::{Blame, Cause, Connection, Plan, SendFailure};
 
+use crate::compare::{Question, Tester};
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
+use crate::forward::connect::patience::WaitEnd;
 use crate::forward::failed_send::error_of_cause;
 use crate::forward::sender::{SendResult, Sender};
 use crate::routes::active::{TargetState, Upstreams};
@@ -24,6 +28,8 @@ use crate::upstream::relays::Relay;
 
 /// A request that is given up after this time may have waited for a connection that never came.
 const MIN_WAIT: Duration = Duration::from_secs(1);
+/// How long before a timeout the paths are compared.
+const COMPARISON_LEAD: Duration = Duration::from_millis(2_500);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Enough for one lost packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,9 +54,46 @@ impl Sender<'_> {
         plan: &Plan<'_>,
     ) -> SendResult {
         let watch = PathWatch::begin(&self.attempt, None);
-        let result = self.transmit(connection, plan).await;
+        let result = self.transmit_beside_other_paths(connection, plan).await;
         watch.end(&result);
         result
+    }
+
+    /// Sends the request, and compares its path with the target's others shortly before its timeout. A broken
+    /// path would otherwise count against the target, and its retry could open a standby.
+    pub(super) async fn transmit_beside_other_paths(
+        &mut self,
+        connection: Connection,
+        plan: &Plan<'_>,
+    ) -> SendResult {
+        let exchange = self.exchange;
+        let TargetAttempt { route, index: target, .. } = self.attempt;
+        let via = self.attempt.path.node().cloned();
+        let available = self.timing().left.min(self.attempt.per_try());
+
+        let mut finding = None;
+        let comparing = async {
+            sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
+            let tester = Tester::new(exchange, route, Question::Connects);
+            if tester.paths_to(target).len() > 1 {
+                finding = Some(Box::pin(tester.compare(target, &via, &[])).await);
+            }
+            pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            result = self.transmit(connection, plan) => result,
+            never = comparing => never,
+        };
+
+        match (result, finding) {
+            (Err(failure), Some(Finding::OtherPath(path)))
+                if failure.cause == Cause::ResponseTimeout =>
+            {
+                Err(self.explain_timeout(failure, WaitEnd::OtherPath(path)))
+            }
+            (result, _) => result,
+        }
     }
 }
 
@@ -71,6 +114,14 @@ impl<'a> PathWatch<'a> {
                 let path = self.path();
                 path.reached(response.at);
                 path.target.learned.paths.set_blockage(None);
+            }
+            (_, Err(failure)) if matches!(failure.blame, Blame::Connection | Blame::Network) => {}
+            // A comparison has shown that the relay gets no connection.
+            (
+                Some(relay),
+                Err(SendFailure { cause: Cause::ResponseTimeout, blame: Blame::Path, .. }),
+            ) => {
+                self.relay_failed(relay, Cause::ConnectTimeout);
             }
             (Some(relay), Err(failure)) => self.relay_failed(relay, failure.cause),
             (None, Ok(_)) => {}
@@ -112,7 +163,7 @@ impl<'a> PathWatch<'a> {
 
     fn direct_path_failed(&self, failure: &SendFailure) {
         if failure.cause == Cause::ConnectTimeout {
-            // The send has raced with the other replicas, and none of them has connected either.
+            // The other replicas are probably behind the same network. If not, their first probe passes.
             for replica in self.upstreams.replicas_of(self.target) {
                 self.take_fallback(replica);
             }

@@ -39,6 +39,8 @@ pub(super) struct Sender<'r> {
     pub(super) last_error: Failure,
     /// The parent that could not connect to the target of this attempt.
     pub(super) cut_off_parent: Option<Arc<Parent>>,
+    /// Another path that has passed a test while that of the last send failed it. Boxed, as that is rare.
+    pub(super) proven_path: Option<Box<Path>>,
     /// How far the last failed attempt has come.
     last_delivery: Delivery,
     held: Option<Box<HeldResponse<'r>>>,
@@ -76,6 +78,7 @@ impl<'r> Sender<'r> {
             path_since: exchange.begun(),
             last_error: Failure::Internal,
             cut_off_parent: None,
+            proven_path: None,
             last_delivery: Delivery::Unsent,
             held: None,
         }
@@ -245,6 +248,7 @@ impl<'r> Sender<'r> {
     }
 
     fn leave_path(&mut self) {
+        self.proven_path = None;
         self.attempt.path = TargetPath::Direct;
         self.exchange.recorder.no_relay();
         // A request that has not waited yet still has all of its time.

@@ -26,6 +26,8 @@ pub struct RulePolicy {
     pub(crate) balance: Balance,
     pub(crate) has_bounded_load: bool,
     pub(crate) timeouts: Timeouts,
+    /// Whether `timeouts.connect` is the default, which is no hard limit.
+    pub(crate) has_default_connect: bool,
     pub(crate) retry: Retry,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub(crate) has_default_retry_on: bool,
@@ -84,6 +86,8 @@ impl RulePolicy {
             balance: rule.balance.clone(),
             has_bounded_load: extensions.has_bounded_load,
             timeouts: rule.timeouts.clone(),
+            has_default_connect: rule.timeouts.connect == Timeouts::default().connect
+                && rule.given.as_ref().is_none_or(|given| given.timeouts.connect.is_none()),
             retry: rule.retry.clone(),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
             hedge: extensions.hedge,
@@ -160,6 +164,7 @@ impl RulePolicy {
             balance: first.balance.clone(),
             has_bounded_load: first.has_bounded_load,
             timeouts: given.timeouts.complete(),
+            has_default_connect: given.timeouts.connect.is_none(),
             retry: given.retry.complete(),
             has_default_retry_on: given.retry.on.is_empty(),
             hedge: settings.iter().find_map(|level| level.hedge),

@@ -36,6 +36,9 @@ pub trait Environment {
     /// The relays and detours of the target's region, in the order in which this thread prefers them.
     fn relays(&self, target: usize) -> Vec<RelayCandidate>;
 
+    /// Another path that has passed a test while that of the last send failed it.
+    fn proven_path(&self) -> Option<Path>;
+
     /// The usable parents for a fetch of the cache, the best first. Other requests have none.
     fn parents(&self, target: usize) -> Vec<Path>;
 

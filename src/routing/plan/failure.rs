@@ -38,6 +38,8 @@ pub enum Blame {
     Replica,
     /// The target as a whole.
     Target,
+    /// Neither the target nor any alternative has worked, so none is worse than another.
+    Network,
 }
 
 /// How far a request has come with one send. An earlier send of a repeatable request may have come further.
@@ -92,7 +94,7 @@ pub enum Cause {
     /// The target's host name has no address at this node or at the relay.
     NameUnknown,
 
-    /// The replica with this index has accepted a connection first.
+    /// The replica or equal target with this index has accepted a connection first.
     LostRace(usize),
     /// The address is forbidden, or the TLS handshake with it has failed.
     AddressUnusable,

@@ -14,6 +14,8 @@
 //! | replica | another address of the same host name | no | `targets` |
 //! | target | another target, or the same one after a pause | yes | `targets`, `retries` |
 //!
+//! The proxy reports a late connection only after a comparison ([`crate::evidence`]), which sets its blame.
+//!
 //! # Invariants
 //!
 //! `tests/sequences.rs` checks these for every sequence of up to four failures.

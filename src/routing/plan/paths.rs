@@ -16,6 +16,8 @@ use crate::path_health::Path;
 /// How often a stream may be refused on one path. A connection that closes costs one refusal, and the next
 /// connection may be as old as that one.
 const MAX_REFUSED_STREAMS: u8 = 3;
+/// How often a late connection is begun anew because a test has connected.
+const MAX_REDIALS: u8 = 16;
 
 /// The paths of one attempt.
 #[derive(Clone, Debug)]
@@ -25,6 +27,7 @@ pub(super) struct AttemptPaths {
     pub(super) path: Option<Path>,
     pub(super) connection: Connection,
     refused_streams: u8,
+    redials: u8,
     /// Boxed, as most attempts have one send.
     failed: Option<Box<FailedPaths>>,
 }
@@ -39,7 +42,14 @@ struct FailedPaths {
 impl AttemptPaths {
     #[inline]
     pub(super) fn new(target: usize, connection: Connection) -> AttemptPaths {
-        AttemptPaths { target, path: None, connection, refused_streams: 0, failed: None }
+        AttemptPaths {
+            target,
+            path: None,
+            connection,
+            refused_streams: 0,
+            redials: 0,
+            failed: None,
+        }
     }
 
     #[inline]
@@ -77,6 +87,12 @@ impl AttemptPaths {
         }
         if failure.blame != Blame::Path {
             return PathStep::Failed(failure);
+        }
+
+        if let Some(proven) = env.proven_path() {
+            self.give_up_path(path, failure, env);
+            let may_go_on = retries.allows_free_send(&failure) && !time.left.is_zero();
+            return if may_go_on { PathStep::NextPath(proven) } else { PathStep::Failed(failure) };
         }
 
         match path {
@@ -124,6 +140,11 @@ impl AttemptPaths {
             return self.refused_streams <= MAX_REFUSED_STREAMS;
         }
 
+        if failure.cause != Cause::StaleConnection {
+            self.redials = self.redials.saturating_add(1);
+            return self.redials <= MAX_REDIALS;
+        }
+
         // The request itself may have made the target close, so repeating it needs the budget.
         if path == Path::Direct && !failure.is_intact() {
             return false;
@@ -133,6 +154,16 @@ impl AttemptPaths {
         }
         self.connection = Connection::New;
         true
+    }
+
+    fn give_up_path(&mut self, path: Path, failure: SendFailure, env: &mut impl Environment) {
+        if failure.cause == Cause::RelaySilent {
+            env.record(Verdict::RelayUnreachable);
+        }
+        match path {
+            Path::Direct => self.failed().direct = Some(failure),
+            relay => self.failed().relays.give_up(relay, failure),
+        }
     }
 
     /// A parent is only a shortcut. A fetch has no body and a safe method, so it can always go on.
@@ -238,6 +269,11 @@ impl AttemptPaths {
 
 /// Says who is at fault when a failed connection is not replaced within the attempt.
 fn blame_beyond_connection(path: Path, failure: SendFailure, retries: &Retries<'_>) -> SendFailure {
+    match failure.cause {
+        Cause::ConnectTimeout | Cause::RelaySilent => return failure.blaming(Blame::Path),
+        Cause::ResponseTimeout => return failure.blaming(Blame::Target),
+        _ => {}
+    }
     if path != Path::Direct {
         return SendFailure { cause: Cause::RelayBroken, blame: Blame::Path, ..failure };
     }

@@ -113,6 +113,11 @@ impl RelayChoice {
         self.failed.is_empty() && candidates.iter().any(may_connect)
     }
 
+    /// Records a failure that a comparison has already attributed to this relay.
+    pub(super) fn give_up(&mut self, relay: Path, failure: SendFailure) {
+        self.failed.push((relay, failure));
+    }
+
     pub(super) fn has_failed(&self, relay: Path) -> bool {
         self.failed.iter().any(|(path, _)| *path == relay)
     }

@@ -83,6 +83,9 @@ impl TargetChoice {
         if failure.blame == Blame::Client {
             return Err(StopReason::ClientError);
         }
+        if failure.blame == Blame::Network {
+            return Err(StopReason::NoOtherTarget);
+        }
 
         if failure.is_intact() {
             if self.cost == Cost::RefundableRetry {
@@ -125,6 +128,10 @@ impl TargetChoice {
             return env.pick_target(&self.tried);
         }
 
+        if let Cause::LostRace(winner) = failed.failure.cause {
+            self.mark_tried(failed.target);
+            return Some(winner);
+        }
         self.other_replica(failed, env)
     }
 
@@ -137,7 +144,6 @@ impl TargetChoice {
         self.mark_tried(failed.target);
 
         self.replica_failures += match failed.failure.cause {
-            Cause::LostRace(winner) => return Some(winner),
             Cause::ConnectTimeout | Cause::RelaySilent if failed.failure.is_cut_short => {
                 MAX_REPLICA_FAILURES
             }

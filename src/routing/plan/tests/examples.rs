@@ -160,3 +160,38 @@ fn a_hedged_request_that_its_relay_has_not_sent_is_retried_like_a_refused_stream
         assert_eq!(matches!(step, Step::Send(_)), is_retried);
     }
 }
+
+#[test]
+fn a_comparison_decides_where_a_late_connection_leads() {
+    for (blame, proven_path, expected) in [
+        (Blame::Connection, None, Some((0, Some(relay(0))))),
+        (Blame::Path, Some(relay(1)), Some((0, Some(relay(1))))),
+        (Blame::Replica, None, Some((1, Some(relay(0))))),
+        (Blame::Network, None, None),
+    ] {
+        let rule = Rule::new(Setup { kind: RequestKind::Write, ..RELAYED });
+        let mut request = rule.request();
+        // Too late for a further relay of which nothing is known.
+        request.node.waited = Duration::from_secs(54);
+        request.node.blame = Some(blame);
+        request.node.proven_path = proven_path;
+
+        request.fail(Cause::ConnectTimeout, Unsent);
+        let next =
+            if let Step::Send(it) = request.step { Some((it.target, it.path)) } else { None };
+        assert_eq!(next, expected, "{blame:?}");
+    }
+}
+
+#[test]
+fn a_proven_path_repeats_a_read_but_no_post() {
+    for (kind, is_repeated) in [(RequestKind::Read, true), (RequestKind::Write, false)] {
+        let rule = Rule::new(Setup { kind, ..RELAYED });
+        let mut request = rule.request();
+        request.node.blame = Some(Blame::Path);
+        request.node.proven_path = Some(relay(1));
+
+        request.fail(Cause::ResponseTimeout, PossiblyDelivered);
+        assert_eq!(matches!(request.step, Step::Send(_)), is_repeated);
+    }
+}

@@ -78,6 +78,9 @@ pub(super) struct Node<'r> {
     pub(super) failures: Vec<SendFailure>,
     pub(super) verdicts: Vec<Verdict>,
     pub(super) waited: Duration,
+    /// What a comparison says about the next failure.
+    pub(super) proven_path: Option<Path>,
+    pub(super) blame: Option<Blame>,
     unreachable: Vec<Path>,
     down: Vec<usize>,
     paths: Vec<PathHealth>,
@@ -167,6 +170,8 @@ impl Rule {
             failures: Vec::new(),
             verdicts: Vec::new(),
             waited: Duration::ZERO,
+            proven_path: None,
+            blame: None,
             unreachable: Vec::new(),
             down: Vec::new(),
             paths: vec![PathHealth::default(); self.cells.len()],
@@ -184,6 +189,7 @@ impl Request<'_> {
         let failure = self.node.send(send, cause, delivery);
 
         self.step = self.plan.next(failure, self.node.timing(), &mut self.node);
+        self.node.proven_path = None;
         while let Step::Wait(pause) = self.step {
             self.node.waited += pause;
             self.step = self.plan.resume(self.node.timing(), &mut self.node);
@@ -245,6 +251,7 @@ impl Node<'_> {
             _ => StatusCode::BAD_GATEWAY,
         };
         let mut failure = SendFailure::new(cause, delivery, status);
+        failure.blame = self.blame.take().unwrap_or(failure.blame);
         let is_reported = send.path != Some(Path::Direct) && failure.is_unreached();
         let is_refused =
             matches!(cause, Cause::RefusedStream | Cause::RelayRefused | Cause::CheckFails);
@@ -329,6 +336,10 @@ impl Environment for Node<'_> {
         }
         candidates.sort_by_key(|it| !it.is_reachable);
         candidates
+    }
+
+    fn proven_path(&self) -> Option<Path> {
+        self.proven_path
     }
 
     fn parents(&self, _: usize) -> Vec<Path> {

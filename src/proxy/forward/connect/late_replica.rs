@@ -1,0 +1,86 @@
+//! While the connection to a replica is late, connects to other replicas of its name too (RFC 8305).
+//!
+//! Only TCP is raced, with probes that applications do not see: handshakes would add load to replicas that
+//! are late because of their load. Losing is no failure, but has the replica compared with the others.
+
+use std::future::Ready;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tradewind_model::rule::Scheme;
+use tradewind_routing::plan::Environment;
+
+use crate::compare::{Question, Tester};
+use crate::forward::sender::Sender;
+use crate::upstream::happy_eyeballs::{self, STAGGER};
+
+/// The replicas that one attempt connects to besides its own.
+const MAX_OTHERS: usize = 8;
+/// A connection takes a round trip for TCP, and up to two for TLS.
+const ROUND_TRIPS: f64 = 3.0;
+/// After this time, TCP repeats a SYN (RFC 6298, section 2.1).
+const SYN_REPEAT: Duration = Duration::from_secs(1);
+
+impl Sender<'_> {
+    /// Another replica that accepts connections while the request's own does not.
+    pub(super) async fn faster_replica(&self, tried: &[usize], limit: Instant) -> Option<usize> {
+        let time_left = limit.saturating_duration_since(Instant::now());
+        let head_start = self.head_start(limit)?.min(time_left / 2);
+        let worker = self.attempt.worker;
+        let connect = async |index: usize| {
+            worker.pool.reach(&self.upstream(index).known.endpoint).await.map(|_| index)
+        };
+
+        let own = self.attempt.target();
+        let has_tls = own.endpoint.address.scheme == Scheme::Https && !self.passes_bytes();
+        let only_handshake_is_late = async {
+            sleep(head_start / 2).await;
+            connect(self.attempt.index).await
+        };
+        let race = async {
+            sleep(head_start).await;
+            let mut no_more = None::<Pin<Box<Ready<_>>>>;
+            happy_eyeballs::first(&mut self.other_replicas(tried), &mut no_more, connect).await
+        };
+        let winner = tokio::select! {
+            biased;
+            Ok(_) = only_handshake_is_late, if has_tls => return None,
+            winner = race => winner.ok()?,
+        };
+
+        if own.cell.claim_comparison(worker.clock.now()) {
+            let tester = Tester::new(self.exchange, self.attempt.route, Question::Connects);
+            tester.compare_in_background(self.attempt.index);
+        }
+        Some(winner)
+    }
+
+    /// For how long only the chosen replica is tried. A bound request waits for a comparison if it can, and
+    /// in any case one lost packet shall not cost it the session.
+    fn head_start(&self, limit: Instant) -> Option<Duration> {
+        let exchange = self.exchange;
+        let cell = &self.attempt.target().cell;
+        let usual = STAGGER + Duration::from_secs_f64(ROUND_TRIPS * cell.net_ms() / 1e3);
+        let is_bound = exchange.hash_key.is_some() || exchange.replica_tag.0 > 0;
+        if !is_bound || !cell.has_worked(exchange.worker.clock.now()) {
+            return Some(usual);
+        }
+        if self.may_outwait(limit) { None } else { Some(usual + SYN_REPEAT) }
+    }
+
+    /// In the order in which the rule's policy would choose them.
+    fn other_replicas(&self, tried: &[usize]) -> Vec<usize> {
+        let own = self.attempt.index;
+        let mut taken = [tried, &[own]].concat();
+        let mut others = Vec::new();
+        while others.len() < MAX_OTHERS
+            && let Some(next) = self.pick_replica(own, &taken)
+            && !taken.contains(&next)
+        {
+            taken.push(next);
+            others.push(next);
+        }
+        others
+    }
+}
