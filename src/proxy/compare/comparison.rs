@@ -16,6 +16,8 @@ use crate::upstream::shared_tests::{Test, TestResult};
 
 /// A test of this age still counts as fresh.
 const FRESH: Duration = Duration::from_secs(1);
+/// How often an ejected target is tested for the visitors that wait for it.
+const RETEST_INTERVAL: Duration = Duration::from_secs(2);
 /// The time for the suspect's second test, besides its round trips.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
 /// For TCP, TLS and a request.
@@ -58,6 +60,13 @@ impl Tester {
                 cells.of(&self.upstream(target).known.cell).lose_comparison(begun, clock.now());
             }
         });
+    }
+
+    /// Whether the target has passed a recent test. Without one, this starts a test for later callers.
+    pub(crate) fn has_passed_lately(&self, target: usize) -> bool {
+        let has_passed = self.endpoint(target).learned.tests.has_passed(self.question.as_str());
+        self.start_all(target, &self.paths_to(target), RETEST_INTERVAL);
+        has_passed
     }
 
     /// The first of these targets that passes on any path. Each is tested only if those before it are late.

@@ -40,6 +40,14 @@ impl Environment for Sender<'_> {
 
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
         let now = self.exchange.worker.clock.now();
+        // After a failed trial elsewhere, a visitor is served by its own target.
+        if let Some(own) = self.exchange.sticky.target
+            && self.binding(own) == Binding::Cookie
+            && !tried.iter().any(|other| self.replicas_of(own).contains(other))
+            && self.attempt.route.payload.keeps_client(own, now)
+        {
+            return Some(own);
+        }
         selection::pick_target(self.attempt.route, self.exchange, tried, now)
     }
 

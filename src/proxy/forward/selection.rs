@@ -3,13 +3,16 @@
 //! `routing` decides. This file adds what binds a client to a target, and starts the measurements of
 //! distances that a choice asks for.
 
+use std::sync::Arc;
+
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 use tradewind_routing::balance::hedge::Hedging;
-use tradewind_routing::balance::pick;
 use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::balance::sets::SetNumber;
+use tradewind_routing::balance::{Standing, pick};
 
+use crate::compare::{Question, Tester};
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;
 use crate::forward::witness;
@@ -42,7 +45,11 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
 }
 
 /// The target of a request's first attempt.
-pub(super) fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
+pub(super) fn first_target(
+    route: &Arc<ActiveRoute>,
+    exchange: &Exchange,
+    now: Moment,
+) -> Option<usize> {
     if let Some(authenticated) = authenticated_at(&route.payload, exchange, now) {
         return Some(authenticated);
     }
@@ -54,7 +61,7 @@ pub(super) fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment
         return Some(preferred);
     }
     let chosen = match named_by_cookie(route, exchange, now) {
-        Some(named) => named,
+        Some(named) => primary_on_trial(route, exchange, named, now).unwrap_or(named),
         None => pick_target(route, exchange, &[], now)?,
     };
     let all = 0..route.payload.upstreams.len();
@@ -97,7 +104,19 @@ pub(super) fn pick_target(
             if let (Balance::Latency, Picked::Target(chosen), 2..) =
                 (criteria.balance, picked, all.0)
             {
-                for index in pick::unmeasured(all, chosen, of_rule.is_some(), selector, now) {
+                // A standby can sleep until it is needed.
+                let if_needed = |index: usize| {
+                    let is_idle =
+                        upstreams.level(index).priority > upstreams.level(chosen).priority;
+                    if is_idle {
+                        Candidate { weight: 0, ..candidate(index) }
+                    } else {
+                        candidate(index)
+                    }
+                };
+                for index in
+                    pick::unmeasured((all.0, if_needed), chosen, of_rule.is_some(), selector, now)
+                {
                     measure_distance(&exchange.worker, &upstreams[index]);
                 }
             }
@@ -194,6 +213,29 @@ fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Opt
     let bound = rule.bound_target(named, exchange.sticky, exchange.replica_tag);
     let sibling = || pick_replica(route, exchange, named, &[], now).filter(keeps_client);
     bound.filter(keeps_client).or_else(sibling)
+}
+
+/// The primary whose trial is the request of a visitor at a standby. Without new visitors, nothing else
+/// would end its ejection. The visitor is served where it is until the primary has passed a test.
+#[inline]
+fn primary_on_trial(
+    route: &Arc<ActiveRoute>,
+    exchange: &Exchange,
+    named: usize,
+    now: Moment,
+) -> Option<usize> {
+    if !is_idle_standby(&route.payload, named, now) {
+        return None;
+    }
+
+    let upstreams = &route.payload.upstreams;
+    let cells = route.payload.cells();
+    let tester = Tester::new(exchange, route, Question::Answers);
+    let primaries = tester.alternatives(named, |index| {
+        upstreams.level(index).priority < upstreams.level(named).priority
+            && upstreams[index].standing(&cells, now) == Standing::HalfOpen
+    });
+    primaries.into_iter().find(|primary| tester.has_passed_lately(*primary))
 }
 
 /// The target to which the client has a connection that it may be authenticated on: at another one it

@@ -14,7 +14,7 @@ use tradewind_routing::path_health::Path;
 /// The least time between two equal tests.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// No caller wants a test that is older.
-pub(crate) const MAX_AGE: Duration = Duration::from_secs(5);
+const MAX_AGE: Duration = Duration::from_secs(5);
 /// Clients choose the hosts. Beyond so many recent tests, those for different hosts are shared too.
 const MAX_TESTS: usize = 32;
 
@@ -80,6 +80,11 @@ impl SharedTests {
         let test = Test { path: key.path, begins, result };
         tests.push((key, test.clone()));
         test
+    }
+
+    /// Whether the last test with this question has passed on any path.
+    pub(crate) fn has_passed(&self, question: &str) -> bool {
+        self.0.locked().iter().any(|(key, test)| key.question == question && test.has_answer())
     }
 }
 
