@@ -15,6 +15,8 @@ pub(super) enum Waiting {
     /// Room in the peer's receive window, so many of whose probes are unanswered (RFC 9293, section
     /// 3.8.6.1).
     Window(u8),
+    /// The answer to so many keep-alive probes, at least one. The peer has acknowledged all bytes.
+    KeepAlive(u8),
 }
 
 /// What the connection between these addresses waits for.
@@ -24,6 +26,7 @@ pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting
     Ok(match reply[TIMER_AT] {
         RETRANSMISSION_TIMER => Waiting::Acknowledgement(count),
         ZERO_WINDOW_TIMER => Waiting::Window(count),
+        KEEP_ALIVE_TIMER if count > 0 => Waiting::KeepAlive(count),
         _ => Waiting::Nothing,
     })
 }
@@ -86,6 +89,7 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
 const RETRANSMISSION_TIMER: u8 = 1;
+const KEEP_ALIVE_TIMER: u8 = 2;
 const ZERO_WINDOW_TIMER: u8 = 4;
 
 #[cfg(test)]

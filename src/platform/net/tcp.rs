@@ -32,8 +32,9 @@ pub(crate) fn enable_keep_alive(socket: impl AsFd) {
     set_keep_alive(socket, PROBE_AFTER, PROBE_EACH, PROBES);
 }
 
-/// The same for a connection with a target or another node, which ends after 24 s without an answer. Its
-/// client cannot notice the silence, because this node acknowledges the client's packets.
+/// Enables early and frequent keep-alive probes on a connection with a target or another node, so that
+/// [`unanswered`] shows its silence. Its client cannot notice that, because this node acknowledges the
+/// client's packets. The kernel itself gives up only after two minutes.
 pub fn enable_quick_keep_alive(socket: impl AsFd) {
     set_keep_alive(socket, QUICK_PROBE_AFTER, QUICK_PROBE_EACH, QUICK_PROBES);
 }
@@ -71,12 +72,36 @@ pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
 /// reads nothing has missed none. Returns `None` if no bytes are outstanding.
 pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
     // If the kernel does not say, some may be.
-    match waiting(socket).unwrap_or(Waiting::Acknowledgement(0)) {
-        Waiting::Nothing => None,
-        Waiting::Acknowledgement(retransmissions) => Some(retransmissions.into()),
-        // The answer to the last probe may be on its way.
-        Waiting::Window(probes) => Some(probes.saturating_sub(1).into()),
+    match waiting(socket).map_or(Unanswered::Bytes(0), Unanswered::from) {
+        Unanswered::Bytes(misses) => Some(misses),
+        Unanswered::KeepAlive(_) => None,
     }
+}
+
+/// What the peer of a connection has not acknowledged, and how often in a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unanswered {
+    /// Bytes are outstanding; see [`missed_acknowledgements`].
+    Bytes(u32),
+    /// No bytes are outstanding, and so many keep-alive probes.
+    KeepAlive(u32),
+}
+
+impl From<Waiting> for Unanswered {
+    fn from(waiting: Waiting) -> Unanswered {
+        match waiting {
+            Waiting::Nothing => Unanswered::KeepAlive(0),
+            Waiting::KeepAlive(probes) => Unanswered::KeepAlive(probes.into()),
+            Waiting::Acknowledgement(retransmissions) => Unanswered::Bytes(retransmissions.into()),
+            // The answer to the last probe may be on its way.
+            Waiting::Window(probes) => Unanswered::Bytes(probes.saturating_sub(1).into()),
+        }
+    }
+}
+
+/// What the connection between these addresses waits for; nothing if the kernel does not say.
+pub fn unanswered(local: SocketAddr, peer: SocketAddr) -> Unanswered {
+    sock_diag::waiting(local, peer).unwrap_or(Waiting::Nothing).into()
 }
 
 /// The bytes that the kernel has yet to deliver to the peer; 0 if it does not say.
@@ -126,9 +151,9 @@ const PROBE_AFTER: Duration = Duration::from_secs(60);
 const PROBE_EACH: Duration = Duration::from_secs(15);
 /// Probes without a response that end the connection: two minutes after the last segment.
 const PROBES: u32 = 4;
-const QUICK_PROBE_AFTER: Duration = Duration::from_secs(10);
+/// The silence before the first probe of [`enable_quick_keep_alive`].
+pub const QUICK_PROBE_AFTER: Duration = Duration::from_secs(10);
 const QUICK_PROBE_EACH: Duration = Duration::from_secs(1);
-/// So many that a link which loses a part of its packets does not lose them all.
-const QUICK_PROBES: u32 = 14;
+const QUICK_PROBES: u32 = 115;
 #[cfg(test)]
 pub(crate) const PROBED: (bool, Duration, Duration, u32) = (true, PROBE_AFTER, PROBE_EACH, PROBES);

@@ -99,9 +99,9 @@ fn parent_request(
 async fn send_as_parent(fetch: &Exchange) -> Result<Fetched, Failure> {
     let route = fetch.route.as_ref().ok_or(Failure::Internal)?;
     let target = for_node::named_target(fetch, route).ok_or(Failure::Internal)?;
-    match for_node::send(fetch, route, target, ClientBody::Empty).await {
+    match for_node::send(fetch, route, target, ClientBody::Empty, None).await {
         Ok((response, _)) => Ok(Fetched { response, target, parent: None }),
         Err(RelayFailure::Target { failure, .. }) => Err(failure),
-        Err(RelayFailure::Relay) => Err(Failure::Overloaded),
+        Err(RelayFailure::Relay | RelayFailure::Expired) => Err(Failure::Overloaded),
     }
 }

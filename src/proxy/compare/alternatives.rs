@@ -23,7 +23,7 @@ impl Tester {
             _ => 0..upstreams.len(),
         };
         let is_usable = |index: usize| {
-            (upstreams[index].weight > 0 || self.paths == Paths::Direct)
+            (upstreams[index].weight > 0 || self.paths != Paths::OfClients)
                 && !upstreams[index].is_down()
         };
         let mut others: Vec<usize> = among
@@ -58,6 +58,7 @@ impl Tester {
         let has_relays = match self.paths {
             Paths::OfClients => is_elsewhere || endpoint.fallback.is_some(),
             Paths::Direct => false,
+            Paths::OfOtherNodes => true,
         };
 
         let mut paths = if is_elsewhere { Vec::new() } else { vec![None] };

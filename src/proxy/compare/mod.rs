@@ -5,6 +5,7 @@
 
 mod alternatives;
 mod comparison;
+pub(super) mod connections;
 pub(super) mod relayed;
 mod tester;
 

@@ -60,6 +60,8 @@ pub(super) enum Paths {
     OfClients,
     /// A relay passes requests on only to targets.
     Direct,
+    /// Those of the nodes that use this one as a relay, which can also use the other relays of its region.
+    OfOtherNodes,
 }
 
 impl Question {

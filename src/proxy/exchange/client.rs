@@ -12,6 +12,7 @@ use tradewind_platform::tls::store::Identity;
 
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::client_chain::ClientChain;
+use crate::exchange::expiry::SenderClock;
 use crate::transport::activity::Activity;
 use crate::transport::node_identity::NodePeer;
 use crate::transport::reused_timer::TimerSlot;
@@ -62,7 +63,7 @@ pub(crate) struct Client {
     /// Connections to targets that it may be authenticated on; most clients never have any.
     bound: OnceCell<Rc<BoundConnections>>,
     /// Another node, which relays requests.
-    node: Option<Box<NodePeer>>,
+    node: Option<Box<(NodePeer, SenderClock)>>,
 }
 
 impl Client {
@@ -90,9 +91,9 @@ impl Client {
     }
 
     /// Another node, which passes on requests of its clients, and says who they are.
-    pub(crate) fn of_node(address: IpAddr, node: NodePeer) -> Client {
+    pub(crate) fn of_node(address: IpAddr, node: NodePeer, clock: SenderClock) -> Client {
         let gateway = Gateway { is_trusted: true, ended_tls: true, ..Gateway::default() };
-        Client { node: Some(Box::new(node)), ..Client::new(address, None, gateway) }
+        Client { node: Some(Box::new((node, clock))), ..Client::new(address, None, gateway) }
     }
 
     /// The same client on the connection that began as that of `plain`. The guard of its socket knows the
@@ -118,7 +119,12 @@ impl Client {
 
     /// The node at the other end, if it is one that relays requests.
     pub(crate) fn node(&self) -> Option<&NodePeer> {
-        self.node.as_deref()
+        self.node.as_deref().map(|(node, _)| node)
+    }
+
+    /// The clock of the node at the other end.
+    pub(crate) fn sender_clock(&self) -> Option<&SenderClock> {
+        self.node.as_deref().map(|(_, clock)| clock)
     }
 
     /// Whether the connection carries the requests of many clients: it is a node's or a trusted proxy's.

@@ -5,6 +5,7 @@ pub mod bounds;
 pub(super) mod client;
 pub(crate) mod client_chain;
 pub(super) mod error_page;
+pub(super) mod expiry;
 pub(super) mod forwarded;
 pub(super) mod grpc;
 pub(crate) mod lag;

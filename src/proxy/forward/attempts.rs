@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use http::{Response, Version};
 use http_body::Body;
+use tokio::time::Instant;
 use tradewind_routing::plan::{Plan, Scope};
 
 use crate::exchange::Exchange;
@@ -78,7 +79,7 @@ fn take_body(exchange: &mut Exchange, progress: &Rc<Progress>) -> Result<Request
         return Ok(RequestBody::again(copy.clone(), progress));
     }
     let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
-    let mut body = request_body(route, exchange, body, progress)?;
+    let mut body = request_body(route, exchange, body, exchange.deadline, progress)?;
     if !exchange.body_copies.is_empty() {
         body.copy_to(std::mem::take(&mut exchange.body_copies));
     }
@@ -90,6 +91,7 @@ pub(crate) fn request_body(
     route: &ActiveRoute,
     exchange: &Exchange,
     body: ClientBody,
+    until: Option<Instant>,
     progress: &Rc<Progress>,
 ) -> Result<RequestBody, Failure> {
     let policy = &route.payload.policy;
@@ -103,7 +105,7 @@ pub(crate) fn request_body(
             dropped_trailers.extend(method.headers().cloned());
         }
     }
-    let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until: exchange.deadline };
+    let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until };
     RequestBody::new(
         body,
         dropped_trailers,

@@ -117,7 +117,7 @@ impl Sender<'_> {
             Some(RelayFailure::Target { failure, .. }) => {
                 self.failure(cause_at_target(failure), Delivery::PossiblyDelivered, failure)
             }
-            Some(RelayFailure::Relay) => {
+            Some(RelayFailure::Relay | RelayFailure::Expired) => {
                 // Just after a change, the rule may still be on its way to the parent.
                 if !self.has_new_rules() {
                     self.avoid_parent(&parent, "it lacks the rule or the target, or is overloaded");

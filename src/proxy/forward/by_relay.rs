@@ -3,14 +3,13 @@
 //! The relay reports what its target has done, and that counts as if this node had seen it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tradewind_routing::balance::sticky::ReplicaTag;
 use tradewind_routing::path_health::Path;
 use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
 
-use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetResponse;
 use crate::forward::failed_send::cause_at_target;
 use crate::forward::path_watch::PathWatch;
@@ -19,9 +18,6 @@ use crate::forward::target_path::TargetPath;
 use crate::transport::failure::Failure;
 use crate::transport::relay_headers::{self, RelayFailure};
 use crate::upstream::relays::Relay;
-
-/// How often a request that waits for a response looks at the result of its relay's probes.
-const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender<'_> {
     pub(super) async fn send_to_relay(
@@ -40,7 +36,7 @@ impl Sender<'_> {
 
         let begun = Instant::now();
         let watch = PathWatch::begin(&self.attempt, Some(&relay));
-        let result = match self.transmit_unless_lost(&relay, connection, plan).await {
+        let result = match self.transmit_beside_other_paths(connection, plan).await {
             Ok(response) => match self.read_relay_response(response, plan) {
                 Err(reported) if reported.cause == Cause::ConnectTimeout => {
                     Err(Box::pin(self.outwait_report(reported, begun, plan)).await)
@@ -60,28 +56,12 @@ impl Sender<'_> {
         relays.of_region(region).iter().find(|relay| relay.path == path).cloned()
     }
 
-    /// A frozen relay closes no connection, so a request that may be repeated also watches its probes.
-    async fn transmit_unless_lost(
-        &mut self,
-        relay: &Relay,
-        connection: Connection,
-        plan: &Plan<'_>,
-    ) -> SendResult {
-        let worker = self.attempt.worker;
-        let is_repeatable = self.attempt.is_repeatable;
-        let begun = Instant::now();
-        tokio::select! {
-            biased;
-            result = self.transmit_beside_other_paths(connection, plan) => return result,
-            () = until_replaceable(relay, worker, plan), if is_repeatable => {}
+    fn read_relay_response(&mut self, mut response: TargetResponse, plan: &Plan<'_>) -> SendResult {
+        let knows_expiry = response.head.headers().contains_key(relay_headers::EXPIRY);
+        if knows_expiry && let Some(relay) = self.attempt.path.node() {
+            relay.drops_late_writes.store(true, Relaxed);
         }
 
-        self.waited += begun.elapsed();
-        self.attempt.wait_for_node();
-        Err(self.failure(Cause::RelayBroken, Delivery::PossiblyDelivered, Failure::ConnectionEnded))
-    }
-
-    fn read_relay_response(&mut self, mut response: TargetResponse, plan: &Plan<'_>) -> SendResult {
         if let Some(reported) = RelayFailure::of(response.head.headers()) {
             return Err(self.reported_failure(reported, response, plan));
         }
@@ -98,6 +78,11 @@ impl Sender<'_> {
     ) -> SendFailure {
         let has_check = self.attempt.upstream().check.is_some();
         let (cause, error) = match reported {
+            // The request still has time, so the clocks have drifted apart. A new connection resets them.
+            RelayFailure::Expired => {
+                response.lease.spoil();
+                (Cause::RefusedStream, Failure::Refused)
+            }
             RelayFailure::Relay => (Cause::RelayRefused, Failure::Refused),
             RelayFailure::Target { failure: Failure::NoTarget, .. } if has_check => {
                 (Cause::CheckFails, Failure::NoTarget)
@@ -130,23 +115,5 @@ impl Sender<'_> {
         if let Some(tag) = tag {
             response.head.extensions_mut().insert(tag);
         }
-    }
-}
-
-/// Returns once a relay fails its probe while the attempt has another relay or detour that is reachable.
-async fn until_replaceable(relay: &Relay, worker: &Worker, plan: &Plan<'_>) {
-    let region = relay.endpoint.address.via.as_deref().unwrap_or_default();
-    loop {
-        if relay.has_failed_probe() {
-            let relays = worker.relaying.relays.load();
-            if relays
-                .of_region(region)
-                .iter()
-                .any(|it| it.is_reachable() && !plan.has_used(it.path))
-            {
-                return;
-            }
-        }
-        sleep(PROBE_POLL_INTERVAL).await;
     }
 }

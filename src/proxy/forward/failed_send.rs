@@ -88,6 +88,14 @@ impl Sender<'_> {
             return self.failure(Cause::RefusedStream, delivery, error);
         }
 
+        // Another connection to a relay that fails its probes would only cost time.
+        if error == Failure::ConnectionEnded
+            && self.attempt.path.node().is_some_and(|it| it.has_failed_probe())
+        {
+            self.attempt.wait_for_node();
+            return self.connection_failure(error, delivery);
+        }
+
         // The reset of one stream does not mean that the connection was stale.
         let is_connection_lost = delivery == Delivery::Unsent || broken.ends_connection();
         let was_kept = lease.reused && connection == Connection::Any;

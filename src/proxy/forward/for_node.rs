@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use http::header::SET_COOKIE;
 use http::{HeaderName, Response};
+use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
 use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::sticky::Visit;
@@ -51,6 +52,7 @@ pub(crate) async fn send(
     route: &Arc<ActiveRoute>,
     target: usize,
     body: ClientBody,
+    body_deadline: Option<Instant>,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
     let Some(index) = first_replica(exchange, route, target).await else {
         return Err(RelayFailure::Target { failure: Failure::NoTarget, unsent: true });
@@ -58,7 +60,8 @@ pub(crate) async fn send(
     let Exchange { worker, recorder, .. } = exchange;
     let own = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = Progress::new(worker.clock, recorder.begun);
-    let body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
+    let until = body_deadline.or(exchange.deadline);
+    let body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
 
     let (mut retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
     if text(exchange, &relay_headers::REPEATABLE) != Some("1") {

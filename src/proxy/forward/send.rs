@@ -1,20 +1,25 @@
 //! One send: writes the request to one connection, and waits for the head of the response.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::Method;
+use http_body::Body;
 use tokio::time::Instant;
 use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
 
+use crate::compare::connections;
+use crate::exchange::expiry::{Expiry, MAX_EXPIRING_BODY};
 use crate::exchange::{grpc, spliced};
 use crate::forward::attempt::TargetResponse;
 use crate::forward::failed_send::error_of_exchange;
 use crate::forward::sender::{SendResult, Sender};
+use crate::forward::target_path::TargetPath;
 use crate::forward::waiting::Deadlines;
 use crate::transport::body::RequestBody;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
-use crate::transport::read_ahead;
+use crate::transport::{read_ahead, relay_headers};
 use crate::upstream::connection_auth;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::pool::Lease;
@@ -37,6 +42,16 @@ impl Sender<'_> {
                 opened
             }
         };
+        if let Some(watch) = lease.watch() {
+            let attempt = &self.attempt;
+            connections::record_use(
+                watch,
+                exchange,
+                attempt.route,
+                attempt.index,
+                attempt.path.node(),
+            );
+        }
         if self.passes_bytes() {
             return Box::pin(self.pass_hello(lease, None, plan)).await;
         }
@@ -53,7 +68,7 @@ impl Sender<'_> {
             return Err(self.connection_failure(error, Delivery::Unsent));
         };
 
-        self.begin_exchange(&mut lease, body);
+        self.begin_exchange(&mut lease, body, plan);
         // The wait for other requests does not count as latency of the target.
         if !lease.is_http2() && worker.write_batch.join().await {
             let queued = std::mem::replace(&mut begun, Instant::now());
@@ -106,10 +121,18 @@ impl Sender<'_> {
     }
 
     /// Begins to send the request over this connection.
-    fn begin_exchange(&self, lease: &mut Lease, body: RequestBody) {
+    fn begin_exchange(&self, lease: &mut Lease, body: RequestBody, plan: &Plan<'_>) {
         let exchange = self.exchange;
-        if lease.is_http2() {
-            lease.begin_http2(self.attempt.http2_request(exchange, body));
+        if let Some(stream) = lease.http2() {
+            let mut request = self.attempt.http2_request(exchange, body);
+            if matches!(self.attempt.path, TargetPath::Relay(_)) && !request.method().is_safe() {
+                let expiry = self.expiry(stream.connection.age(), request.body());
+                request.headers_mut().extend(expiry.value().map(|it| (relay_headers::EXPIRY, it)));
+            }
+            stream.set_repeatable(
+                plan.retries().may_repeat() && (self.body.has_copy() || self.body.is_call),
+            );
+            stream.ask(request);
             return;
         }
 
@@ -128,16 +151,37 @@ impl Sender<'_> {
         }
     }
 
+    /// When a relay shall drop this write, which is sent at this age of its connection.
+    fn expiry(&self, sent: Duration, body: &RequestBody) -> Expiry {
+        let deadline = self.exchange.head_deadline(self.attempt.progress.moved());
+        let lifetime =
+            deadline.saturating_duration_since(Instant::now()).min(self.attempt.per_try());
+        let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= MAX_EXPIRING_BODY);
+        Expiry { sent, lifetime, includes_body: is_small && self.body.has_copy() }
+    }
+
+    /// How far a request has come that has timed out. A write that may be repeated is recalled if possible.
+    fn delivery_at_timeout(&self, lease: &Lease, plan: &Plan<'_>) -> Delivery {
+        let time = self.timing();
+        let needs_recall = match self.attempt.path.node() {
+            _ if self.exchange.parts.method.is_safe() || time.left.is_zero() => false,
+            Some(relay) => plan.retries().may_repeat() && !relay.drops_late_writes.load(Relaxed),
+            None => plan.retries().may_repeat(),
+        };
+        if needs_recall && !lease.recall() {
+            Delivery::InTransit
+        } else {
+            Delivery::PossiblyDelivered
+        }
+    }
+
     /// There was no response in time.
     fn time_out(&mut self, lease: &mut Lease, per_try: Duration, plan: &Plan<'_>) -> SendFailure {
         let progress = self.attempt.progress;
-        let parts = &self.exchange.parts;
         let is_cut_short = self.had_less_than(per_try, self.path_since.max(progress.moved()));
         self.body.take_back_if_call(lease, plan.retries());
 
-        // At the deadline of a gRPC call, its caller has given up by itself.
-        let has_left = is_cut_short && grpc::is_call(parts);
-        lease.record_timeout(is_cut_short, !has_left && !parts.method.is_safe());
+        lease.record_timeout(is_cut_short);
 
         // While the client still sends, only the time of the whole request can be over.
         if progress.waits_for_client() && !progress.is_complete() {
@@ -147,6 +191,7 @@ impl Sender<'_> {
                 Failure::SlowRequest,
             );
         }
-        SendFailure { is_cut_short, ..self.timeout_failure(lease, Delivery::PossiblyDelivered) }
+        let failure = self.timeout_failure(lease, Delivery::PossiblyDelivered);
+        SendFailure { is_cut_short, delivery: self.delivery_at_timeout(lease, plan), ..failure }
     }
 }

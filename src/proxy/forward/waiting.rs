@@ -18,8 +18,9 @@ use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers::{self, Framing};
 use crate::upstream::pool::Lease;
-use crate::upstream::silence::{CHECK_INTERVAL, Silence};
 
+/// How often a request looks whether its connection was ended for its silence.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a request looks whether its relay has answered the last PING.
 const PING_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -45,10 +46,10 @@ impl TargetAttempt<'_> {
     ) -> Option<Result<Response<HeaderPresence>, ExchangeError>> {
         let exchange = deadlines.exchange;
         let mut timer = exchange.client.timer.take();
-        let mut silence = Silence::default();
-        let has_pings = matches!(self.path, TargetPath::Relay(_)) && lease.is_http2();
+        let has_relay = matches!(self.path, TargetPath::Relay(_));
+        let has_pings = has_relay && lease.is_http2();
         let mut is_relay_silent = false;
-        let interval = if has_pings { PING_CHECK_INTERVAL } else { CHECK_INTERVAL };
+        let interval = if has_relay { PING_CHECK_INTERVAL } else { CHECK_INTERVAL };
         let mut check_at = deadlines.begun + interval;
 
         poll_fn(|cx| {
@@ -78,12 +79,25 @@ impl TargetAttempt<'_> {
                     continue;
                 }
                 check_at = Instant::now() + interval;
-                if lease.is_dead(&mut silence) {
+                if self.leaves_silent_connection(lease, exchange) {
                     return Poll::Ready(Some(Err(ExchangeError::Ended)));
                 }
             }
         })
         .await
+    }
+
+    /// Whether the connection was ended, or the request is better repeated on a way that works.
+    fn leaves_silent_connection(&self, lease: &Lease, exchange: &Exchange) -> bool {
+        let Some(watch) = lease.watch() else { return false };
+        if watch.is_ended() {
+            return true;
+        }
+
+        let TargetPath::Relay(relay) = &self.path else { return false };
+        self.is_repeatable
+            && watch.silence().is_some_and(|it| it.is_left_by_repeatable(relay.has_failed_probe()))
+            && (exchange.parts.method.is_safe() || lease.recall())
     }
 
     /// Stops the target's time if a connection to the relay has to be opened first.

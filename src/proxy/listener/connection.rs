@@ -23,6 +23,7 @@ use crate::downstream::splicing_stream::SplicingStream;
 use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::{http1, http2};
 use crate::exchange::client::{Client, Gateway};
+use crate::exchange::expiry::SenderClock;
 use crate::listener::handshake::{Handshake, Port, Secured, fault, handshake, note_refusal};
 use crate::listener::hello::HANDSHAKE_RECORD;
 use crate::listener::{detours, passthrough, proxy_protocol, relay_probes};
@@ -133,6 +134,7 @@ async fn begin_tls(
 ) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
     let (address, metrics) = (plain.address(), &pipeline.worker.metrics);
     let outcomes = &metrics.connection_outcomes;
+    let clock = SenderClock::new(tokio::time::Instant::now());
     let handshake = handshake(stream, port, is_only_for_nodes, &pipeline.worker);
     let handshake = timeout(pipeline.worker.bounds.handshake, handshake).await;
     match handshake.unwrap_or_else(|late| Err(late.into())) {
@@ -144,7 +146,7 @@ async fn begin_tls(
             stream.get_mut().0.is_shared = true;
             // The reset of a node that has given up may have been lost with its link.
             tcp::enable_quick_keep_alive(&stream.get_ref().0.inner);
-            let client = Client::of_node(address, node).succeeding(&plain);
+            let client = Client::of_node(address, node, clock).succeeding(&plain);
             let service = ConnectionService { pipeline, client };
             return Some(Box::pin(serve_node(stream, service, own, phase)));
         }

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
+use std::rc::Rc;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tradewind_model::lock::Locked;
+use tradewind_routing::evidence::Finding;
 use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
 use crate::downstream::drain::Phase;
@@ -25,7 +27,7 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
 use crate::transport::splice::tunnel::{SharedEnd, TunnelEnd, copy};
 use crate::upstream::remote::Remote;
-use crate::upstream::silence::Watched;
+use crate::upstream::silence::{ConnectionWatch, Watched, WaysKey};
 use crate::upstream::stream::Stream;
 
 /// The tunnels that a relay carries, and those for one node. Each WebSocket has its own.
@@ -127,11 +129,22 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
             continue;
         }
         match timeout(CONNECT_TIMEOUT, worker.relaying.link_to(region, relay.address)).await {
-            Ok(Ok(link)) => return Some(Watched::new(link, Remote::default())),
+            Ok(Ok(link)) => return Some(watched(link, worker)),
             _ => relay.note_failure(),
         }
     }
     None
+}
+
+/// The other node cannot see that an idle tunnel is dead behind this one, so a lasting silence ends it.
+fn watched(link: Box<dyn Stream>, worker: &Worker) -> Watched {
+    let watch = ConnectionWatch::of(&*link);
+    watch.set_ways(WaysKey { is_for_node: true, ..WaysKey::default() }, || {
+        Box::new(Finding::Untestable)
+    });
+    let remote = Remote { watch: Rc::new(watch), ..Remote::default() };
+    worker.pool.watcher.add(&remote);
+    Watched::new(link, remote)
 }
 
 /// Copies one direction, and passes its end on.

@@ -23,6 +23,7 @@ use crate::cache::parent::ChildRequest;
 use crate::cache::status::{CacheStatus, Forward};
 use crate::compare;
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::expiry::Expiry;
 use crate::exchange::grpc;
 use crate::exchange::upgrade::{BYTES, UpgradeRequest};
 use crate::exchange::{Exchange, OutgoingUrl, url};
@@ -55,9 +56,14 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
         recorder.fails(match failure {
             RelayFailure::Target { failure, .. } => failure,
             RelayFailure::Relay => Failure::NoRelay,
+            RelayFailure::Expired => Failure::SlowRequest,
         });
         failure_response(failure)
     });
+    if exchange.parts.headers.contains_key(relay_headers::EXPIRY) {
+        response.headers_mut().insert(relay_headers::EXPIRY, HeaderValue::from_static("1"));
+    }
+
     recorder.respond(response.status());
     if grpc::is_call(&exchange.parts) {
         recorder.answers_call(response.headers());
@@ -184,11 +190,24 @@ async fn pass_on(
     route: &Arc<ActiveRoute>,
     target: usize,
 ) -> Result<Response<ProxyBody>, RelayFailure> {
+    let body_deadline = check_expiry(exchange)?;
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
-    let (mut response, waited) = for_node::send(exchange, route, target, body).await?;
+    let (mut response, waited) =
+        for_node::send(exchange, route, target, body, body_deadline).await?;
     let waited = HeaderValue::try_from(format!("{:.1}", waited.as_secs_f64() * 1e3));
     response.headers_mut().extend(waited.map(|it| (relay_headers::WAITED, it)));
     Ok(response)
+}
+
+/// Refuses a write that has come too late. Returns by when its body has to be there, if that is limited.
+fn check_expiry(exchange: &Exchange) -> Result<Option<Instant>, RelayFailure> {
+    let expiry = exchange.parts.headers.get(relay_headers::EXPIRY).and_then(Expiry::parse);
+    let Some((expiry, clock)) = expiry.zip(exchange.client.sender_clock()) else { return Ok(None) };
+    match clock.deadline(expiry, exchange.begun()) {
+        Some(deadline) if deadline < exchange.begun() => Err(RelayFailure::Expired),
+        Some(deadline) if expiry.includes_body => Ok(Some(deadline + DEADLINE_MARGIN)),
+        _ => Ok(None),
+    }
 }
 
 /// The URL as the other node has written it for the target.

@@ -124,7 +124,7 @@ pub struct TargetState {
     pub text: Box<str>,
     /// A hash of `text`, and one that also covers the address of the replica.
     pub(crate) identity: u64,
-    pub(super) replica_identity: u64,
+    pub(crate) replica_identity: u64,
     /// Computed for the first relayed request.
     pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -22,7 +23,7 @@ pub(super) struct Link {
 }
 
 /// Drops all packets that arrive for this socket.
-pub(crate) fn drop_packets(socket: &TcpStream) {
+pub(crate) fn drop_packets(socket: &impl AsFd) {
     const BPF_RETURN: u16 = 6;
     SockRef::from(socket).attach_filter(&[SockFilter::new(BPF_RETURN, 0, 0, 0)]).unwrap();
 }
@@ -54,18 +55,29 @@ impl Link {
         self.accepted.lock().unwrap().len()
     }
 
+    pub(super) fn received(&self) -> usize {
+        self.received.load(Relaxed)
+    }
+
     /// Silences the open connections. New ones work.
     pub(super) fn cut(&self) {
         self.accepted.lock().unwrap().iter().for_each(|socket| drop_packets(socket));
     }
 
+    /// Lets packets pass again.
+    pub(super) fn restore(&self) {
+        for socket in self.accepted.lock().unwrap().iter() {
+            // A connection that was opened since the cut has no filter.
+            let _ = SockRef::from(&**socket).detach_filter();
+        }
+    }
+
     /// Lets packets pass again, waits until all connections have ended, and returns the bytes that came late.
     pub(super) fn repair(&self) -> usize {
         let before = self.received.load(Relaxed);
+        self.restore();
         for socket in self.accepted.lock().unwrap().iter() {
             let socket = SockRef::from(&**socket);
-            // A connection that was opened since the cut has no filter.
-            let _ = socket.detach_filter();
             // The first reset was lost, and a probe provokes another one.
             socket
                 .set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(1)))

@@ -28,6 +28,8 @@ pub(crate) const REPLICA: HeaderName = HeaderName::from_static("tradewind-replic
 pub(crate) const KEY: HeaderName = HeaderName::from_static("tradewind-key");
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
+/// In a write, when the relay shall drop it (`exchange::expiry`). In the response, that the relay does so.
+pub(crate) const EXPIRY: HeaderName = HeaderName::from_static("tradewind-expiry");
 /// The question of a request that only asks the relay to test the target.
 pub(crate) const TEST: HeaderName = HeaderName::from_static("tradewind-test");
 /// Makes such a request and its response large.
@@ -42,6 +44,8 @@ pub(crate) const WAITED: HeaderName = HeaderName::from_static("tradewind-waited"
 pub(crate) enum RelayFailure {
     /// This relay does not pass the request on. Another one may.
     Relay,
+    /// The write has arrived after its expiry.
+    Expired,
     /// The target failed; `unsent`: without having processed the request.
     Target { failure: Failure, unsent: bool },
 }
@@ -50,6 +54,9 @@ impl RelayFailure {
     /// What a relay says in its response.
     pub(crate) fn of(headers: &HeaderMap) -> Option<RelayFailure> {
         let said = headers.get(FAILURE)?.to_str().unwrap_or_default();
+        if said == EXPIRED {
+            return Some(RelayFailure::Expired);
+        }
         let (cause, unsent) = match said.strip_suffix(UNSENT) {
             Some(cause) => (cause, true),
             None => (said, false),
@@ -63,7 +70,11 @@ impl RelayFailure {
 
     pub(crate) fn value(self) -> HeaderValue {
         let RelayFailure::Target { failure, unsent } = self else {
-            return HeaderValue::from_static("relay");
+            return HeaderValue::from_static(if self == RelayFailure::Expired {
+                EXPIRED
+            } else {
+                "relay"
+            });
         };
         let text = format!("{}{}", failure.cause(), if unsent { UNSENT } else { "" });
         HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("relay"))
@@ -112,6 +123,7 @@ pub(crate) fn pass_on(
 
 /// Follows a cause where the target has not processed the request.
 const UNSENT: &str = ";unsent";
+const EXPIRED: &str = "expired";
 
 /// How a target can fail, each with a cause of its own.
 const OF_TARGETS: [Failure; 13] = [
@@ -143,7 +155,9 @@ mod tests {
                 assert_eq!(read(said.value()), Some(said));
             }
         }
-        assert_eq!(read(RelayFailure::Relay.value()), Some(RelayFailure::Relay));
+        for own in [RelayFailure::Relay, RelayFailure::Expired] {
+            assert_eq!(read(own.value()), Some(own));
+        }
         assert_eq!(read(HeaderValue::from_static("of_tomorrow")), Some(RelayFailure::Relay));
         assert_eq!(RelayFailure::of(&HeaderMap::new()), None);
     }

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,7 @@ use crate::upstream::path::Path;
 use crate::upstream::relays::Relaying;
 use crate::upstream::remote::Remote;
 use crate::upstream::resolve::Resolver;
+use crate::upstream::silence::ConnectionWatch;
 use crate::upstream::stream::Stream;
 use crate::upstream::tls::{ClosingTls, TargetTls};
 
@@ -84,6 +86,15 @@ impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         if let Some(replica) = self.replica.filter(|_| self.begun.elapsed() >= SLOW) {
             replica.connected(self.ip, false);
+        }
+    }
+}
+
+impl Opened {
+    pub(super) fn remote(&self) -> &Remote {
+        match self {
+            Opened::Http1(connection) => &connection.remote,
+            Opened::Http2(connection) => &connection.remote,
         }
     }
 }
@@ -245,8 +256,9 @@ impl Dialer {
         let is_other = endpoint.ip().is_some_and(|own| own != address.ip());
         let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
         let path = Path::new(endpoint.learned.clone());
+        let watch = Rc::new(ConnectionWatch::of(&connected.stream));
         let mut remote =
-            Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None, path };
+            Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None, path, watch };
 
         let (stream, rtt) = self.whole_path(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {

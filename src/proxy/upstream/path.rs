@@ -58,14 +58,6 @@ impl Path {
         }
     }
 
-    /// Keeps new requests from a connection that is still open, and from its pooled siblings, if it has
-    /// missed more acknowledgements than a lossy link explains.
-    pub(super) fn report_misses(&self, misses: u32) {
-        if misses > LOST_AFTER_MISSES {
-            self.report_loss();
-        }
-    }
-
     /// Whether the connection has received nothing since the path was judged lost.
     pub(super) fn is_lost(&self) -> bool {
         self.survived.get() != self.learned.path.losses.load(Relaxed)
@@ -73,7 +65,12 @@ impl Path {
 
     /// Whether that is so, and the relay still fails its probes.
     pub(super) fn is_down(&self) -> bool {
-        self.is_lost() && self.learned.path.is_down.load(Relaxed)
+        self.is_lost() && self.fails_probes()
+    }
+
+    /// Whether the path leads to a relay that fails its probes.
+    pub(super) fn fails_probes(&self) -> bool {
+        self.learned.path.is_down.load(Relaxed)
     }
 
     /// Whether a transit relay acknowledges the packets, and not the other end.

@@ -41,7 +41,7 @@ use crate::upstream::http1::upload::Upload;
 use crate::upstream::http2::connection::{Exchange, Multiplexed};
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
-use crate::upstream::silence::Watched;
+use crate::upstream::silence::{Watched, Watcher};
 
 /// The connections of a traffic thread to its targets.
 pub(crate) struct Pool {
@@ -50,6 +50,7 @@ pub(crate) struct Pool {
     shared: RefCell<ByEndpoint<SharedState>>,
     dialer: Dialer,
     budget: Rc<IdleBudget>,
+    pub(crate) watcher: Watcher,
 }
 
 /// The state of a target that may speak HTTP/2.
@@ -89,7 +90,13 @@ pub(crate) enum Carrier {
 
 impl Pool {
     pub(crate) fn new(dialer: Dialer, budget: Rc<IdleBudget>) -> Rc<Pool> {
-        Rc::new(Pool { idle: RefCell::default(), shared: RefCell::default(), dialer, budget })
+        Rc::new(Pool {
+            idle: RefCell::default(),
+            shared: RefCell::default(),
+            dialer,
+            budget,
+            watcher: Watcher::default(),
+        })
     }
 
     /// Returns the most recently used connection to the target that can be reused, if there is one.
@@ -222,14 +229,14 @@ impl Pool {
 
     /// Opens a connection; closes idle ones first if there are no file descriptors left.
     async fn dial(&self, to: &Endpoint, for_tunnel: bool) -> Result<(Opened, Duration), Failure> {
-        let opened = self.dialer.open(to, for_tunnel).await;
-        if !matches!(opened, Err(Failure::Overloaded)) {
-            return opened;
+        let mut opened = self.dialer.open(to, for_tunnel).await;
+        if matches!(opened, Err(Failure::Overloaded)) {
+            if !self.close_idle() {
+                tokio::time::sleep(CLOSE_WAIT).await;
+            }
+            opened = self.dialer.open(to, for_tunnel).await;
         }
-        if !self.close_idle() {
-            tokio::time::sleep(CLOSE_WAIT).await;
-        }
-        self.dialer.open(to, for_tunnel).await
+        opened.inspect(|(connection, _)| self.watcher.add(connection.remote()))
     }
 
     /// Closes the idle connections of all threads; returns whether this thread had any.
@@ -505,6 +512,7 @@ impl Lease {
             Carrier::Http2(_) | Carrier::Over => return None,
         };
         if !self.spoilt && connection.is_clean() {
+            connection.remote.watch.release();
             match &self.owner {
                 None => self.pool.put(&self.endpoint, connection),
                 Some(client) => client.put(&self.endpoint, connection),

@@ -81,6 +81,8 @@ pub struct Relay {
     pub through: Option<Middle>,
     /// Identifies it to plans, and in the `PathHealth` of targets.
     pub(crate) path: Path,
+    /// Whether it has shown that it obeys the `Expiry` of writes. Relays up to 0.5.0 do not.
+    pub(crate) drops_late_writes: AtomicBool,
     /// Whether it is a detour that requests try first.
     is_taken: AtomicBool,
     /// A random number, from which each thread derives its own order of relays.
@@ -269,6 +271,7 @@ impl Relay {
             address,
             through: None,
             path: Path::Relay(address),
+            drops_late_writes: AtomicBool::new(false),
             is_taken: AtomicBool::new(false),
             seed: rand::random(),
             state: AtomicU8::new(RelayState::Unprobed as u8),

@@ -1,11 +1,13 @@
 //! What a connection knows about its other end.
 
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::transport::node_identity::OwnCertificate;
 use crate::upstream::names::Replica;
 use crate::upstream::path::Path;
+use crate::upstream::silence::ConnectionWatch;
 
 /// The other end of a connection.
 #[derive(Clone, Default)]
@@ -17,6 +19,7 @@ pub(crate) struct Remote {
     /// The certificate that this node has shown, if the connection leads to a relay.
     pub(crate) own_certificate: Option<OwnCertificate>,
     pub(crate) path: Path,
+    pub(crate) watch: Rc<ConnectionWatch>,
 }
 
 impl Remote {

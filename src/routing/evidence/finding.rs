@@ -13,6 +13,6 @@ pub enum Finding {
     OtherTarget(usize),
     /// Nothing works, so the node waits.
     NothingPasses,
-    /// The suspect's relay answers, but does not run the test.
+    /// The suspect has left its rule, or its relay answers but does not run the test.
     Untestable,
 }

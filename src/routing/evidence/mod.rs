@@ -14,6 +14,8 @@
 
 mod finding;
 mod patience;
+mod silence;
 
 pub use self::finding::Finding;
 pub use self::patience::Patience;
+pub use self::silence::{MAX_SILENCE, Signs, Silence};

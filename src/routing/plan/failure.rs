@@ -49,6 +49,8 @@ pub enum Delivery {
     Unsent,
     /// The target may have processed it.
     PossiblyDelivered,
+    /// The request is a write that waits in a shared connection. It could arrive after its repetition.
+    InTransit,
     /// There is a response.
     Answered,
 }

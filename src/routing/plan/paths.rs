@@ -66,10 +66,6 @@ impl AttemptPaths {
         self.refused_streams = 0;
     }
 
-    pub(super) fn has_used(&self, path: Path) -> bool {
-        self.path == Some(path) || self.failed.as_ref().is_some_and(|it| it.relays.has_failed(path))
-    }
-
     pub(super) fn after_failure(
         &mut self,
         mut failure: SendFailure,

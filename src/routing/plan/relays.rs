@@ -118,7 +118,7 @@ impl RelayChoice {
         self.failed.push((relay, failure));
     }
 
-    pub(super) fn has_failed(&self, relay: Path) -> bool {
+    fn has_failed(&self, relay: Path) -> bool {
         self.failed.iter().any(|(path, _)| *path == relay)
     }
 

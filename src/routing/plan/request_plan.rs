@@ -118,11 +118,6 @@ impl<'r> Plan<'r> {
         &self.targets.tried
     }
 
-    /// Whether the current attempt uses this path, or has given it up.
-    pub fn has_used(&self, path: Path) -> bool {
-        self.attempt.has_used(path)
-    }
-
     fn continue_attempt(
         &mut self,
         step: PathStep,

@@ -107,6 +107,7 @@ impl<'r> Retries<'r> {
     /// Whether a further send after this failure would be complete, and could do no harm.
     pub(super) fn is_safe_after(&self, failure: &SendFailure) -> bool {
         failure.body == BodyState::Kept
+            && failure.delivery != Delivery::InTransit
             && (failure.delivery == Delivery::Unsent || self.may_repeat())
     }
 
@@ -128,6 +129,9 @@ impl<'r> Retries<'r> {
         }
         if failure.delivery != Delivery::Unsent && self.kind == RequestKind::Write {
             return Err(StopReason::NotIdempotent);
+        }
+        if failure.delivery == Delivery::InTransit {
+            return Err(StopReason::InTransit);
         }
         if failure.cause == Cause::Status(Pushback::Forbidden) {
             return Err(StopReason::Pushback);

@@ -60,6 +60,8 @@ words! {
         ClientError = "client_error",
         /// The target may have processed the request, and its method allows no repetition.
         NotIdempotent = "not_idempotent",
+        /// The first copy of a write may still arrive, and would then undo later ones.
+        InTransit = "in_transit",
         /// The rule does not retry this failure.
         NotInRetryOn = "not_in_retry_on",
         /// The gRPC server has forbidden a retry, or asks for too long a pause.

@@ -159,3 +159,35 @@ fn a_request_that_is_cancelled_or_times_out_leaves_a_quiet_stream_on_its_connect
     NEXT_EVENT.notify_one();
     assert!(read_until(&mut listening, "second").is_some());
 }
+
+#[test]
+fn a_write_that_times_out_in_a_gap_ends_no_other_stream_and_never_arrives() {
+    let origin = Origin::start(|head, stream| {
+        if head.contains("chunked") {
+            read_until(stream, "0\r\n\r\n");
+        }
+        ok(head, stream)
+    });
+    let mut rule = impatient(only_from_sin(&[origin.address]));
+    rule.retry.attempts = 1;
+    let sin = relay(rule.clone(), &Arc::default());
+    let link = Link::to(address(&sin));
+    let fra = first(rule, &[link.address]);
+    assert_eq!(status(&fra.get()), 200);
+    origin.next();
+    let mut uploading = fra.client();
+    uploading
+        .write_all(b"POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\n.\r\n")
+        .unwrap();
+    origin.next();
+
+    link.cut();
+    assert_eq!(status(&post(&fra, "payment")), 504);
+    let before = link.received();
+    link.restore();
+    eventually("the relay has got the late bytes", || link.received() > before);
+
+    uploading.write_all(b"0\r\n\r\n").unwrap();
+    assert_eq!(status(&read_until(&mut uploading, "\r\n\r\n").unwrap()), 200);
+    assert!(origin.is_left_alone());
+}

@@ -32,7 +32,7 @@ use crate::transport::splice::upload::SplicedUpload;
 use crate::upstream::idle_limit::RoundTrip;
 use crate::upstream::path::LOST_AFTER_MISSES;
 use crate::upstream::remote::Remote;
-use crate::upstream::silence::{Silence, Watched};
+use crate::upstream::silence::Watched;
 pub(crate) use crate::upstream::stream::Stream;
 
 /// An HTTP/1.1 connection to a target.
@@ -103,6 +103,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         self.reuse_limits.allow_reuse(now)
             && !self.remote.is_outdated()
             && !self.remote.path.is_lost()
+            && !self.remote.watch.is_ended()
     }
 
     /// Whether the target has announced for how long it keeps the connection.
@@ -142,11 +143,15 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         (self.to_head, self.keeps, self.decoder) = (to_head, false, Decoder::UntilClose);
         self.interim = 0;
         self.is_unanswered = true;
+        self.remote.watch.wrote();
     }
 
     /// Prepares the drop of a connection whose exchange is not complete. After an orderly close, the kernel
     /// would go on delivering a request that has been repeated or reported as failed.
     pub(crate) fn abandon(&mut self) {
+        if self.remote.watch.is_ended() {
+            return self.stream.reset_on_drop();
+        }
         if !self.is_unanswered {
             return;
         }
@@ -165,11 +170,6 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     /// Whether the connection is the reason why there is no response.
     pub(crate) fn is_stuck(&self) -> bool {
         self.remote.path.is_down() || self.stream.missed_acknowledgements() > Some(0)
-    }
-
-    /// Whether the request has gone unacknowledged for too long; see `Silence::check`.
-    pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
-        silence.check(self.stream.missed_acknowledgements().unwrap_or(0), &self.remote.path)
     }
 
     /// Lets the body of the request that has just begun be spliced, in clear text.
@@ -290,6 +290,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                     (self.keeps, self.decoder, self.scanned) = (head.keeps, head.body, 0);
                     self.is_unanswered = false;
                     self.remote.path.confirm();
+                    self.remote.watch.read();
                     self.reuse_limits.response(
                         head.keep_alive,
                         self.round_trip.connect,
@@ -357,6 +358,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
         let placeholder = to.read(self.stream.socket()?, *left, cx)?;
         *left -= placeholder.len() as u64;
+        self.remote.watch.read();
         self.reuse_limits.read(Instant::now);
         Some(placeholder)
     }
@@ -366,7 +368,15 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         let left = self.decoder.left().and_then(|left| usize::try_from(left).ok());
         let capacity = left.map_or(self.read_size, |left| left.min(self.read_size));
         let mut bytes = BytesMut::with_capacity(capacity);
-        let length = ready!(pin!(self.stream.read_buf(&mut bytes)).poll(cx))?;
+        let length = match pin!(self.stream.read_buf(&mut bytes)).poll(cx)? {
+            Poll::Ready(length) => length,
+            Poll::Pending if self.remote.watch.poll_ended(cx) => {
+                return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+            }
+            Poll::Pending => return Poll::Pending,
+        };
+        self.remote.watch.read();
+
         self.reuse_limits.read(Instant::now);
         if length == bytes.capacity() {
             self.read_size = (self.read_size * 2).min(READ_SIZE_MAX);
@@ -383,6 +393,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
     /// Returns false if the connection ends before.
     pub(crate) async fn send_hello(&mut self, hello: &[u8]) -> bool {
         self.is_unanswered = true;
+        self.remote.watch.wrote();
         self.decoder = Decoder::UntilClose;
         if self.stream.write_all(hello).await.is_err() || self.stream.flush().await.is_err() {
             return false;

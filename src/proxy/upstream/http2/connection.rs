@@ -20,8 +20,9 @@ use hyper::client::conn::{TrySendError, http2};
 use hyper::rt::{Read, Write};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::task::{AbortHandle, spawn_local};
+use tradewind_routing::evidence::MAX_SILENCE;
 
-use super::liveness::{Abandonment, Liveness};
+use super::liveness::Liveness;
 use super::observed::Observed;
 use super::received::Received;
 use super::resettable::Resettable;
@@ -55,6 +56,8 @@ pub(crate) struct Multiplexed {
     /// The task that runs `Liveness::watch`.
     watching: AbortHandle,
     exchanges: Rc<Cell<usize>>,
+    /// How many of the exchanges would be repeated if the connection ended.
+    repeatable: Cell<usize>,
     opened: Instant,
     /// When the last exchange ended.
     idle_since: Cell<Instant>,
@@ -85,8 +88,8 @@ pub(crate) struct Exchange {
     reads_before: u64,
     /// Requests that were abandoned on the connection before this exchange.
     abandoned_before: u64,
-    /// It has timed out, and its client is told that a change has failed.
-    pub(crate) must_not_arrive: bool,
+    /// Whether the connection's `repeatable` counts it.
+    is_repeatable: bool,
 }
 
 /// The response to a request.
@@ -99,14 +102,13 @@ impl Multiplexed {
         stream: Box<dyn Stream>,
         remote: Remote,
     ) -> Result<Multiplexed, Failure> {
-        let keep_alive = if remote.is_relay { RELAY_KEEP_ALIVE } else { KEEP_ALIVE };
+        let ping_interval = if remote.is_relay { RELAY_PING_INTERVAL } else { PING_INTERVAL };
         let (settings, tasks) = (Rc::<PeerSettings>::default(), Tasks::default());
         let streams = Rc::<RefCell<Streams>>::default();
         let flow_control = FlowControl::new();
         let exchanges = Rc::<Cell<usize>>::default();
         let (stream, socket) = Resettable::new(Box::new(Watched::new(stream, remote.clone())));
-        let liveness =
-            Liveness::new(socket, flow_control.clone(), remote.path.clone(), exchanges.clone());
+        let liveness = Liveness::new(socket, flow_control.clone(), &remote, exchanges.clone());
         let stream = FlowControlled::to_server(stream, flow_control.clone());
         let stream = Observed::new(stream, settings.clone(), streams.clone(), liveness.clone());
         let (sender, connection) = http2::Builder::new(tasks.clone())
@@ -119,8 +121,9 @@ impl Multiplexed {
             .max_local_error_reset_streams(flow_control.wear.max_errors)
             .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
             .reset_stream_duration(REMEMBERED_RESETS.1)
-            .keep_alive_interval(keep_alive.0)
-            .keep_alive_timeout(keep_alive.1)
+            .keep_alive_interval(ping_interval)
+            // The watcher ends a silent connection before that.
+            .keep_alive_timeout(2 * MAX_SILENCE)
             .handshake(TokioIo::new(tasks.cork(stream)))
             .await
             .map_err(|_| Failure::ConnectRefused)?;
@@ -143,6 +146,7 @@ impl Multiplexed {
             watching: spawn_local(liveness.clone().watch()).abort_handle(),
             liveness,
             exchanges,
+            repeatable: Cell::new(0),
             opened,
             idle_since,
             budget: None,
@@ -217,7 +221,7 @@ impl Exchange {
         let window = Rc::new(StreamWindow::of_response(&connection.flow_control));
         Exchange {
             abandoned_before: connection.liveness.abandoned(),
-            must_not_arrive: false,
+            is_repeatable: false,
             connection,
             response: None,
             head: None,
@@ -248,6 +252,7 @@ impl Exchange {
         if let Some(response) = &mut self.response {
             let result = ready!(response.as_mut().poll(cx));
             self.response = None;
+            self.set_repeatable(false);
             let response = match result {
                 Ok(response) => response,
                 Err(mut error) => {
@@ -383,11 +388,24 @@ impl Exchange {
         self.misses_ping() || self.is_silent() && self.connection.liveness.misses_acknowledgement()
     }
 
-    /// Excludes the connection from new exchanges while its packets get no answer.
-    pub(crate) fn check_path(&self) {
-        if self.is_silent() {
-            self.connection.liveness.check_path();
+    /// Says whether the request would be repeated if the connection ended before its response.
+    pub(crate) fn set_repeatable(&mut self, is_repeatable: bool) {
+        let was_repeatable = std::mem::replace(&mut self.is_repeatable, is_repeatable);
+        let count = &self.connection.repeatable;
+        count.set(count.get() + usize::from(is_repeatable) - usize::from(was_repeatable));
+    }
+
+    /// See `Lease::recall`.
+    pub(crate) fn recall(&self) -> bool {
+        let Multiplexed { liveness, repeatable, exchanges, .. } = &*self.connection;
+        if !self.misses_ping() && !liveness.misses_acknowledgement() {
+            return true;
         }
+        if repeatable.get() < exchanges.get() {
+            return false;
+        }
+        liveness.reset();
+        true
     }
 
     /// Excludes the connection from new exchanges.
@@ -420,12 +438,9 @@ impl Drop for Exchange {
         }
         self.connection.exchanges.set(self.connection.exchanges.get() - 1);
         self.connection.idle_since.set(Instant::now());
+        self.set_repeatable(false);
         if self.response.is_some() {
-            self.connection.liveness.abandon(match (self.must_not_arrive, self.is_silent()) {
-                (false, _) => Abandonment::Cancelled,
-                (true, false) => Abandonment::TimedOut,
-                (true, true) => Abandonment::TimedOutInSilence,
-            });
+            self.connection.liveness.abandon();
         }
         if self.connection.exchanges.get() == 0 {
             if self.connection.spoilt.get() {
@@ -476,13 +491,13 @@ const _: () = assert!(STREAMS_MAX <= MAX_STREAMS);
 const NO_LIMIT: usize = usize::MAX - 1;
 /// Bytes of a request's body that may wait in memory.
 const SEND_BUFFER: usize = 64 << 10;
-/// The interval and the timeout of pings to a silent target with requests. By default gRPC servers
+/// The interval of pings to a silent target with requests. By default gRPC servers
 /// close a connection after three pings with intervals below five minutes
 /// (GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS).
-const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(330), Duration::from_secs(20));
+const PING_INTERVAL: Duration = Duration::from_secs(330);
 /// The same for relays: a node that is gone is noticed while requests wait for it, and an early
 /// PING tells a silent connection from a slow target.
-const RELAY_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(9));
+const RELAY_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// How long h2 may hold back the end of a request after the complete response. Then the connection
 /// carries no new exchanges: the stream cannot be reset from here.
 const UNSENT_MAX: Duration = Duration::from_secs(20);

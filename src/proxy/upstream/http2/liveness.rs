@@ -1,8 +1,8 @@
 //! Whether an HTTP/2 connection has gone silent, and whether an abandoned request then resets it.
 //!
 //! RST_STREAM waits behind its request, so only a reset of the connection keeps the kernel from delivering
-//! that request after a repair. This also ends all other exchanges, so a slow response is never a reason:
-//! it takes missed acknowledgements, or a PING that a relay has not answered.
+//! that request after a repair. This would also end all other exchanges, so it happens only once there are
+//! none. It takes missed acknowledgements, or a PING that a relay has not answered.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,14 +15,14 @@ use super::resettable::ResetHandle;
 use crate::transport::flow_control::streams::FlowControl;
 use crate::transport::http2_frames::{ACK, Frame, PING};
 use crate::upstream::path::{LOST_AFTER_MISSES, Path};
+use crate::upstream::remote::Remote;
+use crate::upstream::silence::ConnectionWatch;
 
 /// An answer is missed after a round trip and this time, which is about when TCP retransmits.
 const PING_MARGIN: Duration = Duration::from_millis(300);
 /// A request may be abandoned before its packets are missed, so the connection is checked so often again.
 const RECHECKS: u32 = 60;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// So many misses take over six seconds, so that the other exchanges survive a shorter gap.
-const MISSES_AFTER_CANCEL: u32 = 5;
 
 /// The signs of life of one connection.
 pub(super) struct Liveness {
@@ -31,44 +31,30 @@ pub(super) struct Liveness {
     path: Path,
     /// The exchanges in progress.
     exchanges: Rc<Cell<usize>>,
-    /// While a PING is unanswered: when it was sent, or when something else was received after that.
-    silent_since: Cell<Option<Instant>>,
+    watch: Rc<ConnectionWatch>,
     /// How many requests were abandoned, and how many of those are known to have left the buffers.
     abandoned: Cell<u64>,
     delivered: Cell<u64>,
-    /// The count of `abandoned` with the last request that has timed out.
-    last_timed_out: Cell<u64>,
+
     rechecks_left: Cell<u32>,
     needs_recheck: Notify,
-}
-
-/// Why a request has ended without a response.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Abandonment {
-    /// Its client has left, or it only reads, so it would do little harm by arriving late.
-    Cancelled,
-    /// Its time is over, and the connection has received something meanwhile.
-    TimedOut,
-    /// Its time is over, and the connection has received nothing meanwhile.
-    TimedOutInSilence,
 }
 
 impl Liveness {
     pub(super) fn new(
         socket: Rc<ResetHandle>,
         flow_control: Rc<FlowControl>,
-        path: Path,
+        remote: &Remote,
         exchanges: Rc<Cell<usize>>,
     ) -> Rc<Liveness> {
         Rc::new(Liveness {
             socket,
             flow_control,
-            path,
+            path: remote.path.clone(),
             exchanges,
-            silent_since: Cell::new(None),
+            watch: remote.watch.clone(),
             abandoned: Cell::new(0),
             delivered: Cell::new(0),
-            last_timed_out: Cell::new(0),
             rechecks_left: Cell::new(0),
             needs_recheck: Notify::new(),
         })
@@ -76,19 +62,19 @@ impl Liveness {
 
     pub(super) fn sent(&self, frame: Frame) {
         if frame.kind == PING && frame.flags & ACK == 0 {
-            self.silent_since.set(Some(Instant::now()));
+            self.watch.pinged.set(Some(Instant::now()));
         }
     }
 
     /// Records that bytes were read.
     pub(super) fn read(&self) {
         self.path.confirm();
-        self.silent_since.update(|since| since.map(|_| Instant::now()));
+        self.watch.pinged.update(|since| since.map(|_| Instant::now()));
     }
 
     pub(super) fn received(&self, frame: Frame) {
         if frame.kind == PING && frame.flags & ACK != 0 {
-            self.silent_since.set(None);
+            self.watch.pinged.set(None);
         }
     }
 
@@ -107,9 +93,9 @@ impl Liveness {
         self.socket.missed_acknowledgements() > 0
     }
 
-    /// Asks the kernel whether new requests should avoid the connection.
-    pub(super) fn check_path(&self) {
-        self.path.report_misses(self.socket.missed_acknowledgements());
+    /// Ends the connection, and discards what it has not delivered.
+    pub(super) fn reset(&self) {
+        self.socket.reset();
     }
 
     /// How many requests were abandoned so far.
@@ -123,12 +109,9 @@ impl Liveness {
     }
 
     /// Resets the connection if the request may be stuck in it. `exchanges` no longer counts the request.
-    pub(super) fn abandon(&self, why: Abandonment) {
+    pub(super) fn abandon(&self) {
         self.abandoned.update(|count| count + 1);
-        if !matches!(why, Abandonment::Cancelled) {
-            self.last_timed_out.set(self.abandoned.get());
-        }
-        self.reset_if_stuck(why);
+        self.reset_if_stuck();
         self.rechecks_left.set(RECHECKS);
         self.needs_recheck.notify_one();
     }
@@ -157,25 +140,24 @@ impl Liveness {
             sleep(RECHECK_INTERVAL).await;
             if self.may_hold_abandoned() {
                 self.rechecks_left.update(|left| left - 1);
-                let has_timed_out = self.delivered.get() < self.last_timed_out.get();
-                self.reset_if_stuck(if has_timed_out {
-                    Abandonment::TimedOut
-                } else {
-                    Abandonment::Cancelled
-                });
+                self.reset_if_stuck();
             } else {
                 self.rechecks_left.set(0);
             }
         }
     }
 
-    fn reset_if_stuck(&self, why: Abandonment) {
+    fn reset_if_stuck(&self) {
+        if self.exchanges.get() > 0 {
+            return;
+        }
+
         let mut misses = self.socket.missed_acknowledgements();
         // Otherwise the relay's machine has the request already, and its process may only be busy.
         if self.path.is_detour() || self.path.is_lost() {
             misses = misses.max(self.missed_pings());
         }
-        if misses >= self.misses_for_reset(why) {
+        if misses > 0 || self.path.is_lost() {
             self.socket.reset();
             if misses >= LOST_AFTER_MISSES {
                 self.path.report_loss();
@@ -183,21 +165,9 @@ impl Liveness {
         }
     }
 
-    /// The more a reset would cost and the less else points to a fault, the more evidence it takes.
-    fn misses_for_reset(&self, why: Abandonment) -> u32 {
-        let is_unused = self.exchanges.get() == 0;
-        match why {
-            _ if is_unused && self.path.is_lost() => 0,
-            _ if is_unused || self.path.is_down() => 1,
-            Abandonment::TimedOutInSilence => 1,
-            Abandonment::TimedOut => LOST_AFTER_MISSES,
-            Abandonment::Cancelled => MISSES_AFTER_CANCEL,
-        }
-    }
-
     /// The silence after a PING, counted like the timeouts of TCP: each is twice as long as the last.
     fn missed_pings(&self) -> u32 {
-        let Some(since) = self.silent_since.get() else { return 0 };
+        let Some(since) = self.watch.pinged.get() else { return 0 };
         let timeout = self.flow_control.round_trip() + PING_MARGIN;
         (since.elapsed().as_millis() / timeout.as_millis() + 1).ilog2()
     }
@@ -216,30 +186,23 @@ mod tests {
         let detour = Endpoint::of_detour(([127, 0, 0, 1], 1).into(), "iad", "sin");
         let (stream, socket) = Resettable::new(Box::new(tokio::io::duplex(1).0));
         let exchanges = Rc::new(Cell::new(others));
-        let liveness =
-            Liveness::new(socket, FlowControl::new(), Path::new(detour.learned), exchanges);
+        let remote = Remote { path: Path::new(detour.learned), ..Remote::default() };
+        let liveness = Liveness::new(socket, FlowControl::new(), &remote, exchanges);
         liveness.sent(Frame { kind: PING, flags: 0, stream: 0, error: None });
         tokio::task::spawn_local(liveness.clone().watch());
         (liveness, stream)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reset_takes_a_longer_silence_if_others_use_the_connection() {
+    async fn an_abandoned_request_resets_a_silent_connection_only_if_nobody_else_uses_it() {
         let test = async {
-            for (why, others, needed_ms) in [
-                (Abandonment::Cancelled, 0, 400),
-                (Abandonment::TimedOutInSilence, 1, 400),
-                (Abandonment::TimedOut, 1, 1_200),
-                (Abandonment::Cancelled, 1, 12_400),
-            ] {
-                for silent_ms in [needed_ms - 10, needed_ms] {
-                    let (liveness, _stream) = pinged(others);
-                    sleep(Duration::from_millis(silent_ms)).await;
-                    liveness.abandon(why);
-                    assert_eq!(liveness.socket.is_open(), silent_ms < needed_ms, "{why:?}");
-                    sleep(Duration::from_secs(3)).await;
-                    assert!(!liveness.socket.is_open(), "the silence has lasted");
-                }
+            for (others, silent_ms) in [(0, 390), (0, 400), (1, 30_000)] {
+                let (liveness, _stream) = pinged(others);
+                sleep(Duration::from_millis(silent_ms)).await;
+                liveness.abandon();
+                assert_eq!(liveness.socket.is_open(), silent_ms != 400);
+                sleep(Duration::from_secs(3)).await;
+                assert_eq!(liveness.socket.is_open(), others > 0, "the silence has lasted");
             }
         };
         LocalSet::new().run_until(test).await;
@@ -248,10 +211,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_receives_or_has_delivered_the_request_is_not_reset() {
         let test = async {
-            let (liveness, _stream) = pinged(1);
+            let (liveness, _stream) = pinged(0);
             for _ in 0..100 {
                 sleep(PING_MARGIN).await;
-                liveness.abandon(Abandonment::TimedOutInSilence);
+                liveness.abandon();
                 liveness.read();
             }
             assert!(liveness.is_usable());

@@ -1,18 +1,17 @@
 //! What a request that gets no response finds out about its leased connection.
 
 use super::{Carrier, Lease};
-use crate::upstream::silence::Silence;
+use crate::upstream::silence::ConnectionWatch;
 
 impl Lease {
     /// Records that the response timed out. A connection without any received byte may be dead even
     /// if its target is not: it is not reused, unless the target had less time than its rule allows.
-    /// Only a request that `must_not_arrive` later is worth ending the others on its connection at once.
-    pub(crate) fn record_timeout(&mut self, is_cut_short: bool, must_not_arrive: bool) {
-        if let Carrier::Http2(exchange) = &mut self.carrier {
-            exchange.must_not_arrive = must_not_arrive;
-            if !is_cut_short && exchange.is_silent() {
-                exchange.spoil();
-            }
+    pub(crate) fn record_timeout(&self, is_cut_short: bool) {
+        if let Carrier::Http2(exchange) = &self.carrier
+            && !is_cut_short
+            && exchange.is_silent()
+        {
+            exchange.spoil();
         }
     }
 
@@ -25,14 +24,22 @@ impl Lease {
         }
     }
 
-    /// Whether the request has gone unacknowledged for too long. An HTTP/2 connection ends by itself.
-    pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
-        // A connection to a relay has PINGs for this.
-        if let Carrier::Http2(exchange) = &self.carrier
-            && !self.endpoint.is_relay
-        {
-            exchange.check_path();
+    /// Makes sure that the request cannot arrive after this lease has ended. Returns false if that would
+    /// cost another request, which cannot be repeated. A connection of its own is reset in any case.
+    pub(crate) fn recall(&self) -> bool {
+        match &self.carrier {
+            Carrier::Http2(exchange) => exchange.recall(),
+            _ => true,
         }
-        matches!(&self.carrier, Carrier::Http1(connection) if connection.is_dead(silence))
+    }
+
+    /// The watch of the connection, until the response head has come.
+    #[inline]
+    pub(crate) fn watch(&self) -> Option<&ConnectionWatch> {
+        match &self.carrier {
+            Carrier::Http1(connection) => Some(&connection.remote.watch),
+            Carrier::Http2(exchange) => Some(&exchange.connection.remote.watch),
+            Carrier::Uploading(_) | Carrier::Over => None,
+        }
     }
 }

@@ -24,6 +24,9 @@ impl Pool {
     /// Closes connections that were idle for too long or that the target has closed, and keeps the
     /// names of targets with connections up to date; runs as long as the thread.
     pub(crate) async fn keep(self: Rc<Self>) {
+        let pool = self.clone();
+        tokio::task::spawn_local(async move { pool.watcher.run().await });
+
         loop {
             tokio::select! {
                 () = tokio::time::sleep(SWEEP_INTERVAL) => {}

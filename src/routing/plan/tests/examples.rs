@@ -121,6 +121,10 @@ fn a_plan_says_why_it_stops() {
     let cases = [
         (PLAIN, (Cause::BadUpload, PossiblyDelivered)),
         (Setup { kind: RequestKind::Write, ..PLAIN }, closed),
+        (
+            Setup { kind: RequestKind::Idempotent, ..PLAIN },
+            (Cause::ResponseTimeout, Delivery::InTransit),
+        ),
         (Setup { kind: RequestKind::Write, ..PLAIN }, status(Pushback::None)),
         (on_503, status(Pushback::Forbidden)),
         (Setup { attempts: 1, ..PLAIN }, closed),

@@ -235,6 +235,11 @@ impl Request<'_> {
 
         let mut all = Vec::from_iter(unsent.into_iter().map(|it| (it, Delivery::Unsent)));
         all.extend(unknown.into_iter().map(|it| (it, Delivery::PossiblyDelivered)));
+        if self.node.rule.setup.kind == RequestKind::Idempotent {
+            let cause =
+                if path == Path::Direct { Cause::ResponseTimeout } else { Cause::RelaySilent };
+            all.push((cause, Delivery::InTransit));
+        }
         all.extend(answered.into_iter().map(|it| (it, Delivery::Answered)));
         all
     }

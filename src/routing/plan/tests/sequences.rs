@@ -135,6 +135,9 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
     if node.sends.len() >= (setup.attempts + MAX_FREE_SENDS) as usize {
         return Some("too many sends");
     }
+    if failure.delivery == Delivery::InTransit {
+        return Some("a write is repeated while its first copy can arrive");
+    }
     if failure.body == BodyState::Lost {
         return Some("a request is sent without its body");
     }

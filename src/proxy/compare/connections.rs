@@ -1,0 +1,81 @@
+//! Compares the path of a silent connection with the other ways that its rule has by now.
+
+use std::rc::{self, Rc};
+use std::sync::{Arc, Weak};
+
+use tradewind_model::ids::RuleId;
+use tradewind_routing::evidence::Finding;
+
+use super::tester::{Paths, Question, Tester, Via};
+use crate::exchange::Exchange;
+use crate::exchange::worker::Worker;
+use crate::routes::active::ActiveRoute;
+use crate::upstream::relays::Relay;
+use crate::upstream::silence::{Comparing, ConnectionWatch, OtherWays, WaysKey};
+
+/// The references are weak, because an idle connection must not keep a rule and its health checks alive.
+struct WaysOfRule {
+    worker: rc::Weak<Worker>,
+    rule: RuleId,
+    route: Weak<ActiveRoute>,
+    replica_identity: u64,
+    via: Via,
+    paths: Paths,
+}
+
+/// Records that a connection carries this request to this target.
+#[inline]
+pub(crate) fn record_use(
+    watch: &ConnectionWatch,
+    exchange: &Exchange,
+    route: &Arc<ActiveRoute>,
+    target: usize,
+    via: Option<&Arc<Relay>>,
+) {
+    let key = WaysKey {
+        route: Arc::as_ptr(route).addr(),
+        relay: via.map_or(0, |relay| Arc::as_ptr(relay).addr()),
+        target,
+        is_for_node: exchange.client.node().is_some(),
+    };
+    watch.set_ways(key, || {
+        Box::new(WaysOfRule {
+            worker: Rc::downgrade(&exchange.worker),
+            rule: route.id.clone(),
+            route: Arc::downgrade(route),
+            replica_identity: route.payload.upstreams[target].known.replica_identity,
+            via: via.cloned(),
+            paths: if key.is_for_node { Paths::OfOtherNodes } else { Paths::OfClients },
+        })
+    });
+}
+
+impl WaysOfRule {
+    /// The tester and the index of the target, unless the rule has lost that.
+    fn find_target(&self) -> Option<(Tester, usize)> {
+        let worker = self.worker.upgrade()?;
+        // A relay also serves rules that are not among its own.
+        let route =
+            worker.routes.load().route(&self.rule).cloned().or_else(|| self.route.upgrade())?;
+        let target = route
+            .payload
+            .upstreams
+            .iter()
+            .position(|it| it.known.replica_identity == self.replica_identity)?;
+        let tester =
+            Tester { worker, route, question: Question::Connects, host: None, paths: self.paths };
+        Some((tester, target))
+    }
+}
+
+impl OtherWays for WaysOfRule {
+    fn compare(&self) -> Comparing {
+        let Some((tester, target)) = self.find_target() else {
+            return Finding::Untestable.compare();
+        };
+        let via = self.via.clone();
+        Box::pin(async move {
+            tester.compare(target, &via, &tester.alternatives(target, |_| true)).await
+        })
+    }
+}

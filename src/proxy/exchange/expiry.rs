@@ -1,0 +1,76 @@
+//! The time after which a relay drops a write, because its sender has reported or repeated it by then.
+//!
+//! A write may wait in a shared connection for as long as a gap lasts. Nodes have no common clock, so both
+//! count from the beginning of their connection.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use http::HeaderValue;
+use tokio::time::Instant;
+
+/// The time of a larger body does not run while it is uploaded, so only its head expires.
+pub(crate) const MAX_EXPIRING_BODY: u64 = 64 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Expiry {
+    /// The age of the connection at the sender.
+    pub(crate) sent: Duration,
+    pub(crate) lifetime: Duration,
+    /// Whether the whole body has to arrive within the lifetime too.
+    pub(crate) includes_body: bool,
+}
+
+/// When a connection began for its sender, in the relay's clock.
+pub(crate) struct SenderClock(Cell<Instant>);
+
+impl Expiry {
+    pub(crate) fn value(self) -> Option<HeaderValue> {
+        let part = if self.includes_body { "body" } else { "head" };
+        format!("{} {} {part}", self.sent.as_millis(), self.lifetime.as_millis()).try_into().ok()
+    }
+
+    pub(crate) fn parse(value: &HeaderValue) -> Option<Expiry> {
+        let mut words = value.to_str().ok()?.split(' ');
+        let sent = Duration::from_millis(words.next()?.parse().ok()?);
+        let lifetime = Duration::from_millis(words.next()?.parse().ok()?);
+        Some(Expiry { sent, lifetime, includes_body: words.next()? == "body" })
+    }
+}
+
+impl SenderClock {
+    /// The relay accepts a connection before its sender can use it, so writes expire rather too early.
+    pub(crate) fn new(accepted: Instant) -> SenderClock {
+        SenderClock(Cell::new(accepted))
+    }
+
+    /// When a write expires that has just arrived; `None` if that is beyond any clock.
+    pub(crate) fn deadline(&self, expiry: Expiry, now: Instant) -> Option<Instant> {
+        // Nothing arrives before it is sent, which corrects a sender whose clock runs faster.
+        let begun = self.0.get().min(now.checked_sub(expiry.sent)?);
+        self.0.set(begun);
+        (begun + expiry.sent).checked_add(expiry.lifetime)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_does_not_move_the_deadline_but_a_faster_clock_does() {
+        let accepted = Instant::now();
+        let clock = SenderClock::new(accepted);
+        let seconds = Duration::from_secs;
+        for (sent, arrived, deadline) in
+            [(10, 10, 13), (20, 29, 23), (90_005, 90_000, 90_003), (90_015, 90_019, 90_013)]
+        {
+            let expiry = Expiry { sent: seconds(sent), lifetime: seconds(3), includes_body: true };
+            assert_eq!(Expiry::parse(&expiry.value().unwrap()), Some(expiry));
+            assert_eq!(
+                clock.deadline(expiry, accepted + seconds(arrived)),
+                Some(accepted + seconds(deadline))
+            );
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Real connections under virtual time, which the kernel does not follow.
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::timeout;
+use tradewind_routing::evidence::Finding;
+
+use super::*;
+use crate::tests::bed::eventually;
+use crate::tests::link::drop_packets;
+use crate::upstream::endpoint::Learned;
+use crate::upstream::path::Path;
+use crate::upstream::remote::Remote;
+use crate::upstream::stream::Stream;
+
+/// The two ends of a watched connection, all of whose comparisons have this finding.
+fn connected(learned: &Arc<Learned>, finding: Finding) -> (Watched, std::net::TcpStream) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    near.set_nonblocking(true).unwrap();
+    let near = TcpStream::from_std(near).unwrap();
+
+    let watch = Rc::new(ConnectionWatch::of(&near));
+    watch.set_ways(WaysKey { route: 1, ..WaysKey::default() }, || Box::new(finding));
+    let remote = Remote { watch, path: Path::new(learned.clone()), ..Remote::default() };
+    let watcher = Watcher::default();
+    watcher.add(&remote);
+    spawn_local(async move { watcher.run().await });
+    (Watched::new(Box::new(near), remote), listener.accept().unwrap().0)
+}
+
+async fn ends_within(seconds: u64, connection: &mut Watched) -> bool {
+    let read = timeout(Duration::from_secs(seconds), connection.read_u8()).await;
+    read.is_ok_and(|it| it.unwrap_err().kind() == ErrorKind::TimedOut)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_works() {
+    let test = async {
+        for (finding, limit) in [(Finding::OtherTarget(1), 20), (Finding::NothingPasses, 120)] {
+            let learned = Arc::<Learned>::default();
+            let of_sibling = Path::new(learned.clone());
+            let (mut near, far) = connected(&learned, finding);
+            drop_packets(&far);
+            near.write_all(b"message").await.unwrap();
+            eventually("the kernel retransmits", || near.missed_acknowledgements() >= Some(2));
+            assert!(!ends_within(5, &mut near).await);
+
+            let before = near.missed_acknowledgements();
+            eventually("it does so again", || near.missed_acknowledgements() > before);
+            assert!(!ends_within(limit - 8, &mut near).await, "{finding:?}");
+            assert!(of_sibling.is_lost(), "new requests avoid the path long before");
+            assert!(ends_within(8, &mut near).await, "{finding:?}");
+        }
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
+    let test = async {
+        let (mut near, _far) = connected(&Arc::default(), Finding::OtherTarget(1));
+        near.write_all(b"message").await.unwrap();
+        eventually("it is acknowledged", || near.missed_acknowledgements().is_none());
+        assert!(!ends_within(3_600, &mut near).await);
+
+        let mut endless = tokio::io::repeat(0);
+        let upload = tokio::io::copy(&mut endless, &mut near);
+        assert!(timeout(Duration::from_secs(3_600), upload).await.is_err());
+        assert!(near.missed_acknowledgements().is_some(), "bytes wait for the peer");
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tunnel_through_a_relay_that_fails_its_probes_ends_only_if_it_waits_for_an_answer() {
+    let test = async {
+        let learned = Arc::<Learned>::default();
+        let (mut near, mut far) = connected(&learned, Finding::OtherTarget(1));
+        near.write_all(b"message").await.unwrap();
+        assert!(!ends_within(3_600, &mut near).await);
+
+        // A link that drops only large packets still brings a small answer.
+        std::io::Write::write_all(&mut far, b".").unwrap();
+        learned.path.set_down(true);
+        near.read_u8().await.unwrap();
+        assert!(!ends_within(3_600, &mut near).await);
+
+        near.write_all(b"message").await.unwrap();
+        assert!(ends_within(25, &mut near).await);
+    };
+    LocalSet::new().run_until(test).await;
+}

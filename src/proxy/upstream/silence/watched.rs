@@ -1,0 +1,129 @@
+//! The stream of a tunnel or of HTTP/2, which reports to its `ConnectionWatch` and fails once that has ended.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::transport::splice::tunnel::TunnelEnd;
+use crate::upstream::path::LOST_AFTER_MISSES;
+use crate::upstream::remote::Remote;
+use crate::upstream::stream::Stream;
+
+/// A long-lived connection. One task has to do its reads and its writes.
+pub(crate) struct Watched {
+    inner: Box<dyn Stream>,
+    remote: Remote,
+}
+
+impl Watched {
+    pub(crate) fn new(inner: Box<dyn Stream>, remote: Remote) -> Watched {
+        Watched { inner, remote }
+    }
+
+    fn before_write(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
+        self.remote.watch.wrote();
+        self.checked(cx)
+    }
+
+    /// The connection, unless it was ended. That wakes the task.
+    fn checked(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
+        if self.remote.watch.poll_ended(cx) {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        Ok(Pin::new(&mut *self.inner))
+    }
+}
+
+impl TunnelEnd for Watched {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        if self.remote.watch.is_ended() { None } else { self.inner.socket() }
+    }
+
+    fn note_read(&mut self) {
+        self.remote.watch.read();
+    }
+
+    fn check_splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        self.before_write(cx)?;
+        sent
+    }
+}
+
+impl Stream for Watched {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner.carrier()
+    }
+
+    fn reset_on_drop(&mut self) {
+        self.inner.reset_on_drop();
+    }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        self.inner.missed_acknowledgements()
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        // A client that has left a silent tunnel sends its messages again over a new one.
+        let watch = &self.remote.watch;
+        if watch.is_ended() || self.missed_acknowledgements() >= Some(LOST_AFTER_MISSES) {
+            self.reset_on_drop();
+        }
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let polled = self.checked(cx)?.poll_read(cx, buffer)?;
+        if polled.is_ready() {
+            self.note_read();
+        }
+        polled.map(Ok)
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.before_write(cx)?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.before_write(cx)?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.checked(cx)?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.before_write(cx)?.poll_shutdown(cx)
+    }
+}

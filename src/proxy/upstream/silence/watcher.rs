@@ -1,0 +1,226 @@
+//! Looks at all connections of a thread once a second, and asks the kernel about those that receive nothing.
+//!
+//! A question takes several system calls. Connections with outstanding bytes get one every few rounds. Idle
+//! ones take turns, at most `IDLE_QUESTIONS` in a round, until one of them shows that their path is lost.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::task::{spawn_local, yield_now};
+use tokio::time::sleep;
+use tradewind_platform::net::tcp::{self, Unanswered};
+use tradewind_routing::evidence::{Finding, Signs, Silence};
+
+use super::connection_watch::{ConnectionWatch, WaysKey};
+use crate::transport::cuts::{self, Cut};
+use crate::upstream::path::{LOST_AFTER_MISSES, Path};
+use crate::upstream::remote::Remote;
+
+const ROUND: Duration = Duration::from_secs(1);
+/// The rounds between two questions about one connection.
+const QUESTION_INTERVAL: u32 = 3;
+const IDLE_QUESTIONS: usize = 200;
+/// Within so many rounds after a loss, the keep-alive probes of each connection on that path have failed.
+const SUSPECT_ROUNDS: u32 = 18;
+/// After so many connections, other tasks get their turn.
+const BATCH: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct Watcher {
+    added: RefCell<Vec<Entry>>,
+    has_connections: Notify,
+}
+
+/// What the watcher remembers about one connection.
+struct Entry {
+    watch: Weak<ConnectionWatch>,
+    path: Path,
+    is_relay: bool,
+    /// The rounds since the last read, and since the last question.
+    quiet_rounds: u32,
+    unasked_rounds: u32,
+    /// For how many more rounds it is asked about because its path was lost.
+    suspect_rounds: u32,
+    unanswered: Unanswered,
+}
+
+/// The comparisons for the silent connections with one key.
+#[derive(Default)]
+struct Comparisons {
+    is_running: Cell<bool>,
+    is_needed: Cell<bool>,
+    latest: Cell<Option<Finding>>,
+}
+
+impl Watcher {
+    /// Watches a new connection for as long as it exists.
+    pub(crate) fn add(&self, remote: &Remote) {
+        self.added.borrow_mut().push(Entry {
+            watch: Rc::downgrade(&remote.watch),
+            path: remote.path.clone(),
+            is_relay: remote.is_relay,
+            quiet_rounds: 0,
+            unasked_rounds: 0,
+            suspect_rounds: 0,
+            unanswered: Unanswered::KeepAlive(0),
+        });
+        self.has_connections.notify_one();
+    }
+
+    /// Runs as long as the thread. Time counts in rounds, so a thread that was stopped ends nothing for that.
+    pub(crate) async fn run(&self) {
+        let mut entries: Vec<Entry> = Vec::new();
+        let mut comparisons = HashMap::new();
+        for round in 0_usize.. {
+            if entries.is_empty() {
+                self.has_connections.notified().await;
+            }
+            sleep(ROUND).await;
+            entries.extend(self.added.take());
+            entries.retain(|entry| entry.watch.upgrade().is_some_and(|it| !it.is_ended()));
+            entries.shrink_to(2 * entries.len());
+
+            let turns = entries.len().div_ceil(IDLE_QUESTIONS);
+            for (number, entry) in entries.iter_mut().enumerate() {
+                if let Some(watch) = entry.watch.upgrade() {
+                    entry.visit(&watch, number % turns == round % turns, &mut comparisons);
+                }
+                if number % BATCH == BATCH - 1 {
+                    yield_now().await;
+                }
+            }
+            comparisons.retain(|_, it| it.is_needed.take());
+        }
+    }
+}
+
+impl Entry {
+    fn visit(
+        &mut self,
+        watch: &ConnectionWatch,
+        is_its_turn: bool,
+        comparisons: &mut HashMap<WaysKey, Rc<Comparisons>>,
+    ) {
+        let earlier = watch.silence.take();
+        if watch.has_written.take() && self.unanswered == Unanswered::KeepAlive(0) {
+            self.unanswered = Unanswered::Bytes(0);
+        }
+        if watch.has_read.take() {
+            return self.received();
+        }
+
+        self.count_round();
+        if self.is_question_due(is_its_turn) {
+            self.ask_kernel(watch);
+        }
+        let signs = self.signs(watch);
+        let silence = match earlier {
+            Some(silence) => silence.after(ROUND, signs),
+            None => Silence::begin(
+                signs,
+                self.age_when_noticed(),
+                self.is_relay && watch.pinged.get().is_some(),
+            ),
+        };
+        let Some(mut silence) = silence else { return };
+
+        if silence.needs_comparison()
+            && let Some(finding) = comparisons.entry(watch.ways_key.get()).or_default().go_on(watch)
+        {
+            silence.compared(finding);
+        }
+        watch.silence.replace(Some(Box::new(silence)));
+
+        // An older answer of the kernel may be out of date.
+        if silence.is_fatal() {
+            self.ask_kernel(watch);
+            if silence.after(Duration::ZERO, self.signs(watch)).is_some() {
+                tracing::debug!(addresses = ?watch.addresses, ?silence, "a silent connection is ended");
+                cuts::note(Cut::Unresponsive);
+                watch.end();
+            }
+        }
+    }
+
+    fn received(&mut self) {
+        self.path.confirm();
+        self.quiet_rounds = 0;
+        self.unasked_rounds = 0;
+        self.suspect_rounds = 0;
+        self.unanswered = match self.unanswered {
+            // What was written last may still be outstanding.
+            Unanswered::Bytes(_) => Unanswered::Bytes(0),
+            Unanswered::KeepAlive(_) => Unanswered::KeepAlive(0),
+        };
+    }
+
+    fn count_round(&mut self) {
+        self.quiet_rounds = self.quiet_rounds.saturating_add(1);
+        self.unasked_rounds = self.unasked_rounds.saturating_add(1);
+        self.suspect_rounds = self.suspect_rounds.saturating_sub(1);
+        if self.path.is_lost() {
+            self.path.confirm();
+            self.suspect_rounds = SUSPECT_ROUNDS;
+        }
+    }
+
+    fn is_question_due(&self, is_its_turn: bool) -> bool {
+        let is_waiting = self.unanswered != Unanswered::KeepAlive(0);
+        let is_probed = self.quiet_rounds * ROUND > tcp::QUICK_PROBE_AFTER;
+        self.unasked_rounds >= QUESTION_INTERVAL
+            && (is_waiting || is_probed && (is_its_turn || self.suspect_rounds > 0))
+    }
+
+    fn ask_kernel(&mut self, watch: &ConnectionWatch) {
+        let Some((local, peer)) = watch.addresses else { return };
+        let was_lost = self.misses() > LOST_AFTER_MISSES;
+        self.unasked_rounds = 0;
+        self.unanswered = tcp::unanswered(local, peer);
+
+        // The other victims of a known loss must not discredit the connections since its repair.
+        if self.misses() > LOST_AFTER_MISSES && !was_lost && self.suspect_rounds == 0 {
+            self.path.report_loss();
+        }
+    }
+
+    /// The machine of a frozen relay acknowledges packets, and so does the transit relay of a detour.
+    fn signs(&self, watch: &ConnectionWatch) -> Signs {
+        let misses_ping = watch.pinged.get().is_some_and(|since| since.elapsed() >= ROUND / 2);
+        let waits_in_vain = watch.awaits_answer.get() && self.path.fails_probes();
+        Signs { misses: self.misses(), owes_answer: misses_ping || waits_in_vain }
+    }
+
+    fn misses(&self) -> u32 {
+        let (Unanswered::Bytes(misses) | Unanswered::KeepAlive(misses)) = self.unanswered;
+        misses
+    }
+
+    fn age_when_noticed(&self) -> Duration {
+        match self.unanswered {
+            // The silence has begun at some time before the first probe.
+            Unanswered::KeepAlive(probes @ 2..) => probes * ROUND + tcp::QUICK_PROBE_AFTER / 2,
+            _ => 2 * ROUND,
+        }
+    }
+}
+
+impl Comparisons {
+    /// Begins the next comparison unless one is running, and returns the result of the last one.
+    fn go_on(self: &Rc<Self>, watch: &ConnectionWatch) -> Option<Finding> {
+        self.is_needed.set(true);
+        if let Some(ways) = &*watch.ways.borrow()
+            && !self.is_running.replace(true)
+        {
+            let comparing = ways.compare();
+            let shared = self.clone();
+            spawn_local(async move {
+                shared.latest.set(Some(comparing.await));
+                shared.is_running.set(false);
+            });
+        }
+        self.latest.get()
+    }
+}

@@ -1,0 +1,186 @@
+//! When a connection ends whose packets get no answer.
+//!
+//! Ending it loses its requests and sessions, which is worth it only if their clients then get a working one.
+
+use std::time::Duration;
+
+use super::Finding;
+
+/// After this time a connection ends if another way works.
+const LASTING: Duration = Duration::from_secs(20);
+/// A relay has PINGs, so its silence is certain sooner. Requests that can be repeated leave it after this time.
+const LASTING_AT_RELAY: Duration = Duration::from_secs(10);
+/// After this time a connection ends in any case.
+pub const MAX_SILENCE: Duration = Duration::from_secs(120);
+/// An earlier comparison would end no connection to a target sooner.
+const FIRST_COMPARISON: Duration = Duration::from_secs(6);
+/// The silence may have begun so much earlier than it was noticed.
+const AGE_MARGIN: Duration = Duration::from_secs(4);
+/// One missed acknowledgement is only a lost packet.
+const MIN_MISSES: u32 = 2;
+
+/// What a connection that has received nothing is waiting for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Signs {
+    /// The retransmissions or keep-alive probes in a row that the peer has not acknowledged.
+    pub misses: u32,
+    /// Whether the peer's process owes an answer, although its machine may acknowledge packets.
+    pub owes_answer: bool,
+}
+
+/// The silence of one connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Silence {
+    age: Duration,
+    /// Whether the connection carries the requests of many clients to a relay.
+    is_to_relay: bool,
+    first_misses: u32,
+    signs: Signs,
+    finding: Finding,
+    /// The age from which on new connections to the same peer have worked.
+    peer_works_since: Option<Duration>,
+}
+
+impl Signs {
+    fn are_silence(self) -> bool {
+        self.owes_answer || self.misses >= MIN_MISSES
+    }
+}
+
+impl Silence {
+    /// The silence that these signs show, if any.
+    pub fn begin(signs: Signs, age: Duration, is_to_relay: bool) -> Option<Silence> {
+        signs.are_silence().then_some(Silence {
+            age,
+            is_to_relay,
+            first_misses: signs.misses,
+            signs,
+            finding: Finding::NothingPasses,
+            peer_works_since: None,
+        })
+    }
+
+    /// The silence after some more time, unless it is over. An acknowledgement sets the misses back.
+    pub fn after(self, elapsed: Duration, signs: Signs) -> Option<Silence> {
+        let was_acknowledged = signs.misses < self.signs.misses && !signs.owes_answer;
+        (signs.are_silence() && !was_acknowledged).then_some(Silence {
+            age: self.age + elapsed,
+            signs,
+            ..self
+        })
+    }
+
+    /// Whether the connection's path shall be compared with the other ways of its requests.
+    pub fn needs_comparison(&self) -> bool {
+        self.is_to_relay || self.signs.owes_answer || self.age >= FIRST_COMPARISON
+    }
+
+    /// Takes the result of the latest comparison.
+    pub fn compared(&mut self, finding: Finding) {
+        self.finding = finding;
+        self.peer_works_since = match finding {
+            Finding::SuspectPasses | Finding::Untestable => {
+                self.peer_works_since.or(Some(self.age))
+            }
+            _ => None,
+        };
+    }
+
+    /// Whether a request that can be repeated leaves its silent relay.
+    pub fn is_left_by_repeatable(&self, has_failed_probe: bool) -> bool {
+        match self.finding {
+            Finding::OtherPath(_) if has_failed_probe => true,
+            Finding::OtherPath(_) | Finding::OtherTarget(_) => self.age >= LASTING_AT_RELAY,
+            _ => false,
+        }
+    }
+
+    /// Whether the connection has to end.
+    pub fn is_fatal(&self) -> bool {
+        // The probes of a closed window may be minutes apart.
+        if self.signs.misses <= self.first_misses && !self.signs.owes_answer {
+            return false;
+        }
+
+        let limit = match (self.finding, self.peer_works_since) {
+            (Finding::OtherPath(_) | Finding::OtherTarget(_), _) => LASTING,
+            // TCP doubles its pauses, so both sides have retransmitted by then.
+            (_, Some(since)) if self.is_to_relay => LASTING_AT_RELAY.max(2 * since + AGE_MARGIN),
+            (_, Some(since)) => LASTING.max(2 * since + AGE_MARGIN),
+            (_, None) => MAX_SILENCE,
+        };
+        self.age >= limit.min(MAX_SILENCE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Finding::*;
+    use super::*;
+    use crate::path_health::Path;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// The second in which a connection ends, given its misses and the finding of each second.
+    fn end(misses: impl Fn(u32) -> u32, finding: impl Fn(u32) -> Finding) -> Option<u32> {
+        let mut state: Option<Silence> = None;
+        (1..200).find(|second| {
+            let signs = Signs { misses: misses(*second), owes_answer: false };
+            state = match state {
+                Some(silence) => silence.after(SECOND, signs),
+                None => Silence::begin(signs, SECOND, false),
+            };
+            if let Some(silence) = state.as_mut().filter(|it| it.needs_comparison()) {
+                silence.compared(finding(*second));
+            }
+            state.is_some_and(|it| it.is_fatal())
+        })
+    }
+
+    /// The retransmissions so far, if the first comes after 200 ms.
+    fn backoff(second: u32) -> u32 {
+        (5 * second + 1).ilog2()
+    }
+
+    #[test]
+    fn a_dead_connection_ends_soon_only_if_its_client_would_get_a_better_one() {
+        for finding in [OtherTarget(1), OtherPath(Path::Direct), SuspectPasses] {
+            assert_eq!(end(backoff, |_| finding), Some(20), "{finding:?}");
+        }
+        assert_eq!(end(backoff, |_| NothingPasses), Some(120));
+    }
+
+    #[test]
+    fn after_a_gap_a_connection_lives_until_its_next_retransmission() {
+        for gap in 1..100 {
+            let finding = |second| if second <= gap { NothingPasses } else { SuspectPasses };
+            let recovering =
+                |second| if backoff(second) > backoff(gap) { 0 } else { backoff(second) };
+            assert_eq!(end(recovering, finding), None, "{gap}");
+            assert!(end(backoff, finding).is_some_and(|it| it <= (2 * gap + 6).max(20)), "{gap}");
+        }
+    }
+
+    #[test]
+    fn only_misses_that_keep_growing_end_a_connection() {
+        assert_eq!(end(|_| 2, |_| OtherTarget(1)), None);
+        assert_eq!(end(|second| 2 + second % 9, |_| OtherTarget(1)), None);
+    }
+
+    #[test]
+    fn a_get_leaves_its_relay_only_for_a_way_that_works() {
+        let signs = Signs { misses: 0, owes_answer: true };
+        for (finding, seconds, is_left) in [
+            (OtherPath(Path::Direct), 2, true),
+            (OtherTarget(1), 9, false),
+            (OtherTarget(1), 10, true),
+            (NothingPasses, 50, false),
+            (SuspectPasses, 50, false),
+        ] {
+            let mut silence = Silence::begin(signs, seconds * SECOND, true).unwrap();
+            silence.compared(finding);
+            assert_eq!(silence.is_left_by_repeatable(true), is_left, "{finding:?}");
+            assert!(!silence.is_fatal());
+        }
+    }
+}
