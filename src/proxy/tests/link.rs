@@ -61,7 +61,7 @@ impl Link {
 
     /// Silences the open connections. New ones work.
     pub(super) fn cut(&self) {
-        self.accepted.lock().unwrap().iter().for_each(|socket| drop_packets(socket));
+        self.accepted.lock().unwrap().iter().for_each(drop_packets);
     }
 
     /// Lets packets pass again.

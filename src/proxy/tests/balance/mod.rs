@@ -1,5 +1,6 @@
 //! Which target gets a request, and what follows from its faults.
 
+mod comparisons;
 mod faults;
 mod hedging;
 mod limits;

@@ -1,0 +1,133 @@
+//! A standby takes over from a target that fails alone, and not in a gap that hits both.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use socket2::SockRef;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{Bed, Origin, PATIENCE, eventually, field, read_until, status};
+use crate::tests::link::drop_packets;
+use crate::tests::relays::requests::{address, first, post, relay};
+
+/// A server whose network can go away. It keeps no connection.
+struct Server {
+    listener: TcpListener,
+    origin: Origin,
+}
+
+/// A primary that has answered once, and its standby.
+struct Site {
+    primary: Server,
+    standby: Server,
+    node: Bed,
+    _relay: Option<Bed>,
+}
+
+impl Server {
+    fn start() -> Server {
+        fn named(_: &str, stream: &mut TcpStream) -> bool {
+            let port = stream.local_addr().unwrap().port();
+            write!(stream, "HTTP/1.1 200 OK\r\nx-port: {port}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").is_ok()
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        Server { origin: Origin::at(listener.try_clone().unwrap(), named), listener }
+    }
+
+    fn vanish(&self) {
+        drop_packets(&self.listener);
+    }
+
+    fn come_back(&self) {
+        SockRef::from(&self.listener).detach_filter().unwrap();
+    }
+
+    fn has_sent(&self, response: &str) -> bool {
+        field(response, "x-port") == Some(&self.origin.address.port().to_string())
+    }
+}
+
+impl Site {
+    fn start(is_relayed: bool, mut data: Value) -> Site {
+        let [primary, standby] = [(); 2].map(|()| Server::start());
+        data["targets"] = json!([
+            { "url": format!("http://{}", primary.origin.address), "region": "sin" },
+            { "url": format!("http://{}", standby.origin.address), "priority": 1 },
+        ]);
+        if is_relayed {
+            data["targets"][0]["via"] = json!("region");
+        }
+        let rule = rule_data_from_json("one", &data).unwrap().rule;
+
+        let sin = is_relayed.then(|| relay(rule.clone(), &Arc::default()));
+        let node = match &sin {
+            Some(sin) => first(rule, &[address(sin)]),
+            None => Bed::start(rule),
+        };
+        assert!(primary.has_sent(&node.get()));
+        Site { primary, standby, node, _relay: sin }
+    }
+}
+
+#[test]
+fn a_primary_that_vanishes_alone_is_left() {
+    for is_relayed in [false, true] {
+        let site = Site::start(is_relayed, json!({}));
+        site.primary.vanish();
+        assert!(site.standby.has_sent(&post(&site.node, "order")), "{is_relayed}");
+    }
+}
+
+#[test]
+fn a_gap_beyond_two_connect_timeouts_fails_nothing_and_opens_no_standby() {
+    for is_relayed in [false, true] {
+        let site = Site::start(is_relayed, json!({}));
+        site.primary.vanish();
+        site.standby.vanish();
+        let mut client = site.node.client();
+        client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n").unwrap();
+        client.set_read_timeout(Some(Duration::from_millis(6_500))).unwrap();
+        assert!(client.read(&mut [0]).is_err(), "the request waits");
+
+        site.primary.come_back();
+        site.standby.come_back();
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert!(site.primary.has_sent(&read_until(&mut client, "\r\n\r\n").unwrap()));
+        assert!(site.standby.origin.is_left_alone());
+    }
+}
+
+#[test]
+fn a_connect_timeout_that_the_rule_sets_is_a_hard_limit() {
+    let data = json!({ "timeouts": { "connect": "3s" }, "retry": { "attempts": 1 } });
+    let site = Site::start(false, data);
+    site.primary.vanish();
+    site.standby.vanish();
+    assert_eq!(status(&site.node.get()), 504);
+    let route =
+        site.node.state.published().load().route(&tradewind_model::samples::id("one")).cloned();
+    assert!(route.unwrap().payload.upstreams[0].known.cell.is_failing(), "a gap would not count");
+}
+
+#[test]
+fn a_sticky_visitor_returns_from_the_standby_although_no_new_one_comes() {
+    for is_relayed in [false, true] {
+        let data = json!({
+            "balance": { "sticky": { "cookie": "at" } },
+            "health": { "outlier": { "consecutive": 1 } },
+        });
+        let site = Site::start(is_relayed, data);
+        site.primary.vanish();
+        let response = site.node.get();
+        assert!(site.standby.has_sent(&response));
+
+        site.primary.come_back();
+        let cookie = field(&response, "set-cookie").unwrap().split(';').next().unwrap();
+        let request =
+            format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncookie: {cookie}\r\n\r\n");
+        eventually("the visitor is back", || site.primary.has_sent(&site.node.raw(&request)));
+    }
+}
