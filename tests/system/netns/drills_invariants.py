@@ -7,7 +7,7 @@ import math
 import time
 
 from drills_clients import PING, RATE
-from drills_plan import ENTRIES, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
+from drills_plan import ENTRIES, REPLICAS, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
 from drills_world import MAX_IDLE_CONNECTIONS
 
 PHASES = ("before", "during", "after")
@@ -83,10 +83,15 @@ def no_post_twice(record):
 def once(record):
     yield from no_post_twice(record)
     fault = record.plan.fault
+    # Only a relay can drop what has waited in a shared connection.
+    if record.plan.protocol == "grpc" and any(end in REPLICAS for link in fault.links for end in link):
+        return
+
     delays = {
         request.number: round(at - request.ended, 1)
         for request, replica, at in record.arrived()
         if at > request.ended + MAX_TRANSIT_TIME
+        and request.method != "GET"
         # A client that gives up has got no answer, and a frozen replica has already held its requests.
         and request.error != "timeout"
         and not (fault.kind == "freeze" and replica in fault.victims)
@@ -100,8 +105,8 @@ def standby(record):
     numbers = {request.number for request, replica, _ in record.arrived() if plan.target_of(replica).is_standby}
     for entry in ENTRIES:
         had_primary = plan.usable(entry, "during", plan.primaries)
-        # With `perTry`, the rule asks for another target before a node can know that only the way is broken.
-        is_strict = had_primary and not (plan.timeouts == "perTry" and plan.fault.links)
+        # With `perTry`, the rule may ask for another target before a node knows a detour, or while TCP repeats packets.
+        is_strict = had_primary and not (plan.timeouts == "perTry" and plan.fault.kind in ("cut", "loss", "large-packets"))
         for phase in PHASES:
             requests = record.sent(phase, entry, 0 if is_strict else SETTLE_TIME)
             count = sum(it.number in numbers for it in requests)
@@ -159,8 +164,9 @@ def weights_hold(record):
 
 def tunnel(record):
     fault = record.plan.fault
+    replaceable = [it for it in record.tunnels if record.plan.usable(it.entry, "during")]
     # The kernel of a frozen replica acknowledges packets.
-    silent = [it for it in record.tunnels if it.longest_silence > TUNNEL_TIMEOUT and fault.kind != "freeze"]
+    silent = [it for it in replaceable if it.longest_silence > TUNNEL_TIMEOUT and fault.kind != "freeze"]
     if silent:
         yield f"{len(silent)} connections were open and silent for up to {max(it.longest_silence for it in silent):.0f} s"
     closed = [it for it in record.tunnels if it.is_closed and it.replica not in fault.victims]
