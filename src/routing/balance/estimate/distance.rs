@@ -97,7 +97,7 @@ impl Distance {
     /// is `false` for a while, whether or not the connection succeeds.
     pub(crate) fn claim_measurement(&self, now: Moment) -> bool {
         let interval = match self.is_from_connection.load(Relaxed) {
-            false => RETRY_INTERVAL_MS,
+            false => self.confirm_after_ms.load().min(RETRY_INTERVAL_MS),
             true if is_nearby(self.ms(), 0.0) => MAX_AGE_MS,
             true => self.confirm_after_ms.load(),
         };
@@ -145,7 +145,7 @@ const WINDOW_MS: f64 = 60_000.0;
 /// A distance is measured again after this time.
 const MAX_AGE_MS: f64 = 300_000.0;
 /// The pauses between the confirmations of a long distance, after the first one.
-const MIN_CONFIRMATION_MS: f64 = 5_000.0;
-const CONFIRMATION_GROWTH: f64 = 4.0;
-/// Time between attempts to measure a target that has never accepted a connection.
+const MIN_CONFIRMATION_MS: f64 = 1_000.0;
+const CONFIRMATION_GROWTH: f64 = 2.0;
+/// The longest time between attempts to measure a target that has never accepted a connection.
 const RETRY_INTERVAL_MS: f64 = 30_000.0;

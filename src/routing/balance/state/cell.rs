@@ -278,7 +278,7 @@ impl TargetCell {
 
     /// A connection took this long to open: the wire alone.
     pub fn observe_connect(&self, rtt: Duration, now: Moment) {
-        self.address.distance.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
+        self.address.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
     }
 
     /// Whether there is an estimate or a response that is not too old, or a hint.

@@ -1,6 +1,7 @@
 //! How targets that failed are kept out, and how they come back; who has much to do gets less.
 
 use super::*;
+use crate::balance::prior::Prior;
 
 #[test]
 fn who_says_when_to_come_back_is_ejected_no_sooner_than_others_but_for_as_long() {
@@ -111,4 +112,19 @@ fn a_target_that_is_back_is_got_to_know_slowly_by_every_policy_that_spreads() {
         let first = cells[0].in_flight();
         assert!((1..=2).contains(&first), "{policy:?}: {first} at once");
     }
+}
+
+#[test]
+fn a_slow_first_connection_of_a_peer_is_corrected_within_seconds_even_if_measurements_fail_at_first()
+ {
+    let cell = TargetCell::new(None);
+    let begun = Moment::START + ms(1_000.0);
+    cell.import(&Prior { net_ms: 42.0, svc_ms: 1.0, err: 0.0, age: Duration::ZERO }, begun);
+
+    let seconds = (0..60).map(|second| begun + Duration::from_secs(second));
+    let third = seconds.filter(|now| cell.address.distance.claim_measurement(*now)).nth(2).unwrap();
+    assert_eq!(third.since(begun), Duration::from_secs(3));
+
+    cell.observe_connect(ms(0.5), third);
+    assert_eq!(cell.readings(third).unwrap().latency_ms, 1.5);
 }

@@ -95,6 +95,16 @@ impl Address {
         self.imported.store(false, Relaxed);
     }
 
+    /// A connection took this long to open. An imported mean follows the distance, because a peer's slow
+    /// connection would otherwise turn into a slow service.
+    pub(crate) fn connected(&self, ms: f64, now: Moment) {
+        let service_ms = self.mean_ms.load() - self.distance.ms();
+        self.distance.connected(ms, now);
+        if self.imported.load(Relaxed) {
+            self.mean_ms.store(self.distance.ms() + service_ms);
+        }
+    }
+
     pub(crate) fn import(&self, prior: &Prior, now: Moment) -> bool {
         if self.is_sampled(now) {
             return false;
