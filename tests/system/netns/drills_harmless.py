@@ -14,6 +14,8 @@ CLIENT_TIMEOUT = 70
 # The nodes learn in this time how quick the requests usually are.
 TIME_BEFORE = 8
 SLOW_CALL_TIME, POLL_TIME, WIDGET_TIME = 15, 25, 0.3
+# A gap of this length can fail two health checks in a row.
+TWO_CHECKS_TIME = 4
 # This user loads the pages that make many calls at once.
 PAGE_USER = USERS[-1]
 CUT = "connections were cut"
@@ -74,6 +76,10 @@ def harm(record):
     if plan.via == "fallback":
         # Only here can another path work while the first one still waits.
         repeated = [it for it in repeated if it.method != "GET"]
+
+    if plan.fault.kind == "gap" and plan.has_checks and plan.fault.seconds >= TWO_CHECKS_TIME:
+        # The rule itself takes targets out of service, at moments that depend on the phase of each check.
+        requests = []
 
     homes = {it.user: it.replica for it in record.sent("before")}
     return {
