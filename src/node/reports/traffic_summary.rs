@@ -443,7 +443,7 @@ fn condition(upstream: &Upstream, cells: &RuleCells, now: Moment) -> TargetCondi
     match upstream.standing(cells, now) {
         Standing::Down => TargetCondition::Down,
         Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
-        _ if cell.is_avoided_for_hang(now) => TargetCondition::Ejected,
+        _ if cell.is_reported_as_ejected(now) => TargetCondition::Ejected,
         _ if cell.is_failing() => TargetCondition::Failing,
         _ => TargetCondition::Used,
     }

@@ -7,7 +7,8 @@ use std::future::Ready;
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep_until, timeout};
+use tradewind_routing::balance::Stake;
 use tradewind_routing::evidence::Finding;
 
 use super::tester::{Tester, Via, path_of};
@@ -24,18 +25,20 @@ const LAST_CHANCE: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: f64 = 3.0;
 
 impl Tester {
-    /// Compares one path to a target with its other paths, and with these other targets.
+    /// Compares one path to a target with its other paths, and with these other targets. `of_path` is what
+    /// a change of path would cost. That is little for an unsent request, so it needs no second test.
     pub(crate) async fn compare(
         &self,
         target: usize,
         via: &Via,
         alternatives: &[usize],
+        of_path: Stake,
     ) -> Finding {
         let first = self.start(target, via, FRESH);
         let finding = tokio::select! {
             biased;
             result = first.unless_failed() => of_suspect(result),
-            finding = self.after_first_test(&first, target, via, alternatives) => finding,
+            finding = self.after_first_test(&first, target, via, alternatives, of_path) => finding,
         };
 
         let url = &*self.upstream(target).known.text;
@@ -54,7 +57,7 @@ impl Tester {
 
             let clock = self.worker.clock;
             let begun = clock.now();
-            let finding = self.compare(target, &via, &alternatives).await;
+            let finding = self.compare(target, &via, &alternatives, Stake::Steering).await;
             if matches!(finding, Finding::OtherTarget(_) | Finding::Untestable) {
                 let cells = self.route.payload.cells();
                 cells.of(&self.upstream(target).known.cell).lose_comparison(begun, clock.now());
@@ -85,6 +88,7 @@ impl Tester {
         target: usize,
         via: &Via,
         alternatives: &[usize],
+        of_path: Stake,
     ) -> Finding {
         let net_ms = self.upstream(target).known.cell.net_ms();
         let round_trips = Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(LAST_CHANCE);
@@ -104,9 +108,11 @@ impl Tester {
         if matches!(working, Finding::OtherTarget(_)) {
             of_paths.extend(self.start_all(target, &other_paths, Duration::ZERO));
         }
-        let until = second.begins + LAST_CHANCE + round_trips;
-        if let Ok(result) = timeout_at(until, second.unless_failed()).await {
-            return of_suspect(result);
+        tokio::select! {
+            biased;
+            result = second.unless_failed() => return of_suspect(result),
+            Some(_) = Test::first_answer(&of_paths), if of_path == Stake::Steering => {}
+            () = sleep_until(second.begins + LAST_CHANCE + round_trips) => {}
         }
 
         let best_path = of_paths.iter().find(|test| test.has_answer());

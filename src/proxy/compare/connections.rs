@@ -4,6 +4,7 @@ use std::rc::{self, Rc};
 use std::sync::{Arc, Weak};
 
 use tradewind_model::ids::RuleId;
+use tradewind_routing::balance::Stake;
 use tradewind_routing::evidence::Finding;
 
 use super::tester::{Paths, Question, Tester, Via};
@@ -75,7 +76,9 @@ impl OtherWays for WaysOfRule {
         };
         let via = self.via.clone();
         Box::pin(async move {
-            tester.compare(target, &via, &tester.alternatives(target, |_| true)).await
+            tester
+                .compare(target, &via, &tester.alternatives(target, |_| true), Stake::Moving)
+                .await
         })
     }
 }

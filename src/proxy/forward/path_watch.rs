@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::balance::Stake;
 use tradewind_routing::evidence::Finding;
 use tradewind_routing::path_health::{Evidence, Subject};
 use tradewind_routing::plan::{Blame, Cause, Connection, Plan, SendFailure};
@@ -76,7 +77,7 @@ impl Sender<'_> {
             sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
             let tester = Tester::new(exchange, route, Question::Connects);
             if tester.paths_to(target).len() > 1 {
-                finding = Some(Box::pin(tester.compare(target, &via, &[])).await);
+                finding = Some(Box::pin(tester.compare(target, &via, &[], Stake::Moving)).await);
             }
             pending().await
         };

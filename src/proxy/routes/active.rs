@@ -406,7 +406,7 @@ impl ActiveRule {
             let cell = cells.of(&upstream.known.cell);
             let standing = match upstream.standing(&cells, now) {
                 Standing::Down => Standing::Down,
-                _ if cell.is_avoided_for_hang(now) => Standing::Ejected,
+                _ if cell.is_reported_as_ejected(now) => Standing::Ejected,
                 standing => standing,
             };
             Some(AddressLatency {

@@ -10,6 +10,8 @@ use crate::balance::{Standing, TargetCell};
 const MAX_WAIT: Duration = Duration::from_secs(20);
 /// After a longer outage, requests fail quickly instead of piling up.
 const MAX_GAP: Duration = Duration::from_secs(60);
+/// A shorter series of late connections may be a few lost packets.
+const REPORTED_GAP: Duration = Duration::from_secs(1);
 
 /// Why a connection may be late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,15 @@ impl TargetCell {
             && !self.has_lost_comparison(now)
     }
 
+    /// Whether connections have been late for a while and until lately, without any answer.
+    pub(crate) fn is_unreached(&self, now: Moment) -> bool {
+        let first = self.address.unreached_since.load();
+        let last = self.address.last_unreached.load();
+        first > self.address.health.answered.load()
+            && last.since(first) >= REPORTED_GAP
+            && now.since(last) < MAX_GAP
+    }
+
     /// Records that a connection which was begun then is late, and says whether to wait for it.
     pub fn patience(&self, begun: Moment, now: Moment) -> Patience {
         let answered = self.address.health.answered.load();
@@ -39,6 +50,7 @@ impl TargetCell {
         if unreached.load() <= answered {
             unreached.store(now);
         }
+        self.address.last_unreached.store(now);
 
         if !self.has_worked(now) || begun.since(unreached.load()) >= MAX_GAP {
             Patience::Undeserved
@@ -73,8 +85,10 @@ mod tests {
             assert_eq!(cell.patience(at(begun), at(now)), expected, "{begun} {now}");
         }
 
+        assert!(cell.is_reported_as_ejected(at(199)));
         cell.health().answer(at(200));
         assert_eq!(cell.patience(at(300), at(302)), Silent, "the next gap");
+        assert!(!cell.is_reported_as_ejected(at(302)));
     }
 
     #[test]

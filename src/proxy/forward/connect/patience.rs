@@ -5,6 +5,9 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
+use tradewind_model::lock::Locked;
+use tradewind_model::reports::outcome_counts::TargetError;
+use tradewind_routing::balance::Stake;
 use tradewind_routing::evidence::{Finding, Patience};
 use tradewind_routing::path_health::Path;
 use tradewind_routing::plan::{Binding, Blame, Cause, Environment, Plan, Scope, SendFailure};
@@ -152,7 +155,10 @@ impl Sender<'_> {
 
         let clock = self.attempt.worker.clock;
         let compared = clock.now();
-        match tester.compare(target, &self.attempt.path.node().cloned(), &alternatives).await {
+        match tester
+            .compare(target, &self.attempt.path.node().cloned(), &alternatives, Stake::Steering)
+            .await
+        {
             Finding::SuspectPasses => Some(WaitEnd::NewConnection),
             Finding::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
             Finding::OtherTarget(other) if self.patience(begun) == Patience::Busy => {
@@ -163,7 +169,12 @@ impl Sender<'_> {
                 Some(WaitEnd::LostComparison)
             }
             Finding::Untestable => Some(WaitEnd::Timeout),
-            Finding::NothingPasses => None,
+            Finding::NothingPasses => {
+                if self.attempt.path.node().is_none() && !self.exchange.upgrade.is_bytes() {
+                    *self.attempt.target().last_error.locked() = Some(TargetError::ConnectTimeout);
+                }
+                None
+            }
         }
     }
 

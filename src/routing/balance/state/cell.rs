@@ -162,11 +162,14 @@ impl TargetCell {
         self.hangs_since(now).is_some()
     }
 
-    /// Whether it has hung for so long that operators should know, and gets only explorations.
-    pub fn is_avoided_for_hang(&self, now: Moment) -> bool {
+    /// Whether operators should know about it although it is not ejected. Either it has hung for long and
+    /// gets only explorations, or it accepts no connection while nothing else is better.
+    pub fn is_reported_as_ejected(&self, now: Moment) -> bool {
         let explored = self.address.explored.load();
-        self.hangs_since(now).is_some_and(|since| explored.since(since) >= REPORTED_HANG)
-            && now.since(explored) < HANG_EVIDENCE_TTL
+        let is_avoided =
+            self.hangs_since(now).is_some_and(|since| explored.since(since) >= REPORTED_HANG)
+                && now.since(explored) < HANG_EVIDENCE_TTL;
+        is_avoided || self.is_unreached(now)
     }
 
     /// The next request goes there to find out whether the target is better than its estimate.

@@ -31,12 +31,12 @@ const CLIENT_BITS: u64 = 61;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness(u64);
 
-/// What it costs to keep requests away from a target.
+/// What it costs to keep requests away from a target or a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stake {
-    /// Requests may go to another target just as well.
+    /// Requests may go elsewhere just as well.
     Steering,
-    /// Bound requests would move, or a standby would open.
+    /// Bound requests would move, a standby would open, or open work would end.
     Moving,
 }
 

@@ -95,13 +95,13 @@ fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
     let after = |seconds| begun + Duration::from_secs(seconds);
     let [first, ..] = [0; 3].map(|_| cell.begin(&selector, None, begun));
     for (second, is_reported) in [(2, false), (8, true)] {
-        assert!(!cell.is_avoided_for_hang(after(second)), "these may be long polls");
+        assert!(!cell.is_reported_as_ejected(after(second)), "these may be long polls");
         cell.explore(&cell.own_estimate(after(second)), after(second));
-        assert_eq!(cell.is_avoided_for_hang(after(second)), is_reported);
+        assert_eq!(cell.is_reported_as_ejected(after(second)), is_reported);
     }
-    assert!(!cell.is_avoided_for_hang(after(100)), "nothing is known without requests");
+    assert!(!cell.is_reported_as_ejected(after(100)), "nothing is known without requests");
     cell.end(first, after(9), SUCCESS, &selector, &Outlier::default(), 0.5);
-    assert!(!cell.is_avoided_for_hang(after(9)));
+    assert!(!cell.is_reported_as_ejected(after(9)));
 }
 
 #[test]

@@ -36,8 +36,9 @@ pub(crate) struct Address {
     pub(crate) failing_rules: AtomicU32,
     /// When a health check that had failed passed again.
     pub(crate) recovered: SharedMoment,
-    /// When a connection was first late after the last answer.
+    /// When a connection was first late after the last answer, and when one last was.
     pub(crate) unreached_since: SharedMoment,
+    pub(crate) last_unreached: SharedMoment,
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,
