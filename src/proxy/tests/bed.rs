@@ -261,6 +261,17 @@ impl Bed {
         read_all(&mut client)
     }
 
+    /// Like `raw`, for one of many clients, each with an address of its own.
+    pub(super) fn raw_from(&self, client: u8, bytes: &str) -> String {
+        let socket =
+            socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::from(([127, 0, 1, client], 0)).into()).unwrap();
+        socket.connect(&self.proxy.addresses()[0].into()).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        (&socket).write_all(bytes.as_bytes()).unwrap();
+        read_all(&mut &socket)
+    }
+
     pub(super) fn get(&self) -> String {
         self.raw("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
     }

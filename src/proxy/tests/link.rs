@@ -16,8 +16,10 @@ use super::bed::eventually;
 /// Passes the connections to its address on to a server.
 pub(super) struct Link {
     pub(super) address: SocketAddr,
+    listener: TcpListener,
     accepted: Mutex<Vec<Arc<TcpStream>>>,
-    /// The bytes that have arrived for the server.
+    /// How many connections there were at the cut, and the bytes that have arrived over those since.
+    cut: AtomicUsize,
     received: AtomicUsize,
     ended: AtomicUsize,
 }
@@ -33,7 +35,9 @@ impl Link {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let link = Arc::new(Link {
             address: listener.local_addr().unwrap(),
+            listener: listener.try_clone().unwrap(),
             accepted: Mutex::default(),
+            cut: AtomicUsize::new(0),
             received: AtomicUsize::new(0),
             ended: AtomicUsize::new(0),
         });
@@ -41,10 +45,14 @@ impl Link {
         spawn(move || {
             for near in listener.incoming().flatten().map(Arc::new) {
                 let far = Arc::new(TcpStream::connect(server).unwrap());
+                let number = shared.connections();
                 shared.accepted.lock().unwrap().push(near.clone());
                 let (link, from, to) = (shared.clone(), near.clone(), far.clone());
-                spawn(move || link.pass(&from, &to));
-                spawn(move || io::copy(&mut &*far, &mut &*near));
+                spawn(move || link.pass(number, &from, &to));
+                spawn(move || {
+                    let _ = io::copy(&mut &*far, &mut &*near);
+                    near.shutdown(Shutdown::Write)
+                });
             }
         });
         link
@@ -62,6 +70,13 @@ impl Link {
     /// Silences the open connections. New ones work.
     pub(super) fn cut(&self) {
         self.accepted.lock().unwrap().iter().for_each(drop_packets);
+        self.cut.store(self.connections(), Relaxed);
+    }
+
+    /// Silences new connections too.
+    pub(super) fn vanish(&self) {
+        drop_packets(&self.listener);
+        self.cut();
     }
 
     /// Lets packets pass again.
@@ -87,10 +102,12 @@ impl Link {
         self.received.load(Relaxed) - before
     }
 
-    fn pass(&self, mut from: &TcpStream, mut to: &TcpStream) {
+    fn pass(&self, number: usize, mut from: &TcpStream, mut to: &TcpStream) {
         let mut bytes = [0; 4_096];
         while let Ok(length @ 1..) = from.read(&mut bytes) {
-            self.received.fetch_add(length, Relaxed);
+            if number < self.cut.load(Relaxed) {
+                self.received.fetch_add(length, Relaxed);
+            }
             let _ = to.write_all(&bytes[..length]);
         }
         let _ = to.shutdown(Shutdown::Both);

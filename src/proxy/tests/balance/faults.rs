@@ -88,7 +88,8 @@ fn the_errors_of_one_host_do_not_move_another() {
         |host| rule(&[&primary, &standby], &format!("{FIRST}, match: {{ hosts: [{host}] }}"));
     let mut bed = Bed::start(for_host("bank"));
     bed.put("shop", for_host("shop"));
-    let statuses = [(); 6].map(|()| status(&send(&bed, "GET /", "host: shop")));
+    let statuses = [1, 2, 3, 4, 5, 6]
+        .map(|client| status(&bed.raw_from(client, "GET / HTTP/1.0\r\nhost: shop\r\n\r\n")));
     assert_eq!((statuses, requests(&standby)), ([503, 503, 503, 503, 503, 200], 1));
     assert_eq!((status(&send(&bed, "GET /", "host: bank")), requests(&standby)), (200, 0));
     assert_eq!(ejected(&bed), 1, "the metric shows an ejection for any rule");
@@ -102,12 +103,16 @@ fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_downlo
         false
     }
     for buffering in ["", "buffering: { response: 64KiB }"] {
-        for (paths, expected) in [(1, 0), (5, 1)] {
+        for (clients, expected) in [(1, 0), (5, 1)] {
             let origin = Origin::start(breaks_off);
             let bed = Bed::start(rule(&[&origin], buffering));
-            (0..5)
-                .for_each(|number| _ = send(&bed, &format!("GET /{}", number % paths), "host: a"));
-            assert_eq!(ejected(&bed), expected, "{paths} paths, {buffering}");
+            for number in 0..5 {
+                bed.raw_from(
+                    number % clients,
+                    &format!("GET /{number} HTTP/1.0\r\nhost: a\r\n\r\n"),
+                );
+            }
+            assert_eq!(ejected(&bed), expected, "{clients} clients, {buffering}");
         }
     }
 }

@@ -130,12 +130,12 @@ fn what_is_failing_is_the_rules_to_say() {
     }
     let (first, second) = (Origin::start(broken), Origin::start(named));
     let mut rule = balanced(&[first.address, second.address], Balance::First);
-    rule.health.outlier.consecutive = 2;
+    rule.health.outlier.consecutive = 4;
     rule.health.outlier.eject_for = std::time::Duration::from_secs(60);
     let bed = Bed::start(rule);
-    let path = |path: &str| bed.raw(&format!("GET {path} HTTP/1.0\r\nhost: a\r\n\r\n"));
-    let answers: Vec<u16> = (0..3).map(|at| status(&path(&format!("/{at}")))).collect();
-    assert_eq!(answers, [500, 500, 200], "two failures, not five");
+    let answers = [1, 2, 3, 4, 5]
+        .map(|client| status(&bed.raw_from(client, "GET / HTTP/1.0\r\nhost: a\r\n\r\n")));
+    assert_eq!(answers, [500, 500, 500, 500, 200], "four failures, not five");
 }
 
 #[test]
@@ -163,9 +163,9 @@ fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
     rule.health.outlier.consecutive = 1;
     let bed = Bed::start(rule);
     let ask = |_| status(&bed.raw("GET /graphql HTTP/1.0\r\nhost: a\r\n\r\n"));
-    let answers: Vec<u16> = (0..60).map(ask).collect();
+    let answers: Vec<u16> = (0..72).map(ask).collect();
     // One trial of each target may fall into the last twenty.
-    let failed = answers[40..].iter().filter(|status| **status != 200).count();
+    let failed = answers[52..].iter().filter(|status| **status != 200).count();
     assert!(answers[..15] == [500; 15] && failed <= 2, "{answers:?}");
 }
 

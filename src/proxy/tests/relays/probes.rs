@@ -19,6 +19,7 @@ use super::requests::{node, only_from_sin, relay};
 use crate::tests::bed::{
     Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime,
 };
+use crate::tests::link::Link;
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::{RELAY_ALPN, RELAY_PROBE_ALPN, client_config};
 use crate::upstream::relay_probe::probe;
@@ -218,17 +219,18 @@ fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
 }
 
 #[test]
-fn a_request_that_waits_at_a_relay_moves_when_the_probe_fails_unless_it_is_a_post() {
-    for (method, expected) in [("GET", 200), ("POST", 504)] {
-        // Only the first request gets no response, as if its relay had frozen.
+fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relays_are_silent() {
+    for (method, silent, expected) in [("GET", 1, 200), ("POST", 1, 504), ("GET", 2, 504)] {
+        // Only the first request gets no response.
         static IS_FROZEN: AtomicBool = AtomicBool::new(true);
         IS_FROZEN.store(true, Relaxed);
         let origin =
             Origin::start(|head, stream| IS_FROZEN.swap(false, Relaxed) || ok(head, stream));
         let mut rule = only_from_sin(&[origin.address]);
-        rule.timeouts.request = Duration::from_secs(if method == "GET" { 8 } else { 1 });
+        rule.timeouts.request = Duration::from_secs(if expected == 200 { 9 } else { 6 });
         let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
-        let addresses = relays.each_ref().map(|bed| bed.proxy.addresses()[0]);
+        let links = relays.each_ref().map(|bed| Link::to(bed.proxy.addresses()[0]));
+        let addresses = links.each_ref().map(|link| link.address);
         let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
         let table = relaying.relays.load_full();
         let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
@@ -236,9 +238,11 @@ fn a_request_that_waits_at_a_relay_moves_when_the_probe_fails_unless_it_is_a_pos
         std::thread::scope(|scope| {
             let asking = scope.spawn(|| first.raw(&request));
             origin.next();
+            links[..silent].iter().for_each(|link| link.vanish());
             table.of_region("sin")[0].replace_state(RelayState::Unreachable);
             assert_eq!(status(&asking.join().unwrap()), expected, "{method}");
         });
+        assert_eq!(table.of_region("sin")[1].take_requested(), expected == 200);
     }
 }
 

@@ -209,6 +209,6 @@ fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
         unmeasured((2, |at| regions.candidates()[at]), 0, false, &regions.selector, now)
     };
     let confirmations: Vec<_> = (0..250).filter(|second| due(*second) == [1]).collect();
-    assert_eq!(confirmations, [0, 5, 25, 105]);
-    assert_eq!([due(301), due(303), due(406)], [vec![0], vec![], vec![1]]);
+    assert_eq!(confirmations, [0, 1, 3, 7, 15, 31, 63, 127]);
+    assert_eq!([due(255), due(301), due(303)], [vec![1], vec![0], vec![]]);
 }

@@ -386,7 +386,7 @@ fn a_client_with_a_key_stays_in_its_set_under_load_too() {
     before.iter().for_each(|target| counts[*target] += 1);
     assert_shares(&counts, &[&[0, 1], &[2, 3]], &[80.0, 20.0], 1.5, "keys, by chance");
 
-    // One client sends very much: its set has all of it, and no other one.
+    // One client sends very much: its target has all of it.
     let hot = (0..).find(|client| before[*client] == 2).expect("one of a fifth");
     let mut used = BTreeSet::new();
     for _ in 0..200 {
@@ -394,7 +394,7 @@ fn a_client_with_a_key_stays_in_its_set_under_load_too() {
         used.insert(target);
         let _ = world.begin(target);
     }
-    assert_eq!(used, BTreeSet::from([2, 3]));
+    assert_eq!(used, BTreeSet::from([2]));
 
     let mut world = World::new(&[40, 40, 10, 10], 31);
     world.eject(2, 60);
