@@ -56,14 +56,12 @@ impl RulesByHost {
 
     /// Reads what has changed in a ledger that continues this one.
     pub(crate) fn follow(&mut self, ledger: &Ledger) {
-        let seen = self.ledger.position();
-        // Below its floor, a ledger has forgotten which rules were deleted.
-        if seen.epoch != ledger.position().epoch || seen.revision < ledger.head().floor {
+        let Some(changed) = ledger.changes_for_index(Some(self.ledger.position())) else {
             *self = RulesByHost::of(ledger);
             return;
-        }
+        };
 
-        for record in ledger.changed_after(seen.revision) {
+        for record in changed {
             let before =
                 self.ledger.record(&record.id).map(|it| entries_of(it)).unwrap_or_default();
             let after = entries_of(&record);

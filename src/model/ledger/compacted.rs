@@ -434,6 +434,15 @@ impl Ledger {
         self.content.changed_after(revision)
     }
 
+    /// What an index that has read this position lacks. `None` if it has to read all records again, because
+    /// the epoch has changed or deletions since then are forgotten.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn changes_for_index(&self, seen: Option<Position>) -> Option<Vec<Arc<Record>>> {
+        let head = self.head();
+        let seen = seen.filter(|seen| seen.epoch == head.epoch && seen.revision >= head.floor)?;
+        Some(self.changed_after(seen.revision))
+    }
+
     /// At least every time that a rule here was created or changed.
     pub fn newest_time(&self) -> WallTime {
         self.content.newest

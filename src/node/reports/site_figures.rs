@@ -48,14 +48,11 @@ struct StagedSite {
 impl SiteFigures {
     /// Takes in the changes of the ledger.
     pub(crate) fn follow(&mut self, ledger: &Ledger) {
-        let position = ledger.position();
-        let changed = match self.seen.replace(position) {
-            Some(seen) if seen.epoch == position.epoch => ledger.changed_after(seen.revision),
-            _ => {
-                self.sites.clear();
-                ledger.records().cloned().collect()
-            }
-        };
+        let seen = self.seen.replace(ledger.position());
+        let changed = ledger.changes_for_index(seen).unwrap_or_else(|| {
+            self.sites.retain(|id, _| ledger.record(id).is_some());
+            ledger.records().cloned().collect()
+        });
         for record in changed {
             let known = self.sites.remove(&record.id);
             if let Some(mut site) = StagedSite::of(&record) {

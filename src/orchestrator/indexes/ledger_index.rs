@@ -34,15 +34,16 @@ impl<T> LedgerIndex<T> {
         read: impl Fn(&Record, Option<&T>) -> Option<T>,
     ) {
         let position = ledger.position();
-        let changed = match self.seen {
-            // A reader may come with an older view than the last one.
-            Some(seen) if seen >= position => return,
-            Some(seen) if seen.epoch == position.epoch => ledger.changed_after(seen.revision),
-            _ => {
-                self.rules.clear();
-                ledger.records().cloned().collect()
-            }
-        };
+        // A reader may come with an older view than the last one.
+        if self.seen >= Some(position) {
+            return;
+        }
+
+        let changed = ledger.changes_for_index(self.seen).unwrap_or_else(|| {
+            let is_same_epoch = self.seen.is_some_and(|seen| seen.epoch == position.epoch);
+            self.rules.retain(|id, _| is_same_epoch && ledger.record(id).is_some());
+            ledger.records().cloned().collect()
+        });
         for record in changed {
             match read(&record, self.rules.get(&record.id)) {
                 Some(found) => self.rules.insert(record.id.clone(), found),

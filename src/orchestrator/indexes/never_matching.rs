@@ -106,9 +106,8 @@ impl NeverMatching {
         if state.at >= Some(position) {
             return self.found();
         }
-        match state.at.filter(|at| at.epoch == position.epoch) {
-            Some(at) => {
-                let mut changed = ledger.changed_after(at.revision);
+        match ledger.changes_for_index(state.at) {
+            Some(mut changed) => {
                 // Pools may change many times a second, and hide no rule.
                 changed.retain(|record| {
                     state.shadowing.contains(&record.id)

@@ -112,14 +112,14 @@ impl PoolIndex {
     fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, State> {
         let mut state = self.0.locked();
         let position = ledger.position();
-        match state.seen {
-            // A reader may come with an older view than the last one.
-            Some(seen) if seen >= position => return state,
-            // Deletions that the ledger has forgotten are no longer among its changes.
-            Some(seen) if seen.epoch == position.epoch && seen.revision >= ledger.head().floor => {
-                ledger.changed_after(seen.revision).iter().for_each(|record| state.take(record));
-            }
-            _ => {
+        // A reader may come with an older view than the last one.
+        if state.seen >= Some(position) {
+            return state;
+        }
+
+        match ledger.changes_for_index(state.seen) {
+            Some(changed) => changed.iter().for_each(|record| state.take(record)),
+            None => {
                 *state = State::default();
                 ledger.records().for_each(|record| state.take(record));
             }
