@@ -5,6 +5,7 @@
 //! Invariant: the frames follow each other and end at the ledger's position, or there are none.
 
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -215,6 +216,18 @@ impl Published {
         self.changed.subscribe()
     }
 
+    /// The first view whose position is far enough. A caller may know a position from another orchestrator,
+    /// so this waits a moment. Fails with the own position.
+    pub(crate) async fn catch_up(
+        &self,
+        is_far_enough: impl Fn(Position) -> bool,
+    ) -> Result<Arc<View>, Position> {
+        let mut changed = self.subscribe();
+        let caught_up = changed.wait_for(|()| is_far_enough(self.load().ledger.position()));
+        let is_in_time = tokio::time::timeout(MAX_LAG, caught_up).await.is_ok();
+        if is_in_time { Ok(self.load()) } else { Err(self.load().ledger.position()) }
+    }
+
     /// Everybody who looks sees this from now on.
     pub(crate) fn store(&self, view: View) {
         self.view.store(Arc::new(view));
@@ -226,6 +239,8 @@ impl Published {
     }
 }
 
+/// How far an orchestrator may be behind the others.
+const MAX_LAG: Duration = Duration::from_secs(5);
 /// Frames kept: a follower further behind gets the newest versions only.
 const FRAMES: usize = 256;
 /// Bytes of frames kept.

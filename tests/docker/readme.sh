@@ -72,6 +72,7 @@ printed 'target-fra-2'
 blocks plain docs/reference/api.md
 blocks grpcurl docs/reference/api.md
 printed '"outcome": "written"' 2
+printed '"outcome": "active"'
 printed '"reached": 6'
 printed '"id": "api-example"' 5
 printed 'Code: Aborted'
@@ -82,12 +83,10 @@ printed '"outcome": "retired"'
 mkdir -p target/client
 tests/readme.sh show example docs/reference/api.md >target/client/example.py
 blocks python docs/reference/api.md
-printed '^wrote version [0-9]+$'
-printed '^in force at 6 nodes$'
-printed '^watched python-example$'
-printed '^rules: .*python-example'
-printed '^somebody else was faster'
-printed '^.*/data/targets/0/url: '
+printed '^2 domains at revision [0-9]+$'
+printed '^active: in force at 6 nodes$'
+printed '^skipped customer-invalid.example.com: '
+printed '^0 domains at revision [0-9]+$'
 
 blocks curl docs/reference/api.md
 printed '^\{.*"demo-site":'

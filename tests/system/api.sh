@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 
 if [ -z "${IN_NAMESPACE:-}" ]; then
     python3 -m venv target/client
-    target/client/bin/pip install --quiet grpcio-tools grpcio-status openapi-python-client schemathesis
+    target/client/bin/pip install --quiet grpcio-tools openapi-python-client schemathesis
     IN_NAMESPACE=1 exec unshare --net "tests/system/api.sh" "$binary"
 fi
 ip link set lo up
@@ -60,7 +60,7 @@ tests/readme.sh show example docs/reference/api.md >target/client/example.py
 } >"$scratch/examples"
 bash -e "$scratch/examples" >"$scratch/printed" 2>&1 || { cat "$scratch/printed"; exit 1; }
 printed '"outcome": "retired"'
-printed '^in force at 2 nodes$'
+printed '^active: in force at 2 nodes$'
 printed '"code":"precondition_failed"'
 printed '"newer":\{"curl-example"'
 printed '^rule shop 1$'

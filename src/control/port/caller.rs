@@ -323,6 +323,7 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/tradewind.v1.FleetService/GetPropagation", Right::Read),
     ("POST", "/tradewind.v1.FleetService/ListNodes", Right::Read),
     ("POST", "/tradewind.v1.FleetService/SetDraining", Right::Operate),
+    ("POST", "/tradewind.v1.FleetService/WaitForRules", Right::Read),
     ("POST", "/tradewind.v1.FollowService/Follow", Right::Node),
     ("POST", "/tradewind.v1.IdentityService/CreateGroupToken", Right::Operate),
     ("POST", "/tradewind.v1.IdentityService/CreateToken", Right::OperateOwn),

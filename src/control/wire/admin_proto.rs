@@ -9,8 +9,9 @@ use prost::Message;
 use tradewind_engine::commits::sequencer::{Answer, Filed, Intent, IntentResult, Outcome, Write};
 use tradewind_engine::commits::write_memory::{Remembered, WritePrint};
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_model::ids::{RuleId, Version, WriteId};
+use tradewind_model::ids::{ClusterId, RuleId, Version, WriteId};
 use tradewind_model::ledger::delta::Delta;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::limits;
 use tradewind_model::record_kind::RecordKind;
@@ -212,6 +213,16 @@ pub fn historic_rule(filed: &Filed) -> proto::HistoricRule {
     }
 }
 
+/// A position from which a client may resume a watch.
+pub fn position_in(cluster: ClusterId, position: Position) -> proto::Position {
+    proto::Position { fleet: fleet_number(cluster), ..(&position).into() }
+}
+
+/// The number for a fleet in positions.
+pub fn fleet_number(cluster: ClusterId) -> u64 {
+    u64::from_be_bytes(std::array::from_fn(|at| cluster.0[at]))
+}
+
 /// The changes of a delta, cut into messages of about a frame each. Records about certificates are left out.
 pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesResponse> + '_ {
     let mut rest = delta.records.as_slice();
@@ -236,8 +247,11 @@ pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesR
                 .map(|record| stored_rule(record))
                 .collect(),
             // Only what is complete has a position to go on from.
-            position: rest.is_empty().then(|| (&delta.to.position()).into()),
+            position: rest
+                .is_empty()
+                .then(|| position_in(delta.to.head.cluster, delta.to.position())),
             replace,
+            snapshot_end: delta.is_replace() && rest.is_empty(),
         })
     })
 }

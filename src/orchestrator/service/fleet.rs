@@ -1,5 +1,7 @@
 //! The fleet service: who has what, as the orchestrator heard it.
 
+mod progress;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +18,7 @@ use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
-use tradewind_model::ids::{NodeId, Revision};
-use tradewind_model::ledger::head::Position;
+use tradewind_model::ids::NodeId;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::fleet_service_server::FleetService;
@@ -25,20 +26,20 @@ use tradewind_proto::v1::{
     DrainOrder, ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
     GetFleetRequest, GetFleetResponse, GetPropagationRequest, GetPropagationResponse,
     ListNodesRequest, ListNodesResponse, SetDrainingRequest, SetDrainingResponse,
+    WaitForRulesRequest, WaitForRulesResponse,
 };
 
+pub(crate) use self::progress::propagation;
 use super::group_identity::group_name;
 use super::grpc_connection::local_ip;
-use super::rules::read_id;
 use super::{Reply, colleague, status};
-use crate::command::Command;
+use crate::command::{Command, DriverError};
 use crate::fleet::document_cache::Reader;
 use crate::fleet::groups::forget_all;
 use crate::fleet::state::FleetState;
 use crate::fleet_document;
 use crate::indexes::formats::lowest_format;
 use crate::problems::{all_problems, listed};
-use crate::records::Records;
 use crate::shared::Shared;
 
 /// Shows the fleet.
@@ -76,6 +77,16 @@ impl FleetService for Fleet {
     ) -> Reply<GetPropagationResponse> {
         let GetPropagationRequest { revision, rule } = request.into_inner();
         propagation(&self.shared.records, &self.shared.fleet, revision, &rule).map(Response::new)
+    }
+
+    async fn wait_for_rules(
+        &self,
+        request: Request<WaitForRulesRequest>,
+    ) -> Reply<WaitForRulesResponse> {
+        tokio::select! {
+            response = progress::wait_for_rules(&self.shared, request) => response.map(Response::new),
+            () = self.shared.stopping.cancelled() => Err(status::failed(&DriverError::Stopped)),
+        }
     }
 
     async fn forget_node(&self, request: Request<ForgetNodeRequest>) -> Reply<ForgetNodeResponse> {
@@ -232,33 +243,4 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
         lowest_rule_format: Some(lowest_format(&followers)),
         rule_format: Some(RULE_FORMAT),
     }
-}
-
-/// How far a revision, or the newest version of a rule, has come.
-pub(crate) fn propagation(
-    records: &Records,
-    fleet: &FleetState,
-    revision: u64,
-    rule: &str,
-) -> Result<GetPropagationResponse, Status> {
-    let view = records.view();
-    let head = view.ledger.position();
-    let revision = match (revision, rule) {
-        (0, "") => head.revision,
-        (0, rule) => {
-            let id = read_id(rule)?;
-            view.ledger.record(&id).ok_or_else(|| status::no_rule(&id))?.revision
-        }
-        (revision, _) => Revision(revision),
-    };
-    if revision > head.revision {
-        return Err(Status::out_of_range(format!("the ledger is at revision {}", head.revision)));
-    }
-    // Revisions go on across epochs: one below the newest branch point is of an earlier one.
-    let branches = view.ledger.branches().iter();
-    let left = branches.rev().take_while(|branch| revision <= branch.revision).last();
-    let epoch = left.map_or(head.epoch, |branch| branch.parent);
-    let (position, followers) = (Position { epoch, revision }, fleet.followers());
-    let seen = fleet.observe(&followers, head);
-    Ok(words::propagation_response(&followers, &view.ledger, position, &seen))
 }

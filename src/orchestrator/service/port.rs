@@ -106,6 +106,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
         .max_decoding_message_size(limits::RULE_TEXT_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
     let fleet = FleetServiceServer::new(fleet::Fleet { shared: shared.clone() })
+        .max_decoding_message_size(MAX_FLEET_REQUEST_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
     let rollouts = RolloutServiceServer::new(rollouts)
         .max_decoding_message_size(limits::RULE_TEXT_BYTES)
@@ -195,3 +196,5 @@ const HEADER_BYTES: u32 = 16 << 10;
 /// A shorter interval closes healthy streams when one machine holds thousands of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(40);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Enough for `WaitForRules` with the ids of 100,000 rules.
+const MAX_FLEET_REQUEST_BYTES: usize = 16 << 20;

@@ -1,5 +1,8 @@
 //! The rule service: writes go to the driver, reads are served from the published view.
 
+mod list;
+mod watch;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,8 +22,6 @@ use tradewind_engine::commits::sequencer::Write;
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
-use tradewind_model::ledger::delta::Changes;
-use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
@@ -33,11 +34,12 @@ use tradewind_proto::v1::{
     GetRuleHistoryResponse, GetRuleRequest, GetRuleResponse, ListRecentChangesRequest,
     ListRecentChangesResponse, ListRulesChangedSinceRequest, ListRulesChangedSinceResponse,
     ListRulesRequest, ListRulesResponse, NeverMatchingRule, PutRuleRequest, PutRuleResponse,
-    ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest, WatchRulesResponse,
+    ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest,
 };
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
+use self::watch::{Watch, Watched};
 use super::Reply;
 use super::checked_write::write_and_warn;
 use super::rights::Rights;
@@ -92,7 +94,11 @@ impl Rules {
         }
         let mut response = words::apply_response(&result?);
         words::add_warnings(&mut response.results, warnings);
-        note_ended_rollouts(&mut response, &rollouts, &self.records.view().ledger);
+        let view = self.records.view();
+        note_ended_rollouts(&mut response, &rollouts, &view.ledger);
+        if let Some(position) = &mut response.position {
+            position.fleet = words::fleet_number(view.ledger.head().cluster);
+        }
         Ok(response)
     }
 
@@ -136,10 +142,27 @@ impl RuleService for Rules {
 
     async fn delete_rule(&self, request: Request<DeleteRuleRequest>) -> Reply<DeleteRuleResponse> {
         let writer = self.writer(&request);
-        let write = words::write_from_delete(request.into_inner());
-        let ApplyRulesResponse { mut results, position } =
-            self.write(write, writer, WriteMethod::Delete).await?;
-        Ok(Response::new(DeleteRuleResponse { result: results.pop(), position }))
+        let request = request.into_inner();
+        let write = words::write_from_delete(request.clone());
+        let response = match self.write(write, writer, WriteMethod::Delete).await {
+            Ok(ApplyRulesResponse { mut results, position }) => {
+                DeleteRuleResponse { result: results.pop(), position }
+            }
+            Err(refusal) if request.allow_missing && status::is_missing_rule(&refusal) => {
+                let head = *self.records.view().ledger.head();
+                let outcome = "unchanged".to_owned();
+                DeleteRuleResponse {
+                    result: Some(proto::RuleResult {
+                        id: request.id,
+                        outcome,
+                        ..Default::default()
+                    }),
+                    position: Some(words::position_in(head.cluster, head.position())),
+                }
+            }
+            Err(refusal) => return Err(refusal),
+        };
+        Ok(Response::new(response))
     }
 
     async fn get_rule(&self, request: Request<GetRuleRequest>) -> Reply<GetRuleResponse> {
@@ -156,29 +179,7 @@ impl RuleService for Rules {
 
     async fn list_rules(&self, request: Request<ListRulesRequest>) -> Reply<ListRulesResponse> {
         let reader = Rights::of(&request);
-        let request = request.into_inner();
-        let size = match request.page_size as usize {
-            0 => PAGE,
-            size => size.min(PAGE),
-        };
-        let view = self.records.view();
-        let live = view.ledger.records_from(&request.page_token, &request.prefix);
-        let live = live.filter(|record| record.is_live_rule());
-        let mut live = live.peekable();
-        let (mut rules, mut bytes, mut next_page_token) = (Vec::new(), 0, String::new());
-        while let Some(record) = live.next() {
-            bytes += record.size();
-            rules.push(visible_rule(record, &reader));
-            if rules.len() >= size || bytes >= PAGE_BYTES {
-                // The token is the last id of this page; the next one begins after it.
-                if live.peek().is_some() {
-                    next_page_token = record.id.to_string();
-                }
-                break;
-            }
-        }
-        let position = Some((&view.ledger.position()).into());
-        Ok(Response::new(ListRulesResponse { rules, next_page_token, position }))
+        list::page(&self.records.view(), request.get_ref(), &reader).map(Response::new)
     }
 
     type WatchRulesStream = Pin<Box<dyn Stream<Item = Watched> + Send>>;
@@ -188,19 +189,19 @@ impl RuleService for Rules {
         request: Request<WatchRulesRequest>,
     ) -> Reply<Self::WatchRulesStream> {
         let reader = Rights::of(&request);
-        let after = request.into_inner().after.as_ref().map(Position::try_from).transpose();
-        let after = after.map_err(status::malformed)?;
+
         let permit = self.watchers.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| Status::resource_exhausted("too many clients watch the rules"))?;
-        let begin = after.unwrap_or_else(|| self.records.view().ledger.position());
+        let watch = Watch::begin(request.into_inner(), reader, &self.records.published).await?;
+
         let (tx, rx) = mpsc::channel(1);
         let records = self.records.clone();
         let stopping = self.stopping.clone();
         background::spawn(async move {
             let _permit = permit;
             tokio::select! {
-                () = watch(&records, begin, &reader, &tx) => {}
+                _ = watch.run(&records.published, &tx) => {}
                 () = tx.closed() => {}
                 () = stopping.cancelled() => {}
             }
@@ -379,31 +380,6 @@ fn change_message(change: &RecentChange) -> proto::RecentChange {
         message: change.note.message().to_owned(),
         rules: rules.collect(),
         rules_total: change.rules_total as u64,
-    }
-}
-
-type Watched = Result<WatchRulesResponse, Status>;
-
-/// Sends every change after `begin`; changes are joined for a slow client.
-async fn watch(records: &Records, begin: Position, reader: &Rights, tx: &mpsc::Sender<Watched>) {
-    let mut cursor = begin;
-    let mut changed = records.published.subscribe();
-    loop {
-        changed.borrow_and_update();
-        let view = records.view();
-        if let Changes::Delta(delta) = view.ledger.changes_since(Some(cursor)) {
-            for mut message in words::watch_responses(&delta) {
-                message.rules.iter_mut().for_each(|rule| reader.hide(rule));
-                if tx.send(Ok(message)).await.is_err() {
-                    return;
-                }
-            }
-            cursor = delta.to.position();
-        }
-        drop(view);
-        if changed.changed().await.is_err() {
-            return;
-        }
     }
 }
 

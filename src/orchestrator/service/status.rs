@@ -8,6 +8,7 @@ use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
 use tradewind_engine::commits::recovery::RecoverError;
 use tradewind_engine::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::head::Position;
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use tradewind_proto::error::WireError;
 use tradewind_rules::schema::problems::Problems;
@@ -122,6 +123,29 @@ pub(super) fn failed(error: &DriverError) -> Status {
 pub(super) fn no_rule(id: &RuleId) -> Status {
     let text = format!("there is no rule {id}");
     with_reason(Code::NotFound, "RULE_NOT_FOUND", &text, [("rule", id.to_string())])
+}
+
+/// The caller has a position that this orchestrator, which is at `own`, has not reached.
+pub(super) fn position_ahead(own: Position) -> Status {
+    let text = format!(
+        "the position is ahead of this orchestrator, which is at revision {} of epoch {} and may have \
+         lost data; list the rules again",
+        own.revision.0, own.epoch.0
+    );
+    with_reason(Code::OutOfRange, "POSITION_AHEAD", &text, [])
+}
+
+pub(super) fn position_of_other_fleet() -> Status {
+    let text = "the position is from another fleet, or from before this one was set up anew; \
+                list the rules again";
+    with_reason(Code::OutOfRange, "OTHER_FLEET", &text, [])
+}
+
+/// Whether a write has failed only because its rule does not exist.
+pub(super) fn is_missing_rule(status: &Status) -> bool {
+    let Some(info) = status.get_details_error_info() else { return false };
+    info.reason == "RULE_NOT_FOUND"
+        || info.metadata.get("current_version").is_some_and(|it| it == "0")
 }
 
 /// There is no such node.

@@ -48,12 +48,12 @@ async fn a_thousand_watchers_hear_of_a_change_however_slowly_they_read_and_no_mo
     for _ in 0..8 {
         let mut client = RuleServiceClient::new(channel(&orchestrator).await);
         for _ in 0..128 {
-            let watch = client.watch_rules(WatchRulesRequest { after: None }).await.unwrap();
+            let watch = client.watch_rules(WatchRulesRequest::default()).await.unwrap();
             watchers.push(watch.into_inner());
         }
     }
     let mut late = rules(&orchestrator).await;
-    let one_more = late.watch_rules(WatchRulesRequest { after: None }).await;
+    let one_more = late.watch_rules(WatchRulesRequest::default()).await;
     assert_eq!(one_more.err().unwrap().code(), Code::ResourceExhausted);
     // Nobody reads while all this is written; nothing waits for them.
     for port in 9_000..9_050 {
@@ -71,7 +71,7 @@ async fn a_thousand_watchers_hear_of_a_change_however_slowly_they_read_and_no_mo
     watchers.clear();
     let another = eventually(async {
         loop {
-            if let Ok(watch) = late.watch_rules(WatchRulesRequest { after: None }).await {
+            if let Ok(watch) = late.watch_rules(WatchRulesRequest::default()).await {
                 return watch;
             }
             tokio::task::yield_now().await;

@@ -3,6 +3,7 @@
 mod bed;
 mod cluster;
 
+mod controllers;
 mod crashing;
 mod crowds;
 mod following;

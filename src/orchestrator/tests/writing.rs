@@ -217,7 +217,7 @@ async fn a_watcher_sees_every_change_from_its_position_on() {
     let mut client = rules(&orchestrator).await;
     let first = client.put_rule(put("a", 9001)).await.unwrap().into_inner();
     client.put_rule(put("b", 9001)).await.unwrap();
-    let request = WatchRulesRequest { after: first.position };
+    let request = WatchRulesRequest { after: first.position, ..Default::default() };
     let mut watch = client.watch_rules(request).await.unwrap().into_inner();
     let one = watch.message().await.unwrap().unwrap();
     assert_eq!(one.rules[0].rule.as_ref().unwrap().id, "b");

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     fn gone(node: &str, last_seen_ms_ago: u64, revision: Option<u64>) -> NodeStatus {
-        let active = revision.map(|revision| Position { epoch: 1, revision });
+        let active = revision.map(|revision| Position { epoch: 1, revision, fleet: 0 });
         let report = Some(Report { active, ..Report::default() });
         NodeStatus { node: node.to_string(), last_seen_ms_ago, report, ..NodeStatus::default() }
     }

@@ -6,9 +6,9 @@ use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
 use tradewind_engine::fleet::propagation::Spread;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
-use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::millis;
+use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::report_details::Sighting;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
@@ -127,7 +127,7 @@ fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
 /// How far a commit has come: every connected node has it in force, rejects some of it, or waits.
 pub fn propagation_response(
     followers: &Followers,
-    ledger: &Ledger,
+    is_meant: impl Fn(&RejectedRule) -> bool,
     position: Position,
     seen: &Observation,
 ) -> proto::GetPropagationResponse {
@@ -147,7 +147,7 @@ pub fn propagation_response(
     for follower in &connected {
         let node = &follower.hello.node;
         let before = rejections.len();
-        rejections.extend(follower.rejects(ledger, position.revision).map(|rejected| {
+        rejections.extend(follower.rejected().iter().filter(|it| is_meant(it)).map(|rejected| {
             let rejected = Some(rejected.to_wire());
             proto::NodeRejection { node: node.to_string(), rejected }
         }));

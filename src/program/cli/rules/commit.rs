@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_model::moment::millis;
 use tradewind_model::text::plural::plural;
+use tradewind_proto::v1::WaitForRulesRequest;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;
@@ -74,7 +76,7 @@ pub(crate) async fn commit(
             None => {}
         }
     } else if let (Some(wait), Some(position), false) = (wait, applied.position, dry_run) {
-        let state = wait.reached(client, position.revision.0).await?;
+        let state = wait.for_rules(client, &applied, position.revision.0).await?;
         result = wait.enough(&state);
         outcome["propagation"] = propagation_json(&state);
         if format == Format::Table {
@@ -175,18 +177,54 @@ fn read_share(text: &str) -> Result<f64, Failure> {
 }
 
 impl Wait {
-    /// Polls until enough nodes have the commit in force or the time is over; returns the last state.
-    async fn reached(&self, client: &Client, revision: u64) -> Result<Propagation, Failure> {
+    /// Waits until enough nodes have these rules in force or the time is over; returns the last state.
+    async fn for_rules(
+        &self,
+        client: &Client,
+        applied: &Applied,
+        revision: u64,
+    ) -> Result<Propagation, Failure> {
+        let begun = Instant::now();
+        loop {
+            let request = WaitForRulesRequest {
+                rules: applied.rules.iter().map(|rule| rule.id.clone()).collect(),
+                revision,
+                share: Some(self.share),
+                timeout_ms: Some(millis(self.patience().saturating_sub(begun.elapsed()))),
+            };
+            let Some(response) = client.wait_for_rules(request).await? else {
+                return self.for_commit(client, revision).await;
+            };
+
+            // One call ends before a long `--timeout` does.
+            let state = response.propagation.unwrap_or_default();
+            if self.is_over(&state, begun) {
+                for id in response.without_nodes {
+                    eprintln!(
+                        "warning: {id}: its `nodes` selects no known node, so it is in force nowhere"
+                    );
+                }
+                return Ok(state);
+            }
+        }
+    }
+
+    /// Polls an orchestrator of 0.5.0 or earlier, which answers only for a whole commit.
+    async fn for_commit(&self, client: &Client, revision: u64) -> Result<Propagation, Failure> {
         let begun = Instant::now();
         loop {
             let state = client.propagation(revision, "").await?;
-            // A node that rejects the rule will not have it in force later.
-            let settled = state.connected > 0 && state.waiting.is_empty();
-            if settled || self.has_reached(&state) || begun.elapsed() >= self.patience() {
+            if self.is_over(&state, begun) {
                 return Ok(state);
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    fn is_over(&self, state: &Propagation, begun: Instant) -> bool {
+        // A node that rejects the rule will not have it in force later.
+        let is_settled = state.connected > 0 && state.waiting.is_empty();
+        is_settled || self.has_reached(state) || begun.elapsed() >= self.patience()
     }
 
     fn patience(&self) -> Duration {

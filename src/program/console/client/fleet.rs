@@ -129,6 +129,26 @@ impl Client {
         self.ask("the rule cannot be read", self.fleet().get_propagation(request)).await.map(drop)
     }
 
+    /// Waits for rules. Returns `None` if the orchestrator is too old for that.
+    pub(crate) async fn wait_for_rules(
+        &self,
+        request: proto::WaitForRulesRequest,
+    ) -> Result<Option<proto::WaitForRulesResponse>, Failure> {
+        match self.fleet().wait_for_rules(self.request(request)).await {
+            Ok(response) => Ok(Some(response.into_inner())),
+            // Such an orchestrator may also refuse a method whose right it does not know.
+            Err(status)
+                if matches!(
+                    status.code(),
+                    tonic::Code::Unimplemented | tonic::Code::PermissionDenied
+                ) =>
+            {
+                Ok(None)
+            }
+            Err(status) => Err(self.failed("the propagation is not known", &status)),
+        }
+    }
+
     /// How far a revision (0: the newest), or a rule's newest version, has come.
     pub(crate) async fn propagation(
         &self,
@@ -155,7 +175,9 @@ impl Fleet {
             relay_address: one.relay_address.unwrap_or_default(),
             report: Some(proto::Report {
                 draining: one.draining,
-                active: one.revision.map(|revision| proto::Position { epoch: 0, revision }),
+                active: one
+                    .revision
+                    .map(|revision| proto::Position { revision, ..Default::default() }),
                 ..proto::Report::default()
             }),
             last_seen_ms_ago: document.at.saturating_sub(one.last_message_at.unwrap_or_default()),

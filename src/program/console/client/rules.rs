@@ -177,7 +177,8 @@ impl Client {
         page_token: String,
     ) -> Result<proto::ListRulesResponse, Failure> {
         let prefix = prefix.to_string();
-        let request = self.request(proto::ListRulesRequest { page_size: 0, page_token, prefix });
+        let request =
+            self.request(proto::ListRulesRequest { page_token, prefix, ..Default::default() });
         self.ask("the rules cannot be listed", self.rules().list_rules(request)).await
     }
 
@@ -201,7 +202,7 @@ impl Client {
 
     /// Follows the changes from now on.
     pub(crate) async fn watch(&self) -> Result<Changes, Failure> {
-        let mut request = self.request(proto::WatchRulesRequest { after: None });
+        let mut request = self.request(proto::WatchRulesRequest::default());
         request.metadata_mut().remove("grpc-timeout");
         let mut client = self.rules();
         let stream = self.ask("the rules cannot be watched", client.watch_rules(request)).await?;

@@ -97,7 +97,9 @@ fn rpc_question(name: &str) -> Question {
         "Relay" => Question::Stream("1/h"),
         // The health of the server, and no more.
         "Watch" => Question::Stream(""),
-        "GetRule" | "GetRuleHistory" | "ListRollouts" => Question::Messages(&RULES),
+        "GetRule" | "GetRuleHistory" | "ListRollouts" | "WaitForRules" => {
+            Question::Messages(&RULES)
+        }
         "ListRules"
         | "ListRulesChangedSince"
         | "ListRecentChanges"

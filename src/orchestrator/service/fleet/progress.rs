@@ -1,0 +1,221 @@
+//! How far a commit or some rules have come in the fleet, at once or after a wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Status};
+use tradewind_control::wire::fleet::messages::propagation_response;
+use tradewind_engine::times::TIMES;
+use tradewind_model::ids::{Revision, RuleId, Version};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::RejectedRule;
+use tradewind_model::rule::outline::OutlineReader;
+use tradewind_model::words;
+use tradewind_proto::v1::{GetPropagationResponse, WaitForRulesRequest, WaitForRulesResponse};
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::rollout_proto::versions;
+
+use crate::fleet::state::FleetState;
+use crate::records::Records;
+use crate::service::rules::read_id;
+use crate::service::status;
+use crate::shared::Shared;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_TIMEOUT: Duration = Duration::from_secs(600);
+/// A response is sent after this share of the call's deadline, so that it arrives in time.
+const DEADLINE_SHARE: f64 = 0.9;
+/// Each look reads all nodes, so the pauses grow with the wait.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+words! {
+    /// How a wait has ended.
+    enum WaitOutcome {
+        Active = "active",
+        Rejected = "rejected",
+        Pending = "pending",
+        NoNodes = "no_nodes",
+    }
+}
+
+/// The versions that a caller waits for. Later writes do not prolong the wait.
+struct Awaited {
+    versions: BTreeMap<RuleId, Version>,
+    /// The last commit that has changed one of the rules.
+    position: Position,
+    without_nodes: Vec<String>,
+}
+
+/// How far a revision, or the newest version of a rule, has come.
+pub(crate) fn propagation(
+    records: &Records,
+    fleet: &FleetState,
+    revision: u64,
+    rule: &str,
+) -> Result<GetPropagationResponse, Status> {
+    let view = records.view();
+    let ledger = &view.ledger;
+    let head = ledger.position();
+    let revision = match (revision, rule) {
+        (0, "") => head.revision,
+        (0, rule) => {
+            let id = read_id(rule)?;
+            ledger.record(&id).ok_or_else(|| status::no_rule(&id))?.revision
+        }
+        (revision, _) => Revision(revision),
+    };
+    if revision > head.revision {
+        return Err(Status::out_of_range(format!("the ledger is at revision {}", head.revision)));
+    }
+
+    let is_meant = |rejected: &RejectedRule| {
+        let record = ledger.record(&rejected.id);
+        (rule.is_empty() || rejected.id.as_str() == rule)
+            && record.is_some_and(|it| it.revision == revision && it.version == rejected.version)
+    };
+    let followers = fleet.followers();
+    let seen = fleet.observe(&followers, head);
+    Ok(propagation_response(&followers, is_meant, position_of(revision, ledger), &seen))
+}
+
+pub(super) async fn wait_for_rules(
+    shared: &Shared,
+    request: Request<WaitForRulesRequest>,
+) -> Result<WaitForRulesResponse, Status> {
+    let begun = Instant::now();
+    let until = begun + allowed_time(&request);
+    let request = request.into_inner();
+    let share = request.share.unwrap_or(1.0);
+    if !(0.0..=1.0).contains(&share) {
+        return Err(Status::invalid_argument(format!(
+            "share is {share}; give one from 0 to 1, such as 0.9"
+        )));
+    }
+    if request.rules.is_empty() {
+        return Err(Status::invalid_argument("rules is empty; name the rules to wait for"));
+    }
+
+    let view = shared.records.published.catch_up(|at| at.revision.0 >= request.revision).await;
+    let view = view.map_err(status::position_ahead)?;
+    let fleet = shared.fleet.clone();
+    let reading =
+        tokio::task::spawn_blocking(move || Awaited::read(&request, &view.ledger, &fleet));
+    let awaited = reading.await.map_err(|_| Status::internal("reading the rules failed"))??;
+
+    loop {
+        let state = awaited.state(shared);
+        let outcome = outcome_of(&state, share);
+        // Just after a start, the first node to return does not speak for the others.
+        let is_starting = shared.clock.now().since(Moment::START) < TIMES.first_nodes;
+        let expects_nodes = is_starting && !state.unreachable.is_empty();
+        let is_final =
+            matches!(outcome, WaitOutcome::Active | WaitOutcome::Rejected) && !expects_nodes;
+
+        let now = Instant::now();
+        if is_final || now >= until {
+            return Ok(WaitForRulesResponse {
+                outcome: outcome.as_str().to_owned(),
+                propagation: Some(state),
+                without_nodes: awaited.without_nodes,
+            });
+        }
+        sleep_until(until.min(now + ((now - begun) / 4).clamp(MIN_PAUSE, MAX_PAUSE))).await;
+    }
+}
+
+impl Awaited {
+    fn read(
+        request: &WaitForRulesRequest,
+        ledger: &Ledger,
+        fleet: &FleetState,
+    ) -> Result<Awaited, Status> {
+        let kinds_of_nodes: BTreeSet<_> = fleet
+            .followers()
+            .iter()
+            .map(|it| (it.hello.region.clone(), it.hello.labels.clone()))
+            .collect();
+        let has_node = |version: &[u8]| {
+            let Some(outline) = StoredRules.outline(version) else { return true };
+            kinds_of_nodes.iter().any(|(region, labels)| outline.nodes.selects(region, labels))
+        };
+
+        let mut awaited = BTreeMap::new();
+        let mut revision = Revision(0);
+        let mut without_nodes = Vec::new();
+        for name in &request.rules {
+            let id = read_id(name)?;
+            let Some(record) = ledger.record(&id) else {
+                if request.revision == 0 {
+                    return Err(status::no_rule(&id));
+                }
+                revision = revision.max(Revision(request.revision));
+                continue;
+            };
+
+            revision = revision.max(record.revision);
+            awaited.insert(id, record.version);
+            if let Some(data) = record.body.data()
+                && !kinds_of_nodes.is_empty()
+                && !versions(data).iter().any(|version| has_node(version))
+            {
+                without_nodes.push(name.clone());
+            }
+        }
+        Ok(Awaited { versions: awaited, position: position_of(revision, ledger), without_nodes })
+    }
+
+    fn state(&self, shared: &Shared) -> GetPropagationResponse {
+        let is_meant = |rejected: &RejectedRule| {
+            self.versions.get(&rejected.id).is_some_and(|version| rejected.version >= *version)
+        };
+        let followers = shared.fleet.followers();
+        let seen = shared.fleet.observe(&followers, shared.records.view().ledger.position());
+        propagation_response(&followers, is_meant, self.position, &seen)
+    }
+}
+
+fn outcome_of(state: &GetPropagationResponse, share: f64) -> WaitOutcome {
+    if state.connected == 0 {
+        WaitOutcome::NoNodes
+    } else if f64::from(state.reached) >= (f64::from(state.connected) * share).ceil() {
+        WaitOutcome::Active
+    } else if state.unreached == 0 {
+        WaitOutcome::Rejected
+    } else {
+        WaitOutcome::Pending
+    }
+}
+
+/// Revisions go on across epochs: one below the newest branch point is of an earlier one.
+fn position_of(revision: Revision, ledger: &Ledger) -> Position {
+    let branches = ledger.branches().iter();
+    let left = branches.rev().take_while(|branch| revision <= branch.revision).last();
+    Position { epoch: left.map_or(ledger.position().epoch, |branch| branch.parent), revision }
+}
+
+fn allowed_time(request: &Request<WaitForRulesRequest>) -> Duration {
+    let asked = request.get_ref().timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis);
+    let of_call = call_timeout(request.metadata()).map(|it| it.mul_f64(DEADLINE_SHARE));
+    asked.min(of_call.unwrap_or(Duration::MAX)).min(MAX_TIMEOUT)
+}
+
+/// The value of `grpc-timeout`, which tonic enforces but does not expose.
+fn call_timeout(metadata: &MetadataMap) -> Option<Duration> {
+    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3_600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
+}
