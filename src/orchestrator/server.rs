@@ -42,6 +42,7 @@ use super::dependencies::{self, Dependencies};
 use super::etcd::address::EtcdOptions;
 use super::fleet::others::Others;
 use super::fleet::state::FleetState;
+use super::fleet::traffic_intake::TrafficIntake;
 use super::fleet::{relays, shared_limits};
 use super::http::router;
 use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
@@ -365,7 +366,12 @@ fn share(
     let records = Records::new(published, store, commands, changes, rollouts, clock);
     let shared = Shared {
         records: Arc::new(records),
-        fleet: Arc::new(FleetState::new(followers, options.beacon_interval, clock)),
+        fleet: Arc::new(FleetState::new(
+            followers,
+            TrafficIntake::start()?,
+            options.beacon_interval,
+            clock,
+        )),
         cluster,
         purges,
         others: Others::new(options.token.clone()),

@@ -303,6 +303,22 @@ impl FleetTraffic {
         self.outcomes.nodes.remove(node);
     }
 
+    /// Learns anew how many requests are usual. Summaries were dropped, which must not look like lost visitors.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn forget_usual_visitors(&mut self) {
+        self.outcomes.forget_all_visitors();
+    }
+
+    /// Keeps the last summary of a node in `copy` while it reports a problem with relays.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn copy_relay_report(&self, node: &NodeId, copy: &mut FleetTraffic) {
+        if let Some(last) = self.nodes.get(node).filter(|it| !it.relay_problems.is_empty()) {
+            copy.nodes.insert(node.clone(), last.clone());
+        } else {
+            copy.nodes.remove(node);
+        }
+    }
+
     /// The last summaries of the nodes that still send them.
     pub fn nodes(&self, now: Moment) -> impl Iterator<Item = (&NodeId, &NodeTraffic)> {
         self.nodes

@@ -264,6 +264,15 @@ impl FleetOutcomes {
         }
     }
 
+    pub(super) fn forget_all_visitors(&mut self) {
+        for watch in self.nodes.values_mut() {
+            watch.visitors = Detector::new(Norm::Steady);
+        }
+        for watch in self.rules.values_mut() {
+            watch.traffic_drop = Detector::new(Norm::Steady);
+        }
+    }
+
     /// The URLs of the targets with an error, a fallback in use, or unused replicas.
     pub(super) fn reported_urls(&self) -> BTreeSet<&str> {
         let named = self.target_errors.keys().chain(self.replicas.with_unused());

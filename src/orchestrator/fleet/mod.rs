@@ -12,3 +12,4 @@ pub(super) mod relays;
 pub(super) mod shared_limits;
 pub(super) mod state;
 mod summary_order;
+pub(super) mod traffic_intake;

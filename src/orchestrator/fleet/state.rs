@@ -20,6 +20,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::{ReportDetails, SignedSummary};
+use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
 use tradewind_platform::telemetry::clock::Clock;
@@ -34,12 +35,13 @@ use super::refusals::Refusals;
 use super::relays::FleetRelays;
 use super::shared_limits::SharedLimits;
 use super::summary_order::SummaryOrder;
+use super::traffic_intake::TrafficIntake;
 use crate::indexes::certificate_records::OlderNodes;
 
 /// The nodes, what they report, and what is sent to them besides the ledger.
 pub(crate) struct FleetState {
     followers: Mutex<Followers>,
-    traffic: Mutex<FleetTraffic>,
+    pub(crate) intake: TrafficIntake,
     clocks: Mutex<Clocks>,
     summary_order: Mutex<SummaryOrder>,
     pub(crate) fetches: Fetches,
@@ -57,10 +59,15 @@ pub(crate) struct FleetState {
 }
 
 impl FleetState {
-    pub(crate) fn new(followers: Followers, beacon_interval: Duration, clock: Clock) -> FleetState {
+    pub(crate) fn new(
+        followers: Followers,
+        intake: TrafficIntake,
+        beacon_interval: Duration,
+        clock: Clock,
+    ) -> FleetState {
         FleetState {
             followers: Mutex::new(followers),
-            traffic: Mutex::default(),
+            intake,
             clocks: Mutex::default(),
             summary_order: Mutex::default(),
             fetches: Fetches::default(),
@@ -85,15 +92,16 @@ impl FleetState {
         self.clocks.locked()
     }
 
+    /// Can wait for seconds in a large fleet, so call it only where blocking is allowed.
     pub(crate) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
-        self.traffic.locked()
+        self.intake.lock()
     }
 
     /// Drops everything about a node, unless it is connected.
     pub(crate) fn forget(&self, node: &NodeId) -> Forgetting {
         let forgetting = self.followers().forget(node);
         if forgetting == Forgetting::Done {
-            self.traffic().forget(node);
+            self.intake.forget(node);
             self.summary_order.locked().forget(node);
             self.clocks().forget(node.as_str());
             self.shared_limits.forget(node);
@@ -111,15 +119,16 @@ impl FleetState {
         &self,
         node: &NodeId,
         region: &str,
-        summary: &TrafficSummary,
-        details: &ReportDetails,
+        summary: TrafficSummary,
+        details: ReportDetails,
     ) {
         let now = self.clock.now();
         if summary.made.0 > 0 {
             self.clocks().heard(node.as_str(), summary.made, self.clock.wall(), now);
         }
         if self.summary_order.locked().admits_streamed(node, summary.made) {
-            self.traffic().add_summary(node, region, summary, details.outcomes.as_deref(), now);
+            let outcomes = details.outcomes.map(|it| *it);
+            self.intake.add(node, region, TrafficReport { summary, outcomes }, now);
         }
     }
 
@@ -130,13 +139,7 @@ impl FleetState {
         let is_admitted =
             self.summary_order.locked().admits_passed_on(node, &key, signed, self.clock.wall());
         if is_admitted && let Ok(report) = traffic_proto::decode(&signed.encoded) {
-            self.traffic().add_summary(
-                node,
-                &region,
-                &report.summary,
-                report.outcomes.as_ref(),
-                self.clock.now(),
-            );
+            self.intake.add(node, &region, report, self.clock.now());
         }
     }
 

@@ -58,6 +58,14 @@ pub(super) fn text(shared: &Shared) -> String {
     ] {
         value(name, "counter", help, count.get(), &mut text);
     }
+    let help = "Traffic summaries of nodes that found the queue full.";
+    value(
+        "tradewind_summaries_dropped_total",
+        "counter",
+        help,
+        shared.fleet.intake.dropped(),
+        &mut text,
+    );
     usage_dropped(shared.fleet.shared_limits.dropped.load(Relaxed), &mut text);
     let help = "From a commit to a node's report that it is active.";
     let propagation = propagation.locked();

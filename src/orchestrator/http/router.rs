@@ -143,7 +143,14 @@ async fn version(State(site): State<Site>) -> Response {
 }
 
 async fn scrape(State(site): State<Site>, headers: header::HeaderMap) -> Response {
-    exposition::response(&headers, exposition::Usual::OpenMetrics, metrics::text(&site.shared))
+    let Ok(text) = tokio::task::spawn_blocking(move || metrics::text(&site.shared)).await else {
+        return problem::response(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            "the metrics cannot be read",
+        );
+    };
+    exposition::response(&headers, exposition::Usual::OpenMetrics, text)
 }
 
 #[derive(Default, Deserialize)]
@@ -199,7 +206,16 @@ async fn rules(
 }
 
 async fn nodes(State(site): State<Site>) -> Response {
-    let table = fleet::nodes(&site.shared, &NodePage::ALL, None);
+    let shared = site.shared.clone();
+    let list = move || fleet::nodes(&shared, &NodePage::ALL, None);
+    let Ok(table) = tokio::task::spawn_blocking(list).await else {
+        return problem::response(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            "the nodes cannot be listed",
+        );
+    };
+
     let position = site.shared.records.view().ledger.position();
     let has_tls = site.shared.cluster.authority.is_some();
     let rows = table.nodes.into_iter().map(|node| {

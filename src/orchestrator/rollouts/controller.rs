@@ -46,7 +46,7 @@ pub(crate) async fn carry_on(
         }
         let now = records.clock.now();
         resting.retain(|_, until| now < *until);
-        let under_way = under_way(&records, &fleet, now);
+        let under_way = under_way(&records, &fleet, now).await;
         records.rollouts.set_documents(documents(&under_way));
         for Status { group, decision, lockout, .. } in under_way {
             let id = &group.rollout().id;

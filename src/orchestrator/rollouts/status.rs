@@ -1,5 +1,7 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
+use std::sync::Arc;
+
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_model::moment::Moment;
@@ -44,23 +46,38 @@ impl Status {
 }
 
 /// All rollouts under way.
-pub(crate) fn under_way(records: &Records, fleet: &FleetState, now: Moment) -> Vec<Status> {
-    let status = |group: Group| {
-        let (situation, nodes) = situation(fleet, &group, now);
-        let rollout = group.rollout();
-        let mut decision = decide(rollout, &situation, &nodes);
-        let lockout = lockout::reason(records, &group, &nodes);
-        if let Some(why) = &lockout {
-            let id = &rollout.id;
-            decision = Decision::Unclear(format!(
-                "{why}; `tradewind rollout resume {id}` if that is intended, or else `tradewind rollout abort {id}`"
-            ));
-        }
-        let members = situation.members.iter();
-        let included = members.filter(|one| rollout.includes(&one.node, &one.region)).count();
-        Status { group, situation, decision, lockout, included }
-    };
-    records.rollouts_under_way().into_iter().map(status).collect()
+pub(crate) async fn under_way(
+    records: &Arc<Records>,
+    fleet: &Arc<FleetState>,
+    now: Moment,
+) -> Vec<Status> {
+    let groups = records.rollouts_under_way();
+    if groups.is_empty() {
+        return Vec::new();
+    }
+
+    // Reading the traffic may block.
+    let records = records.clone();
+    let fleet = fleet.clone();
+    let read =
+        move || groups.into_iter().map(|group| status_of(group, &records, &fleet, now)).collect();
+    tokio::task::spawn_blocking(read).await.unwrap_or_default()
+}
+
+fn status_of(group: Group, records: &Records, fleet: &FleetState, now: Moment) -> Status {
+    let (situation, nodes) = situation(fleet, &group, now);
+    let rollout = group.rollout();
+    let mut decision = decide(rollout, &situation, &nodes);
+    let lockout = lockout::reason(records, &group, &nodes);
+    if let Some(why) = &lockout {
+        let id = &rollout.id;
+        decision = Decision::Unclear(format!(
+            "{why}; `tradewind rollout resume {id}` if that is intended, or else `tradewind rollout abort {id}`"
+        ));
+    }
+    let members = situation.members.iter();
+    let included = members.filter(|one| rollout.includes(&one.node, &one.region)).count();
+    Status { group, situation, decision, lockout, included }
 }
 
 /// The rollouts for the fleet document.

@@ -68,7 +68,6 @@ fn warnings_about_relays(fleet: &FleetState, intents: &[Intent]) -> Vec<Warning>
     if written.is_empty() {
         return Vec::new();
     }
-    // The locks are taken in the same order as for the list of problems.
-    let traffic = fleet.traffic();
+    let traffic = fleet.intake.relay_reports();
     relay_warnings(&written, &relay_regions(&fleet.followers()), &traffic, fleet.clock.now())
 }

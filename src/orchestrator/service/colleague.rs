@@ -201,8 +201,8 @@ impl RemoteNodes {
                 self.shared.fleet.take_summary(
                     &node,
                     &region,
-                    &summary,
-                    &details.unwrap_or_default(),
+                    *summary,
+                    details.unwrap_or_default(),
                 );
             }
             Some(FromNode::Goodbye) => {

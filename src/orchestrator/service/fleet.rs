@@ -51,7 +51,10 @@ pub(crate) struct Fleet {
 impl FleetService for Fleet {
     async fn list_nodes(&self, request: Request<ListNodesRequest>) -> Reply<ListNodesResponse> {
         let here = local_ip(request.extensions());
-        Ok(Response::new(nodes(&self.shared, &NodePage::of(request.get_ref()), here)))
+        let shared = self.shared.clone();
+        let list = move || nodes(&shared, &NodePage::of(request.get_ref()), here);
+        let listed = tokio::task::spawn_blocking(list).await;
+        listed.map(Response::new).map_err(|_| Status::internal("the nodes cannot be listed"))
     }
 
     async fn get_fleet(&self, request: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {

@@ -92,7 +92,7 @@ impl RolloutService for Rollouts {
         request: Request<ListRolloutsRequest>,
     ) -> Reply<ListRolloutsResponse> {
         let name = request.into_inner().name;
-        Ok(Response::new(ListRolloutsResponse { rollouts: self.list(&name) }))
+        Ok(Response::new(ListRolloutsResponse { rollouts: self.list(&name).await }))
     }
 
     async fn control_rollout(
@@ -130,7 +130,7 @@ impl RolloutService for Rollouts {
         let written = write_and_warn(&self.records, &self.fleet, write, claim).await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
-        let rollout = self.list(&group.rollout().id).into_iter().next();
+        let rollout = self.list(&group.rollout().id).await.into_iter().next();
         let position = Some((&answer.position).into());
         let warnings = warnings.iter().map(|(id, text)| format!("{id}: {text}")).collect();
         Ok(Response::new(ControlRolloutResponse { rollout, position, warnings }))
@@ -156,10 +156,10 @@ impl Rollouts {
     }
 
     /// Those under way, and those that ended in the last hour; the newest first.
-    fn list(&self, name: &str) -> Vec<RolloutStatus> {
+    async fn list(&self, name: &str) -> Vec<RolloutStatus> {
         let now = self.records.clock.now();
         let mut listed: Vec<RolloutStatus> =
-            under_way(&self.records, &self.fleet, now).iter().map(running).collect();
+            under_way(&self.records, &self.fleet, now).await.iter().map(running).collect();
         listed.sort_by_key(|one| std::cmp::Reverse(one.began_ms));
         let changes = self.records.recent_changes();
         listed.extend(changes.iter().filter_map(|change| ended(change)));

@@ -5,13 +5,15 @@ use std::time::Duration;
 use tonic::{Code, Request};
 use tonic_types::StatusExt;
 use tradewind_model::limits::RETIRED;
+use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::samples::{id, version};
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::rule_write::Kind;
 use tradewind_proto::v1::{
-    ApplyRulesRequest, DeleteRuleRequest, GetPropagationRequest, ListRulesRequest, Match,
-    NodeSelector, Position, RuleWrite, StoredRule, WaitForRulesRequest, WatchRulesRequest,
+    ApplyRulesRequest, DeleteRuleRequest, GetPropagationRequest, ListNodesRequest,
+    ListRulesRequest, Match, NodeSelector, Position, RuleWrite, StoredRule, WaitForRulesRequest,
+    WatchRulesRequest,
 };
 
 use super::bed::{Node, channel, eventually, put, rule, rules, start};
@@ -206,4 +208,33 @@ async fn waiting_is_about_the_named_rules() {
         fleet.get_propagation(GetPropagationRequest { rule: "good".into(), revision: 0 }).await;
     assert_eq!(of_good.unwrap().into_inner().reached, 1);
     orchestrator.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_write_reaches_a_node_while_a_reader_holds_the_traffic() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let mut client = rules(&orchestrator).await;
+    let mut node = Node::join(&orchestrator, "n1", None).await;
+
+    let fleet = orchestrator.shared().fleet.clone();
+    let (locked, is_locked) = tokio::sync::oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel();
+    let reader = tokio::task::spawn_blocking(move || {
+        let _traffic = fleet.traffic();
+        locked.send(()).unwrap();
+        released.recv_timeout(Duration::from_secs(60))
+    });
+    is_locked.await.unwrap();
+
+    let mut fleet_client = FleetServiceClient::new(channel(&orchestrator).await);
+    let listing =
+        tokio::spawn(async move { fleet_client.list_nodes(ListNodesRequest::default()).await });
+    node.say(&FromNode::Traffic(Box::default())).await;
+    client.put_rule(put("a", 9001)).await.unwrap();
+    node.reach(1).await;
+
+    release.send(()).expect("the reader has given up, so something has waited for it");
+    reader.await.unwrap().unwrap();
+    assert_eq!(listing.await.unwrap().unwrap().into_inner().total, 1);
 }

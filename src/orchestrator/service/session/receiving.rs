@@ -117,7 +117,7 @@ impl Following {
                 Ok(())
             }
             FromNode::Traffic(summary) => {
-                self.shared.fleet.take_summary(&self.node, &self.region, &summary, &details);
+                self.shared.fleet.take_summary(&self.node, &self.region, *summary, details);
                 Ok(())
             }
             FromNode::Usage(reports) => {
