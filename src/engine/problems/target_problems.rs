@@ -135,7 +135,8 @@ pub fn faults<'a>(
     for (address, target) in &overview.targets {
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
-        let error = traffic.outcomes.target_error(&url, recent);
+        let mut error = traffic.outcomes.target_error(&url, recent);
+        let stall = error.take_if(|it| *it == TargetError::Stalled);
         let is_planned = traffic.outcomes.planned_downtimes.is_planned(&url, second(now))
             && !indispensable.contains(address);
         let replicas = unused_replicas(&traffic.replicas(&url, now));
@@ -150,6 +151,7 @@ pub fn faults<'a>(
             _ if replicas.is_some() => Kind::Replicas,
             _ if fallbacks.contains_key(url.as_str()) => Kind::Fallback,
             TargetState::Slow { .. } => Kind::Slow,
+            _ if stall.is_some() => Kind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
@@ -167,6 +169,7 @@ pub fn faults<'a>(
                 "is reached only through relays from {}",
                 node_names(&fallbacks[url.as_str()])
             ),
+            (Kind::Slow, ..) if stall.is_some() => TargetError::Stalled.as_str().to_owned(),
             _ => target.state.detail(),
         };
         let text = match (kind, checks.get(url.as_str()), error) {

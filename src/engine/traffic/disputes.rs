@@ -48,7 +48,9 @@ impl<'a> Disputes<'a> {
         }
         // Silence from another region may be that of the link, unless a node there confirms it.
         let error = self.traffic.outcomes.target_error(&target.address.to_string(), 0);
-        if target.region.is_empty() || !matches!(error, None | Some(TargetError::ConnectTimeout)) {
+        if target.region.is_empty()
+            || !matches!(error, None | Some(TargetError::ConnectTimeout | TargetError::Stalled))
+        {
             return false;
         }
         let local = self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition};
 use tradewind_model::rule::{Rule, Target, TargetAddress};
 use tradewind_model::words;
@@ -256,7 +257,10 @@ impl Overview {
             let rule = &rules[&target_key.rule].1;
             let is_disputed = |target| match how {
                 Failure::Errors
-                    if traffic.outcomes.target_error(&address.to_string(), 0).is_none() =>
+                    if traffic
+                        .outcomes
+                        .target_error(&address.to_string(), 0)
+                        .is_none_or(|it| it == TargetError::Stalled) =>
                 {
                     false
                 }

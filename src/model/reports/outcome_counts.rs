@@ -61,6 +61,8 @@ words! {
         Broken = "breaks off its responses",
         /// It may speak another protocol.
         Malformed = "sends responses that are not valid HTTP, or too large a head",
+/// It stays in service, because slow calls look the same.
+Stalled = "has answered no request for much longer than usual",
     }
 }
 

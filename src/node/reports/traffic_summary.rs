@@ -424,7 +424,11 @@ fn targets(
         let best = CONDITIONS.into_iter().find(|best| conditions.clone().any(|it| it == *best));
         let state = best.filter(|_| !is_hidden).unwrap_or(TargetCondition::Used);
         let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
+        let is_stalled = !fails
+            && !is_hidden
+            && replicas.clone().any(|it| cells.of(&it.known.cell).is_stalled(now));
         let error = replicas.clone().filter_map(|it| it.error(fails)).min();
+        let error = error.or(is_stalled.then_some(TargetError::Stalled));
         errors.extend(error.map(|error| (reading.target.to_string(), error)));
         if attempts.total() > 0 || state != TargetCondition::Used {
             let place = route.reported_index(reading.index);

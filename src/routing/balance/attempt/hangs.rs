@@ -89,6 +89,11 @@ impl TargetCell {
         ejected.map(HangStep::Ejected)
     }
 
+    /// Whether requests wait in a confirmed hang. Operators hear of that, also if the target passes its tests.
+    pub fn is_stalled(&self, now: Moment) -> bool {
+        self.in_flight() > 0 && self.health().silence.is_confirmed(now)
+    }
+
     /// Whether the caller shall compare the target with others. That is true only every few seconds.
     pub fn claim_comparison(&self, now: Moment) -> bool {
         self.health().compared.claim(COMPARISON_INTERVAL_MS, now)

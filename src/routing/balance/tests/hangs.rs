@@ -148,3 +148,14 @@ fn a_target_that_passes_its_tests_is_left_only_if_clients_give_up_or_little_is_a
         }
     }
 }
+
+#[test]
+fn a_target_that_passes_its_tests_is_reported_from_a_lasting_hang_until_its_next_answer() {
+    let mut clients = Clients::new(Service::new(&POLICIES[0], &[1, 1], &[0, 1]), 50);
+    clients.loses_comparisons = false;
+    for (seconds, is_silent, is_stalled) in [(4, true, false), (6, true, true), (1, false, false)] {
+        clients.send(seconds, "/orders", |_| is_silent);
+        let Service { selector, replicas, now, .. } = &clients.service;
+        assert_eq!(seen_by(selector, &replicas[0].cell).is_stalled(*now), is_stalled, "{seconds}");
+    }
+}
