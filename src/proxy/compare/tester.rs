@@ -176,12 +176,19 @@ impl Tester {
     async fn answers_options(&self, target: usize) -> bool {
         let usual = self.endpoint(target);
         let special = usual.for_request(self.host().map(|host| url::split_port(host).0), false);
-        let request = self.options_request(target).body(self.body());
-        match probe::send(special.as_deref().unwrap_or(usual), request, &self.worker.pool).await {
-            Ok((head, _)) => is_from_application(head.status()),
-            // Some servers, as for gRPC, reset a request with this method. That is a reaction too.
-            Err(failure) => failure == Failure::ConnectionEnded,
+        let endpoint = special.as_deref().unwrap_or(usual);
+
+        // A proxy before the application may close the connection for a method that it does not allow.
+        for method in [Method::OPTIONS, Method::HEAD] {
+            let request = probe::request(usual, self.host(), method, "/").body(self.body());
+            match probe::send(endpoint, request, &self.worker.pool).await {
+                Ok((head, _)) => return is_from_application(head.status()),
+                Err(Failure::ConnectionEnded) => {}
+                Err(_) => return false,
+            }
         }
+        // Some servers, as for gRPC, reset both requests. That is a reaction too.
+        true
     }
 
     /// The rule's health check, if it is more than a connection.
