@@ -11,6 +11,10 @@ use tokio::time::Instant;
 
 /// The time of a larger body does not run while it is uploaded, so only its head expires.
 pub(crate) const MAX_EXPIRING_BODY: u64 = 64 << 10;
+/// A shorter delay is a few lost packets, during which hardly any client gives up.
+const MIN_GAP: Duration = Duration::from_secs(2);
+/// TCP needs a few round trips to deliver what has piled up in a gap.
+const HOLD: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Expiry {
@@ -22,7 +26,12 @@ pub(crate) struct Expiry {
 }
 
 /// When a connection began for its sender, in the relay's clock.
-pub(crate) struct SenderClock(Cell<Instant>);
+pub(crate) struct SenderClock {
+    begun: Cell<Instant>,
+    /// How long the last write seemed to be on its way, which includes the drift of the clocks.
+    last_delay: Cell<Duration>,
+    held_until: Cell<Instant>,
+}
 
 impl Expiry {
     pub(crate) fn value(self) -> Option<HeaderValue> {
@@ -41,21 +50,54 @@ impl Expiry {
 impl SenderClock {
     /// The relay accepts a connection before its sender can use it, so writes expire rather too early.
     pub(crate) fn new(accepted: Instant) -> SenderClock {
-        SenderClock(Cell::new(accepted))
+        SenderClock {
+            begun: Cell::new(accepted),
+            last_delay: Cell::default(),
+            held_until: Cell::new(accepted),
+        }
     }
 
     /// When a write expires that has just arrived; `None` if that is beyond any clock.
     pub(crate) fn deadline(&self, expiry: Expiry, now: Instant) -> Option<Instant> {
         // Nothing arrives before it is sent, which corrects a sender whose clock runs faster.
-        let begun = self.0.get().min(now.checked_sub(expiry.sent)?);
-        self.0.set(begun);
+        let begun = self.begun.get().min(now.checked_sub(expiry.sent)?);
+        self.begun.set(begun);
         (begun + expiry.sent).checked_add(expiry.lifetime)
+    }
+
+    /// For how long a write waits that has just arrived. After a gap, its cancellation may be right behind it.
+    pub(crate) fn hold(&self, expiry: Expiry, now: Instant) -> Duration {
+        let delay = (now - self.begun.get()).saturating_sub(expiry.sent);
+        if delay > self.last_delay.replace(delay) + MIN_GAP {
+            self.held_until.set(now + HOLD);
+        }
+
+        let time_left = expiry.lifetime.saturating_sub(delay);
+        self.held_until.get().saturating_duration_since(now).min(time_left / 4)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_writes_right_after_a_gap_are_held() {
+        let accepted = Instant::now();
+        let clock = SenderClock::new(accepted);
+        let ms = Duration::from_millis;
+        for (sent, arrived, lifetime, held, why) in [
+            (1_000, 1_100, 60_000, 0, "usual"),
+            (2_000, 3_500, 60_000, 0, "lost packets"),
+            (4_000, 14_000, 60_000, 750, "the first after a gap"),
+            (5_000, 14_000, 9_400, 100, "about to expire"),
+            (9_000, 14_200, 60_000, 550, "behind the first"),
+            (20_000, 23_000, 60_000, 0, "a slower clock"),
+        ] {
+            let expiry = Expiry { sent: ms(sent), lifetime: ms(lifetime), includes_body: true };
+            assert_eq!(clock.hold(expiry, accepted + ms(arrived)), ms(held), "{why}");
+        }
+    }
 
     #[test]
     fn a_delay_does_not_move_the_deadline_but_a_faster_clock_does() {

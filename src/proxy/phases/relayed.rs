@@ -190,7 +190,11 @@ async fn pass_on(
     route: &Arc<ActiveRoute>,
     target: usize,
 ) -> Result<Response<ProxyBody>, RelayFailure> {
-    let body_deadline = check_expiry(exchange)?;
+    let (body_deadline, hold) = check_expiry(exchange)?;
+    if !hold.is_zero() {
+        Box::pin(tokio::time::sleep(hold)).await;
+    }
+
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
     let (mut response, waited) =
         for_node::send(exchange, route, target, body, body_deadline).await?;
@@ -199,14 +203,19 @@ async fn pass_on(
     Ok(response)
 }
 
-/// Refuses a write that has come too late. Returns by when its body has to be there, if that is limited.
-fn check_expiry(exchange: &Exchange) -> Result<Option<Instant>, RelayFailure> {
+/// Refuses a write that has come too late. Returns by when its body has to be there, if that is limited,
+/// and for how long it has to wait for a cancellation.
+fn check_expiry(exchange: &Exchange) -> Result<(Option<Instant>, Duration), RelayFailure> {
     let expiry = exchange.parts.headers.get(relay_headers::EXPIRY).and_then(Expiry::parse);
-    let Some((expiry, clock)) = expiry.zip(exchange.client.sender_clock()) else { return Ok(None) };
+    let Some((expiry, clock)) = expiry.zip(exchange.client.sender_clock()) else {
+        return Ok((None, Duration::ZERO));
+    };
+
+    let hold = clock.hold(expiry, exchange.begun());
     match clock.deadline(expiry, exchange.begun()) {
         Some(deadline) if deadline < exchange.begun() => Err(RelayFailure::Expired),
-        Some(deadline) if expiry.includes_body => Ok(Some(deadline + DEADLINE_MARGIN)),
-        _ => Ok(None),
+        Some(deadline) if expiry.includes_body => Ok((Some(deadline + DEADLINE_MARGIN), hold)),
+        _ => Ok((None, hold)),
     }
 }
 
