@@ -144,7 +144,8 @@ impl Ejection {
     /// A request failed. Returns the evidence if that takes the target out of service, but not if it only
     /// keeps it out.
     pub(crate) fn failed(&self, failure: &Failure<'_>, now: Moment) -> Option<Ejected> {
-        let counted = self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now));
+        let counted =
+            self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now), now);
         if counted == 0 {
             return None;
         }

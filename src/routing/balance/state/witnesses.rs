@@ -6,9 +6,13 @@
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
 
+use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::Fault;
 use tradewind_model::rule::Outlier;
+
+use crate::balance::estimate::shared::SharedMoment;
 
 /// Errors of so many different clients, without any success, concern everybody.
 const MANY_CLIENTS: u32 = 4;
@@ -17,6 +21,8 @@ const MANY_CLIENTS: u32 = 4;
 const MIN_DOUBTED: u32 = 15;
 /// The failed paths that are remembered. If so many errors come without a repeated path, any path counts.
 const MAX_PATHS: u32 = 64;
+/// Fewer errors do that if they go on for longer than the calls of one page.
+const LASTING: Duration = Duration::from_secs(5);
 
 /// In `last`: no answered error since the last success.
 const NOBODY: u64 = 0;
@@ -48,6 +54,8 @@ pub(crate) struct Witnesses {
     affected: AtomicU64,
     /// The errors of the only client.
     doubted: AtomicU32,
+    first_doubted: SharedMoment,
+    last_doubted: SharedMoment,
     /// The doubted errors that do not count as failures yet.
     withheld: AtomicU32,
     /// The value of `doubted` at the last trial of another target.
@@ -92,7 +100,13 @@ impl Witnesses {
 
     /// Records a failure, and returns how many failures count because of it. Errors of the application add
     /// none while one client has met them all, and all of them with the first of another client.
-    pub(crate) fn add(&self, witness: Option<Witness>, fault: Fault, is_trial: bool) -> u32 {
+    pub(crate) fn add(
+        &self,
+        witness: Option<Witness>,
+        fault: Fault,
+        is_trial: bool,
+        now: Moment,
+    ) -> u32 {
         let Some(witness) = witness else {
             self.affected.store(EVERYBODY, Relaxed);
             return 1;
@@ -100,7 +114,7 @@ impl Witnesses {
         self.affected.fetch_or(1 << (witness.client() % CLIENT_BITS), Relaxed);
 
         if self.last.load(Relaxed) == NOBODY || self.is_only_client(witness) {
-            self.doubt(witness);
+            self.doubt(witness, now);
             let is_withheld = fault == Fault::Application && !(is_trial && self.are_many());
             self.withheld.fetch_add(is_withheld.into(), Relaxed);
             return (!is_withheld).into();
@@ -161,14 +175,21 @@ impl Witnesses {
 
     fn fails_at_any_path(&self) -> bool {
         let is_new = |(at, path)| self.paths().take(at).all(|earlier| earlier != path);
-        self.doubted.load(Relaxed) >= MAX_PATHS && self.paths().enumerate().all(is_new)
+        let has_lasted = self.last_doubted.load().since(self.first_doubted.load()) >= LASTING;
+        let needed = if has_lasted { MIN_DOUBTED } else { MAX_PATHS };
+        self.doubted.load(Relaxed) >= needed && self.paths().enumerate().all(is_new)
     }
 
     fn is_only_client(&self, witness: Witness) -> bool {
         self.doubted().is_some_and(|last| last.client() == witness.client())
     }
 
-    fn doubt(&self, witness: Witness) {
+    fn doubt(&self, witness: Witness, now: Moment) {
+        if self.doubted.load(Relaxed) == 0 {
+            self.first_doubted.store(now);
+        }
+        self.last_doubted.store(now);
+
         let paths = self.paths.get_or_init(|| (0..MAX_PATHS).map(|_| AtomicU32::new(0)).collect());
         let slot = self.doubted.fetch_add(1, Relaxed) % MAX_PATHS;
         paths[slot as usize].store(witness.path(), Relaxed);
@@ -189,7 +210,15 @@ mod tests {
     fn failed_at(paths: impl Iterator<Item = u32>) -> Witnesses {
         let witnesses = Witnesses::default();
         for path in paths {
-            assert_eq!(witnesses.add(Some(Witness::new(1, path)), Fault::Application, false), 0);
+            assert_eq!(
+                witnesses.add(
+                    Some(Witness::new(1, path)),
+                    Fault::Application,
+                    false,
+                    Moment::START
+                ),
+                0
+            );
         }
         witnesses
     }
@@ -214,6 +243,10 @@ mod tests {
         assert!(failed_at(0..2).are_confirmed_by(next, Stake::Steering));
         assert!(!failed_at([7; 9].into_iter()).are_confirmed_by(next, Stake::Steering));
         assert!(!failed_at(0..63).claim_trial(next, &Outlier::default()));
+
+        let slowly = failed_at(0..14);
+        slowly.add(Some(Witness::new(1, 14)), Fault::Application, false, Moment::START + LASTING);
+        assert!(slowly.claim_trial(next, &Outlier::default()));
 
         let witnesses = failed_at(0..64);
         assert!(witnesses.claim_trial(next, &Outlier::default()));
