@@ -72,6 +72,12 @@ impl Observation {
         cell.respond(attempt, now, &rule.stats.selector);
     }
 
+    /// Whether the target has answered others long after the attempt began.
+    pub(crate) fn target_has_worked(&mut self, rule: &ActiveRule) -> bool {
+        let (cell, attempt) = self.at_cell(rule);
+        cell.has_worked_beside(attempt)
+    }
+
     /// Reports the outcome. Call it exactly once.
     pub(crate) fn end(
         &mut self,

@@ -196,7 +196,14 @@ impl<'r> TargetAttempt<'r> {
         self.record_blockage(failure, now);
 
         let outcome = outcome::of_failure(error, failure.is_cut_short);
-        match (failure.blame, error) {
+        let is_only_connection = failure.cause == Cause::StaleConnection
+            && self
+                .observation
+                .as_mut()
+                .is_some_and(|it| it.target_has_worked(&self.route.payload));
+        let blame = if is_only_connection { Blame::Connection } else { failure.blame };
+
+        match (blame, error) {
             // The health check keeps requests away.
             _ if failure.cause == Cause::CheckFails => {
                 self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)

@@ -94,6 +94,12 @@ impl TargetCell {
         self.in_flight() > 0 && self.health().silence.is_confirmed(now)
     }
 
+    /// Whether the target has answered others long after this attempt began. The end of a kept connection
+    /// then says nothing about it, however many requests have piled up there in a gap.
+    pub fn has_worked_beside(&self, attempt: &Attempt) -> bool {
+        self.health().answered.load().since(attempt.begun) >= LASTING_HANG
+    }
+
     /// Whether the caller shall compare the target with others. That is true only every few seconds.
     pub fn claim_comparison(&self, now: Moment) -> bool {
         self.health().compared.claim(COMPARISON_INTERVAL_MS, now)

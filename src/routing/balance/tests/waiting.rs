@@ -132,3 +132,15 @@ fn a_target_that_closes_each_connection_at_once_gets_no_more_than_its_share() {
         assert!((100..550).contains(&closed), "{balance:?}: {closed}");
     }
 }
+
+#[test]
+fn only_much_later_answers_show_that_a_target_has_outlived_a_connection() {
+    let (cell, selector, begun) = trained(&[7.0; 40]);
+    let stuck = cell.begin(&selector, None, begun);
+    for (second, has_worked) in [(1, false), (21, true)] {
+        let now = begun + Duration::from_secs(second);
+        let other = cell.begin(&selector, None, now);
+        cell.end(other, now, SUCCESS, &selector, &Outlier::default(), 0.5);
+        assert_eq!(cell.has_worked_beside(&stuck), has_worked);
+    }
+}
