@@ -44,7 +44,8 @@ impl TargetCell {
     }
 
     /// Records that a connection which was begun then is late, and says whether to wait for it.
-    pub fn patience(&self, begun: Moment, now: Moment) -> Patience {
+    /// A gRPC call outwaits any gap, as it would in the open connection of another proxy.
+    pub fn patience(&self, begun: Moment, is_call: bool, now: Moment) -> Patience {
         let answered = self.address.health.answered.load();
         let unreached = &self.address.unreached_since;
         if unreached.load() <= answered {
@@ -52,11 +53,12 @@ impl TargetCell {
         }
         self.address.last_unreached.store(now);
 
+        let max_silence = if is_call { MAX_GAP } else { MAX_WAIT };
         if !self.has_worked(now) || begun.since(unreached.load()) >= MAX_GAP {
             Patience::Undeserved
         } else if answered > begun && now.since(begun) < MAX_WAIT {
             Patience::Busy
-        } else if now.since(begun.max(answered)) < MAX_WAIT {
+        } else if now.since(begun.max(answered)) < max_silence {
             Patience::Silent
         } else {
             Patience::Exhausted
@@ -76,18 +78,23 @@ mod tests {
     #[test]
     fn a_request_outwaits_a_gap_but_not_a_lasting_outage() {
         let cell = TargetCell::new(None);
-        assert_eq!(cell.patience(at(1), at(3)), Undeserved, "it has never answered");
+        assert_eq!(cell.patience(at(1), false, at(3)), Undeserved, "it has never answered");
 
         cell.health().answer(at(5));
         for (begun, now, expected) in
             [(100, 102, Silent), (100, 120, Exhausted), (150, 169, Silent), (162, 164, Undeserved)]
         {
-            assert_eq!(cell.patience(at(begun), at(now)), expected, "{begun} {now}");
+            assert_eq!(cell.patience(at(begun), false, at(now)), expected, "{begun} {now}");
         }
+
+        assert_eq!(
+            [159, 160].map(|now| cell.patience(at(100), true, at(now))),
+            [Silent, Exhausted]
+        );
 
         assert!(cell.is_reported_as_ejected(at(199)));
         cell.health().answer(at(200));
-        assert_eq!(cell.patience(at(300), at(302)), Silent, "the next gap");
+        assert_eq!(cell.patience(at(300), false, at(302)), Silent, "the next gap");
         assert!(!cell.is_reported_as_ejected(at(302)));
     }
 
@@ -96,14 +103,14 @@ mod tests {
         let cell = TargetCell::new(None);
         cell.health().answer(at(15));
         assert_eq!(
-            [16, 30, 35].map(|now| cell.patience(at(10), at(now))),
+            [16, 30, 35].map(|now| cell.patience(at(10), false, at(now))),
             [Busy, Silent, Exhausted]
         );
 
         cell.lose_comparison(at(14), at(17));
         assert!(cell.has_worked(at(17)), "it has answered during the comparison");
         cell.lose_comparison(at(16), at(18));
-        assert_eq!(cell.patience(at(10), at(18)), Undeserved);
+        assert_eq!(cell.patience(at(10), false, at(18)), Undeserved);
         assert!(cell.has_worked(at(28)), "the result has expired");
     }
 }

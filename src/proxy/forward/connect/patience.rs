@@ -13,6 +13,7 @@ use tradewind_routing::path_health::Path;
 use tradewind_routing::plan::{Binding, Blame, Cause, Environment, Plan, Scope, SendFailure};
 
 use crate::compare::{Question, Tester};
+use crate::exchange::grpc;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
 
@@ -192,6 +193,10 @@ impl Sender<'_> {
     fn patience(&self, begun: Instant) -> Patience {
         let clock = self.attempt.worker.clock;
         let cells = self.attempt.route.payload.cells();
-        cells.of(&self.attempt.target().cell).patience(clock.at(begun.into_std()), clock.now())
+        cells.of(&self.attempt.target().cell).patience(
+            clock.at(begun.into_std()),
+            grpc::is_call(&self.exchange.parts),
+            clock.now(),
+        )
     }
 }
