@@ -143,8 +143,8 @@ fn watched(link: Box<dyn Stream>, worker: &Worker) -> Watched {
         Box::new(Finding::Untestable)
     });
     let remote = Remote { watch: Rc::new(watch), ..Remote::default() };
-    worker.pool.watcher.add(&remote);
-    Watched::new(link, remote)
+    worker.pool.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
+    Watched::new(link, remote.watch)
 }
 
 /// Copies one direction, and passes its end on.

@@ -236,7 +236,10 @@ impl Pool {
             }
             opened = self.dialer.open(to, for_tunnel).await;
         }
-        opened.inspect(|(connection, _)| self.watcher.add(connection.remote()))
+        opened.inspect(|(connection, _)| {
+            let remote = connection.remote();
+            self.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
+        })
     }
 
     /// Closes the idle connections of all threads; returns whether this thread had any.

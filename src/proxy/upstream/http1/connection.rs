@@ -403,7 +403,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
 
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
     pub(crate) fn into_parts(self) -> (Box<Watched>, Bytes) {
-        (Box::new(Watched::new(self.stream, self.remote)), self.unread)
+        (Box::new(Watched::new(self.stream, self.remote.watch)), self.unread)
     }
 }
 

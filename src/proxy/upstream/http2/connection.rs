@@ -107,7 +107,8 @@ impl Multiplexed {
         let streams = Rc::<RefCell<Streams>>::default();
         let flow_control = FlowControl::new();
         let exchanges = Rc::<Cell<usize>>::default();
-        let (stream, socket) = Resettable::new(Box::new(Watched::new(stream, remote.clone())));
+        let (stream, socket) =
+            Resettable::new(Box::new(Watched::new(stream, remote.watch.clone())));
         let liveness = Liveness::new(socket, flow_control.clone(), &remote, exchanges.clone());
         let stream = FlowControlled::to_server(stream, flow_control.clone());
         let stream = Observed::new(stream, settings.clone(), streams.clone(), liveness.clone());

@@ -30,9 +30,9 @@ fn connected(learned: &Arc<Learned>, finding: Finding) -> (Watched, std::net::Tc
     watch.set_ways(WaysKey { route: 1, ..WaysKey::default() }, || Box::new(finding));
     let remote = Remote { watch, path: Path::new(learned.clone()), ..Remote::default() };
     let watcher = Watcher::default();
-    watcher.add(&remote);
+    watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
     spawn_local(async move { watcher.run().await });
-    (Watched::new(Box::new(near), remote), listener.accept().unwrap().0)
+    (Watched::new(Box::new(near), remote.watch), listener.accept().unwrap().0)
 }
 
 async fn ends_within(seconds: u64, connection: &mut Watched) -> bool {

@@ -2,35 +2,36 @@
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::ConnectionWatch;
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::upstream::path::LOST_AFTER_MISSES;
-use crate::upstream::remote::Remote;
 use crate::upstream::stream::Stream;
 
 /// A long-lived connection. One task has to do its reads and its writes.
 pub(crate) struct Watched {
     inner: Box<dyn Stream>,
-    remote: Remote,
+    watch: Rc<ConnectionWatch>,
 }
 
 impl Watched {
-    pub(crate) fn new(inner: Box<dyn Stream>, remote: Remote) -> Watched {
-        Watched { inner, remote }
+    pub(crate) fn new(inner: Box<dyn Stream>, watch: Rc<ConnectionWatch>) -> Watched {
+        Watched { inner, watch }
     }
 
     fn before_write(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
-        self.remote.watch.wrote();
+        self.watch.wrote();
         self.checked(cx)
     }
 
     /// The connection, unless it was ended. That wakes the task.
     fn checked(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
-        if self.remote.watch.poll_ended(cx) {
+        if self.watch.poll_ended(cx) {
             return Err(ErrorKind::TimedOut.into());
         }
         Ok(Pin::new(&mut *self.inner))
@@ -43,11 +44,11 @@ impl TunnelEnd for Watched {
     }
 
     fn plain_socket(&self) -> Option<&TcpStream> {
-        if self.remote.watch.is_ended() { None } else { self.inner.socket() }
+        if self.watch.is_ended() { None } else { self.inner.socket() }
     }
 
     fn note_read(&mut self) {
-        self.remote.watch.read();
+        self.watch.read();
     }
 
     fn check_splice(
@@ -77,7 +78,7 @@ impl Stream for Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         // A client that has left a silent tunnel sends its messages again over a new one.
-        let watch = &self.remote.watch;
+        let watch = &self.watch;
         if watch.is_ended() || self.missed_acknowledgements() >= Some(LOST_AFTER_MISSES) {
             self.reset_on_drop();
         }

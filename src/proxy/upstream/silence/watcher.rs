@@ -17,7 +17,6 @@ use tradewind_routing::evidence::{Finding, Signs, Silence};
 use super::connection_watch::{ConnectionWatch, WaysKey};
 use crate::transport::cuts::{self, Cut};
 use crate::upstream::path::{LOST_AFTER_MISSES, Path};
-use crate::upstream::remote::Remote;
 
 const ROUND: Duration = Duration::from_secs(1);
 /// The rounds between two questions about one connection.
@@ -57,11 +56,11 @@ struct Comparisons {
 
 impl Watcher {
     /// Watches a new connection for as long as it exists.
-    pub(crate) fn add(&self, remote: &Remote) {
+    pub(crate) fn add(&self, watch: &Rc<ConnectionWatch>, path: Path, is_relay: bool) {
         self.added.borrow_mut().push(Entry {
-            watch: Rc::downgrade(&remote.watch),
-            path: remote.path.clone(),
-            is_relay: remote.is_relay,
+            watch: Rc::downgrade(watch),
+            path,
+            is_relay,
             quiet_rounds: 0,
             unasked_rounds: 0,
             suspect_rounds: 0,
