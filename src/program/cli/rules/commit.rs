@@ -7,11 +7,10 @@ use clap::Args;
 use serde_json::{Value, json};
 use tradewind_model::moment::millis;
 use tradewind_model::text::plural::plural;
-use tradewind_proto::v1::WaitForRulesRequest;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;
-use crate::console::client::{Applied, Client, Propagation, Staging, Started, Write};
+use crate::console::client::{Applied, AwaitedRules, Client, Propagation, Staging, Started, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{propagation_json, propagation_text};
@@ -186,7 +185,7 @@ impl Wait {
     ) -> Result<Propagation, Failure> {
         let begun = Instant::now();
         loop {
-            let request = WaitForRulesRequest {
+            let request = AwaitedRules {
                 rules: applied.rules.iter().map(|rule| rule.id.clone()).collect(),
                 revision,
                 share: Some(self.share),

@@ -33,6 +33,9 @@ pub(crate) struct Fleet {
 /// How far a commit has come.
 pub(crate) type Propagation = proto::GetPropagationResponse;
 
+/// The rules to wait for, and for how long.
+pub(crate) type AwaitedRules = proto::WaitForRulesRequest;
+
 impl Client {
     fn fleet(&self) -> FleetServiceClient<tonic::transport::Channel> {
         FleetServiceClient::new(self.channel()).max_decoding_message_size(64 << 20)
@@ -132,7 +135,7 @@ impl Client {
     /// Waits for rules. Returns `None` if the orchestrator is too old for that.
     pub(crate) async fn wait_for_rules(
         &self,
-        request: proto::WaitForRulesRequest,
+        request: AwaitedRules,
     ) -> Result<Option<proto::WaitForRulesResponse>, Failure> {
         match self.fleet().wait_for_rules(self.request(request)).await {
             Ok(response) => Ok(Some(response.into_inner())),

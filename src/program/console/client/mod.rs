@@ -37,7 +37,7 @@ pub(crate) use tradewind_proto::v1::{
 
 pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use self::control::{RecoverRequest, Recovery};
-pub(crate) use self::fleet::{Fleet, Propagation};
+pub(crate) use self::fleet::{AwaitedRules, Fleet, Propagation};
 pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};
