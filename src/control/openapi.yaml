@@ -3811,6 +3811,9 @@ components:
       additionalProperties: false
       description: How a target is chosen.
       properties:
+        boundedLoad:
+          description: "With the policy \"hash\": a target that has eight open requests, and a quarter more than its share, passes further ones on. For caches and shards, but not for sessions."
+          type: boolean
         hash:
           allOf:
           - $ref: "#/components/schemas/RuleHashKey"

@@ -269,7 +269,7 @@ fn a_target_is_reported_with_its_last_error_and_a_lost_name_while_it_still_serve
         (10, TargetError::Certificate, "8080 has a certificate that is expired"),
         (10, TargetError::ConnectTimeout, "8080 does not accept connections in time"),
         (0, TargetError::NameGone, "no longer resolves in DNS; nodes still use its last addresses"),
-        (0, TargetError::Stalled, "8080 has answered no request for much longer than usual"),
+        (0, TargetError::Stalled, "8080: has answered no request for much longer than usual"),
     ] {
         let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
         let state = if failed > 0 { TargetCondition::Ejected } else { TargetCondition::Used };

@@ -62,6 +62,7 @@ const EXAMPLES: &[(u32, &str)] = &[
     (18, "targets: [{ URL, group: a }], filters: [{ groupHeaders: { group: a, remove: [b] } }]"),
     (18, "redirect: { host: a.example, keepPort: true }"),
     (18, "TARGETS, filters: [{ redirect: { host: a.example, keepPort: true } }]"),
+    (19, "TARGETS, balance: { policy: hash, hash: { header: a }, boundedLoad: true }"),
 ];
 
 fn parsed(data: &str) -> ParsedRule {
