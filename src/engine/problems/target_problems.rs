@@ -172,18 +172,7 @@ pub fn faults<'a>(
             (Kind::Slow, ..) if stall.is_some() => TargetError::Stalled.as_str().to_owned(),
             _ => target.state.detail(),
         };
-        let text = match (kind, checks.get(url.as_str()), error) {
-            (Kind::NameGone, _, Some(error)) => {
-                format!("{error}; nodes still use its last addresses")
-            }
-            (Kind::Unreachable, Some(reason), _) => format!("fails its health check ({reason})"),
-            (Kind::Unreachable, None, Some(error)) => error.to_owned(),
-            (Kind::Ejected, Some(reason), _) => {
-                format!("{detail}; its health check fails ({reason})")
-            }
-            (Kind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
-            _ => detail,
-        };
+        let text = with_reason(kind, detail, checks.get(url.as_str()).copied(), error);
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
             let fails_requests = target.attempts.unsuccessful() > 0;
@@ -196,6 +185,22 @@ pub fn faults<'a>(
         }
     }
     faults
+}
+
+/// The text of a fault, with the reason of a failed health check or the target's last error.
+fn with_reason(kind: Kind<'_>, detail: String, check: Option<&str>, error: Option<&str>) -> String {
+    match (kind, check, error) {
+        (Kind::NameGone, _, Some(error)) => {
+            format!("{error}; nodes still use its last addresses")
+        }
+        (Kind::Unreachable, Some(reason), _) => format!("fails its health check ({reason})"),
+        (Kind::Unreachable, None, Some(error)) => error.to_owned(),
+        (Kind::Ejected, Some(reason), _) => {
+            format!("{detail}; its health check fails ({reason})")
+        }
+        (Kind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
+        _ => detail,
+    }
 }
 
 fn passthrough_targets(rules: &Rules) -> BTreeSet<&TargetAddress> {
