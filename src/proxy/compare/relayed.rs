@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
@@ -30,7 +30,7 @@ const MAX_HELLO_BYTES: usize = 128 << 10;
 impl Tester {
     pub(super) async fn ask_relay(&self, target: usize, relay: &Relay) -> TestResult {
         let request = self
-            .options_request(target)
+            .root_request(target, Method::OPTIONS)
             .header(relay_headers::TEST, self.question.as_str())
             .header(relay_headers::RULE, self.route.id.as_str())
             .header(relay_headers::TARGET, self.upstream(target).known.text.as_bytes())

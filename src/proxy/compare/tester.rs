@@ -115,8 +115,8 @@ impl Tester {
         &self.upstream(target).known.endpoint
     }
 
-    pub(super) fn options_request(&self, target: usize) -> http::request::Builder {
-        probe::request(self.endpoint(target), self.host(), Method::OPTIONS, "/")
+    pub(super) fn root_request(&self, target: usize, method: Method) -> http::request::Builder {
+        probe::request(self.endpoint(target), self.host(), method, "/")
     }
 
     pub(super) fn body(&self) -> RequestBody {
@@ -180,7 +180,7 @@ impl Tester {
 
         // A proxy before the application may close the connection for a method that it does not allow.
         for method in [Method::OPTIONS, Method::HEAD] {
-            let request = probe::request(usual, self.host(), method, "/").body(self.body());
+            let request = self.root_request(target, method).body(self.body());
             match probe::send(endpoint, request, &self.worker.pool).await {
                 Ok((head, _)) => return is_from_application(head.status()),
                 Err(Failure::ConnectionEnded) => {}

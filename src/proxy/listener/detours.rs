@@ -26,7 +26,7 @@ use crate::exchange::worker::Worker;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
 use crate::transport::splice::tunnel::{SharedEnd, TunnelEnd, copy};
-use crate::upstream::remote::Remote;
+use crate::upstream::path::Path;
 use crate::upstream::silence::{ConnectionWatch, Watched, WaysKey};
 use crate::upstream::stream::Stream;
 
@@ -138,13 +138,13 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
 
 /// The other node cannot see that an idle tunnel is dead behind this one, so a lasting silence ends it.
 fn watched(link: Box<dyn Stream>, worker: &Worker) -> Watched {
-    let watch = ConnectionWatch::of(&*link);
+    let watch = Rc::new(ConnectionWatch::of(&*link));
     watch.set_ways(WaysKey { is_for_node: true, ..WaysKey::default() }, || {
         Box::new(Finding::Untestable)
     });
-    let remote = Remote { watch: Rc::new(watch), ..Remote::default() };
-    worker.pool.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
-    Watched::new(link, remote.watch)
+    let is_relay = false;
+    worker.pool.watcher.add(&watch, Path::default(), is_relay);
+    Watched::new(link, watch)
 }
 
 /// Copies one direction, and passes its end on.
