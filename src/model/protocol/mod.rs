@@ -15,5 +15,6 @@ pub mod purge_batch;
 pub mod required_purges;
 
 pub mod acme;
+pub mod grpc_timeout;
 pub mod relay;
 pub mod sync_source;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode, Version, request};
+use tradewind_model::protocol::grpc_timeout;
 
 use crate::transport::body::BodyError;
 use crate::transport::failure::Failure;
@@ -42,22 +43,8 @@ pub(crate) fn is_call(parts: &request::Parts) -> bool {
         })
 }
 
-/// The value of `grpc-timeout`: at most eight digits and a unit.
 fn timeout(headers: &HeaderMap) -> Option<Duration> {
-    let (unit, digits) = headers.get(GRPC_TIMEOUT)?.as_bytes().split_last()?;
-    if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let count: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    Some(match unit {
-        b'H' => Duration::from_secs(count * 3_600),
-        b'M' => Duration::from_secs(count * 60),
-        b'S' => Duration::from_secs(count),
-        b'm' => Duration::from_millis(count),
-        b'u' => Duration::from_micros(count),
-        b'n' => Duration::from_nanos(count),
-        _ => return None,
-    })
+    grpc_timeout::parse(headers.get(GRPC_TIMEOUT)?.as_bytes())
 }
 
 /// Subtracts the time that has passed from `grpc-timeout`, which has to stay positive.

@@ -13,6 +13,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RejectedRule;
+use tradewind_model::protocol::grpc_timeout;
 use tradewind_model::rule::outline::OutlineReader;
 use tradewind_model::words;
 use tradewind_proto::v1::{GetPropagationResponse, WaitForRulesRequest, WaitForRulesResponse};
@@ -206,16 +207,5 @@ fn allowed_time(request: &Request<WaitForRulesRequest>) -> Duration {
 
 /// The value of `grpc-timeout`, which tonic enforces but does not expose.
 fn call_timeout(metadata: &MetadataMap) -> Option<Duration> {
-    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
-    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let unit = match unit {
-        "H" => Duration::from_secs(3_600),
-        "M" => Duration::from_secs(60),
-        "S" => Duration::from_secs(1),
-        "m" => Duration::from_millis(1),
-        "u" => Duration::from_micros(1),
-        "n" => Duration::from_nanos(1),
-        _ => return None,
-    };
-    unit.checked_mul(count.parse().ok()?)
+    grpc_timeout::parse(metadata.get("grpc-timeout")?.as_bytes())
 }
