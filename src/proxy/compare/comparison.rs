@@ -11,8 +11,9 @@ use tokio::time::{sleep_until, timeout};
 use tradewind_routing::balance::Stake;
 use tradewind_routing::evidence::Finding;
 
-use super::tester::{Tester, Via, path_of};
+use super::tester::{Tester, Via};
 use crate::upstream::happy_eyeballs;
+use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::{Test, TestResult};
 
 /// A test of this age still counts as fresh.
@@ -95,7 +96,8 @@ impl Tester {
         let _ = timeout(self.head_start(target), first.result()).await;
 
         let mut other_paths = self.paths_to(target);
-        other_paths.retain(|other| path_of(other) != path_of(via));
+        other_paths
+            .retain(|other| Relay::path_of(other.as_deref()) != Relay::path_of(via.as_deref()));
         let mut of_paths = self.start_all(target, &other_paths, FRESH);
         let working = tokio::select! {
             biased;

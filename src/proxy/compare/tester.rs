@@ -9,7 +9,6 @@ use http::{HeaderValue, Method, StatusCode};
 use tokio::time::{Instant, timeout};
 use tradewind_model::rule::{Probe, Scheme};
 use tradewind_routing::balance::hash;
-use tradewind_routing::path_health::Path;
 
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, url};
@@ -94,7 +93,11 @@ impl Tester {
             (Question::Answers, None) => hash::identity(self.host().unwrap_or_default().as_bytes()),
             _ => 0,
         };
-        let key = TestKey { path: path_of(via), question: self.question.as_str(), detail };
+        let key = TestKey {
+            path: Relay::path_of(via.as_deref()),
+            question: self.question.as_str(),
+            detail,
+        };
         let run = || self.clone().run(target, via.clone());
         self.endpoint(target).learned.tests.join(key, max_age, run)
     }
@@ -199,10 +202,6 @@ impl Tester {
     fn host(&self) -> Option<&str> {
         self.host.as_ref()?.to_str().ok()
     }
-}
-
-pub(super) fn path_of(via: &Via) -> Path {
-    via.as_ref().map_or(Path::Direct, |relay| relay.path)
 }
 
 /// A proxy before a dead application answers with 502, 503 or 504.

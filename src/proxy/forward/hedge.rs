@@ -15,7 +15,6 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
 use tradewind_routing::balance::hedge::Hedging;
 use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::path_health::Path;
 use tradewind_routing::plan::Plan;
 
 use crate::exchange::Exchange;
@@ -27,6 +26,7 @@ use crate::forward::sender::{GivenUp, Sender};
 use crate::routes::active::ActiveRule;
 use crate::transport::body::RequestBody;
 use crate::upstream::connection_auth;
+use crate::upstream::relays::Relay;
 
 /// Records a late request when it is dropped, so also if the client leaves during the race.
 struct LateRequest<'e> {
@@ -100,7 +100,7 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
     sender.waited += begun.elapsed();
     sender.attempt = ended.attempt;
 
-    let path = sender.attempt.path.node().map_or(Path::Direct, |node| node.path);
+    let path = Relay::path_of(sender.attempt.path.node().map(|it| &**it));
     let failure = match ended.result {
         Ok(mut response) => {
             let Some(failure) = sender.review(&mut response, plan) else { return Ok(response) };

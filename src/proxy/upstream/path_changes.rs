@@ -63,6 +63,6 @@ impl PathToTarget<'_> {
     }
 
     fn path(&self) -> Path {
-        self.via.map_or(Path::Direct, |relay| relay.path)
+        Relay::path_of(self.via)
     }
 }

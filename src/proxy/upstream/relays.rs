@@ -263,6 +263,11 @@ impl Relays {
 }
 
 impl Relay {
+    /// The path through this relay, or the direct one.
+    pub(crate) fn path_of(via: Option<&Relay>) -> Path {
+        via.map_or(Path::Direct, |relay| relay.path)
+    }
+
     /// A relay of which nothing is known yet.
     pub(crate) fn new(node: Box<str>, endpoint: Endpoint, address: SocketAddr) -> Relay {
         Relay {
