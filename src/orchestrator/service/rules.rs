@@ -19,6 +19,7 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::sequencer::Write;
+use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -45,6 +46,7 @@ use super::checked_write::write_and_warn;
 use super::rights::Rights;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
+use crate::command::DriverError;
 use crate::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
 use crate::fleet::state::FleetState;
 use crate::indexes::staged_rules::{Group, Staged};
@@ -78,28 +80,44 @@ impl Rules {
         writer: Writer,
         method: WriteMethod,
     ) -> Result<ApplyRulesResponse, Status> {
+        self.try_write(write, writer, method)
+            .await?
+            .map_err(|error| status::refused(&error, method))
+    }
+
+    /// Commits a write. The outer error is about the request, and the inner one is the driver's.
+    async fn try_write(
+        &self,
+        write: Result<Write, Problems>,
+        writer: Writer,
+        method: WriteMethod,
+    ) -> Result<Result<ApplyRulesResponse, DriverError>, Status> {
         let Writer { note, trace, caller } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
         let claim = Rights::new(caller).check_write(&self.records, &write.intents).await?;
         let author = note.author().to_owned();
         let write = Write { note, ..write };
         let rollouts = self.records.rollouts_under_way();
-        let (result, warnings) =
-            match write_and_warn(&self.records, &self.fleet, write, claim).await {
-                Ok((answer, warnings)) => (Ok(answer), warnings),
-                Err(error) => (Err(status::refused(&error, method)), Vec::new()),
-            };
+
+        let result = write_and_warn(&self.records, &self.fleet, write, claim).await;
         if let Some(trace) = trace {
-            trace.finish(method, &author, &result);
+            let traced =
+                result.as_ref().map(|(answer, _)| answer).map_err(|it| status::refused(it, method));
+            trace.finish(method, &author, &traced);
         }
-        let mut response = words::apply_response(&result?);
+        let (answer, warnings) = match result {
+            Ok(written) => written,
+            Err(error) => return Ok(Err(error)),
+        };
+
+        let mut response = words::apply_response(&answer);
         words::add_warnings(&mut response.results, warnings);
         let view = self.records.view();
         note_ended_rollouts(&mut response, &rollouts, &view.ledger);
         if let Some(position) = &mut response.position {
             position.fleet = words::fleet_number(view.ledger.head().cluster);
         }
-        Ok(response)
+        Ok(Ok(response))
     }
 
     pub(super) fn writer<T>(&self, request: &Request<T>) -> Writer {
@@ -144,11 +162,17 @@ impl RuleService for Rules {
         let writer = self.writer(&request);
         let request = request.into_inner();
         let write = words::write_from_delete(request.clone());
-        let response = match self.write(write, writer, WriteMethod::Delete).await {
+        let response = match self.try_write(write, writer, WriteMethod::Delete).await? {
             Ok(ApplyRulesResponse { mut results, position }) => {
                 DeleteRuleResponse { result: results.pop(), position }
             }
-            Err(refusal) if request.allow_missing && status::is_missing_rule(&refusal) => {
+            Err(DriverError::Write(WriteError::Faults(faults)))
+                if request.allow_missing
+                    && matches!(
+                        faults.first().kind,
+                        FaultKind::NotFound | FaultKind::Mismatch { current: 0, .. }
+                    ) =>
+            {
                 let head = *self.records.view().ledger.head();
                 let outcome = "unchanged".to_owned();
                 DeleteRuleResponse {
@@ -160,7 +184,7 @@ impl RuleService for Rules {
                     position: Some(words::position_in(head.cluster, head.position())),
                 }
             }
-            Err(refusal) => return Err(refusal),
+            Err(error) => return Err(status::refused(&error, WriteMethod::Delete)),
         };
         Ok(Response::new(response))
     }

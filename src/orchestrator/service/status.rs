@@ -141,13 +141,6 @@ pub(super) fn position_of_other_fleet() -> Status {
     with_reason(Code::OutOfRange, "OTHER_FLEET", &text, [])
 }
 
-/// Whether a write has failed only because its rule does not exist.
-pub(super) fn is_missing_rule(status: &Status) -> bool {
-    let Some(info) = status.get_details_error_info() else { return false };
-    info.reason == "RULE_NOT_FOUND"
-        || info.metadata.get("current_version").is_some_and(|it| it == "0")
-}
-
 /// There is no such node.
 pub(super) fn no_node(node: &NodeId) -> Status {
     let text = format!("there is no node {node}");

@@ -30,7 +30,12 @@ impl WriteTrace {
     }
 
     /// Passes the span on.
-    pub(super) fn finish(self, method: WriteMethod, author: &str, result: &Result<Answer, Status>) {
+    pub(super) fn finish(
+        self,
+        method: WriteMethod,
+        author: &str,
+        result: &Result<&Answer, Status>,
+    ) {
         let name = match method {
             WriteMethod::Put => "PutRule",
             WriteMethod::Apply => "ApplyRules",

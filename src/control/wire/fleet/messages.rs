@@ -142,6 +142,7 @@ pub fn propagation_response(
         let reported = followers.propagation.active(&fed.sighting.node);
         fed.sighting.position >= position && reported < Some(position)
     });
+
     let mut rejections = Vec::new();
     let mut willing = Vec::with_capacity(connected.len());
     for follower in &connected {
@@ -155,6 +156,7 @@ pub fn propagation_response(
             willing.push(node);
         }
     }
+
     let spread = followers.propagation.spread(position, willing.iter().copied());
     let Spread { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
     let waiting = willing.iter().filter(|node| reached.binary_search(node).is_err());
