@@ -87,17 +87,25 @@ impl TargetAttempt<'_> {
         .await
     }
 
-    /// Whether the connection was ended, or the request is better repeated on a way that works.
-    fn leaves_silent_connection(&self, lease: &Lease, exchange: &Exchange) -> bool {
+    /// Whether the connection was ended, or the request gives up on it because another way works.
+    fn leaves_silent_connection(&self, lease: &mut Lease, exchange: &Exchange) -> bool {
         let Some(watch) = lease.watch() else { return false };
         if watch.is_ended() {
             return true;
         }
 
         let TargetPath::Relay(relay) = &self.path else { return false };
-        self.is_repeatable
-            && watch.silence().is_some_and(|it| it.is_left_by_repeatable(relay.has_failed_probe()))
-            && (exchange.parts.method.is_safe() || lease.recall())
+        let is_hopeless =
+            watch.silence().is_some_and(|it| it.is_hopeless(relay.has_failed_probe()));
+        if self.is_repeatable {
+            return is_hopeless && (exchange.parts.method.is_safe() || lease.recall());
+        }
+
+        // A write that the relay has not confirmed fails now, so that its client can send it again.
+        let Some(stream) = lease.http2() else { return false };
+        let is_given_up = is_hopeless && stream.is_silent() && stream.misses_ping();
+        stream.set_given_up(is_given_up);
+        is_given_up && stream.recall()
     }
 
     /// Stops the target's time if a connection to the relay has to be opened first.

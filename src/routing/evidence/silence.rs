@@ -86,8 +86,8 @@ impl Silence {
         };
     }
 
-    /// Whether a request that can be repeated leaves its silent relay.
-    pub fn is_left_by_repeatable(&self, has_failed_probe: bool) -> bool {
+    /// Whether a request leaves its silent relay, if it can be repeated or is still unconfirmed.
+    pub fn is_hopeless(&self, has_failed_probe: bool) -> bool {
         match self.finding {
             Finding::OtherPath(_) if has_failed_probe => true,
             Finding::OtherPath(_) | Finding::OtherTarget(_) => self.age >= LASTING_AT_RELAY,
@@ -179,7 +179,7 @@ mod tests {
         ] {
             let mut silence = Silence::begin(signs, seconds * SECOND, true).unwrap();
             silence.compared(finding);
-            assert_eq!(silence.is_left_by_repeatable(true), is_left, "{finding:?}");
+            assert_eq!(silence.is_hopeless(true), is_left, "{finding:?}");
             assert!(!silence.is_fatal());
         }
     }

@@ -15,7 +15,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tradewind_model::protocol::relay::ProbeSize::{Large, Small};
 use tradewind_model::protocol::relay::RelayState;
 
-use super::requests::{node, only_from_sin, relay};
+use super::requests::{node, only_from_sin, post, relay};
 use crate::tests::bed::{
     Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime,
 };
@@ -243,6 +243,33 @@ fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relay
             assert_eq!(status(&asking.join().unwrap()), expected, "{method}");
         });
         assert_eq!(table.of_region("sin")[1].take_requested(), expected == 200);
+    }
+}
+
+#[test]
+fn a_post_into_a_vanished_relay_fails_before_its_timeout_only_if_another_relay_works() {
+    for (silent, expected) in [(1, 502), (2, 504)] {
+        let origin = Origin::start(ok);
+        let mut rule = only_from_sin(&[origin.address]);
+        rule.timeouts.request = Duration::from_secs(if expected == 502 { 9 } else { 6 });
+        let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
+        let links = relays.each_ref().map(|bed| Link::to(bed.proxy.addresses()[0]));
+        let addresses = links.each_ref().map(|link| link.address);
+        let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
+        let table = relaying.relays.load_full();
+        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        assert_eq!(status(&first.get()), 200);
+        let chosen = &table.of_region("sin")[0];
+        chosen.take_requested();
+
+        links[..silent].iter().for_each(|link| link.vanish());
+        std::thread::scope(|scope| {
+            let asking = scope.spawn(|| post(&first, "order"));
+            eventually("the request has chosen its relay", || chosen.take_requested());
+            chosen.replace_state(RelayState::Unreachable);
+            assert_eq!(status(&asking.join().unwrap()), expected);
+        });
+        assert_eq!(links[0].repair(), 0, "nothing arrives late");
     }
 }
 

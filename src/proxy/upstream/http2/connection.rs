@@ -56,8 +56,8 @@ pub(crate) struct Multiplexed {
     /// The task that runs `Liveness::watch`.
     watching: AbortHandle,
     exchanges: Rc<Cell<usize>>,
-    /// How many of the exchanges would be repeated if the connection ended.
-    repeatable: Cell<usize>,
+    /// How many of the exchanges are repeatable or given up, and so lose nothing by a reset.
+    expendable: Cell<usize>,
     opened: Instant,
     /// When the last exchange ended.
     idle_since: Cell<Instant>,
@@ -88,8 +88,8 @@ pub(crate) struct Exchange {
     reads_before: u64,
     /// Requests that were abandoned on the connection before this exchange.
     abandoned_before: u64,
-    /// Whether the connection's `repeatable` counts it.
     is_repeatable: bool,
+    is_given_up: bool,
 }
 
 /// The response to a request.
@@ -147,7 +147,7 @@ impl Multiplexed {
             watching: spawn_local(liveness.clone().watch()).abort_handle(),
             liveness,
             exchanges,
-            repeatable: Cell::new(0),
+            expendable: Cell::new(0),
             opened,
             idle_since,
             budget: None,
@@ -223,6 +223,7 @@ impl Exchange {
         Exchange {
             abandoned_before: connection.liveness.abandoned(),
             is_repeatable: false,
+            is_given_up: false,
             connection,
             response: None,
             head: None,
@@ -253,7 +254,7 @@ impl Exchange {
         if let Some(response) = &mut self.response {
             let result = ready!(response.as_mut().poll(cx));
             self.response = None;
-            self.set_repeatable(false);
+            self.set_expendable(false, false);
             let response = match result {
                 Ok(response) => response,
                 Err(mut error) => {
@@ -391,18 +392,29 @@ impl Exchange {
 
     /// Says whether the request would be repeated if the connection ended before its response.
     pub(crate) fn set_repeatable(&mut self, is_repeatable: bool) {
-        let was_repeatable = std::mem::replace(&mut self.is_repeatable, is_repeatable);
-        let count = &self.connection.repeatable;
-        count.set(count.get() + usize::from(is_repeatable) - usize::from(was_repeatable));
+        self.set_expendable(is_repeatable, self.is_given_up);
+    }
+
+    /// Says whether the request only waits for a reset, which keeps it from arriving late.
+    pub(crate) fn set_given_up(&mut self, is_given_up: bool) {
+        self.set_expendable(self.is_repeatable, is_given_up);
+    }
+
+    fn set_expendable(&mut self, is_repeatable: bool, is_given_up: bool) {
+        let before = usize::from(self.is_repeatable || self.is_given_up);
+        let after = usize::from(is_repeatable || is_given_up);
+        self.connection.expendable.update(|count| count + after - before);
+        self.is_repeatable = is_repeatable;
+        self.is_given_up = is_given_up;
     }
 
     /// See `Lease::recall`.
     pub(crate) fn recall(&self) -> bool {
-        let Multiplexed { liveness, repeatable, exchanges, .. } = &*self.connection;
+        let Multiplexed { liveness, expendable, exchanges, .. } = &*self.connection;
         if !self.misses_ping() && !liveness.misses_acknowledgement() {
             return true;
         }
-        if repeatable.get() < exchanges.get() {
+        if expendable.get() < exchanges.get() {
             return false;
         }
         liveness.reset();
@@ -439,7 +451,7 @@ impl Drop for Exchange {
         }
         self.connection.exchanges.set(self.connection.exchanges.get() - 1);
         self.connection.idle_since.set(Instant::now());
-        self.set_repeatable(false);
+        self.set_expendable(false, false);
         if self.response.is_some() {
             self.connection.liveness.abandon();
         }
