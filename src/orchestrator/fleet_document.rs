@@ -17,6 +17,7 @@ use tradewind_engine::fleet::followers::{Follower, Followers};
 use tradewind_engine::fleet::node_state::{NodeState, Observation, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::problems::relay_regions::relay_address;
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -27,7 +28,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::fleet::document_cache::Reader;
 use super::inventory;
-use super::problems::{all_problems, listed};
+use super::problems::{listed, problems_of};
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
 
@@ -57,43 +58,66 @@ pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
     json!(outline.beyond(known)).to_string().into()
 }
 
-/// The rules to list with their traffic, and how many the selection includes.
+/// The rules that a selection needs, and how many it includes.
 fn selected_rules(
     shared: &Shared,
+    traffic: &FleetTraffic,
     ledger: &Ledger,
     selection: &Selection,
     now: Moment,
-) -> ((Overview, Rules), usize) {
-    if selection.is_whole() {
-        return (shared.overview(ledger, now), ledger.live_count());
-    }
-    if selection.is_of_targets() {
-        return (with_targets(shared, ledger, &selection.rule, now), 0);
-    }
-    if !selection.is_of_rules() {
-        return Default::default();
-    }
-    let found = shared.records.search.find(ledger, selection);
-    let chosen = selection.candidates(&found, &shared.fleet.traffic().rules(now));
+) -> (Rules, usize) {
     let pools = shared.records.pools.of(ledger);
-    (shared.fleet.overview_of(chosen, ledger, &pools, now), found.len())
+    if selection.is_of_rules() {
+        let found = shared.records.search.find(ledger, selection);
+        let chosen = selection.candidates(&found, &traffic.rules(now));
+        (shared.fleet.chosen_rules(chosen, ledger, &pools), found.len())
+    } else if !selection.rule.is_empty() {
+        (
+            shared.fleet.chosen_rules(
+                RuleId::parse(&selection.rule).iter().collect(),
+                ledger,
+                &pools,
+            ),
+            0,
+        )
+    } else {
+        (shared.fleet.listed_rules(traffic, ledger, &pools, now), ledger.live_count())
+    }
 }
 
-/// An overview that has the targets of this rule, or else those of all rules.
-fn with_targets(shared: &Shared, ledger: &Ledger, rule: &str, now: Moment) -> (Overview, Rules) {
-    let pools = shared.records.pools.of(ledger);
-    if !rule.is_empty() {
-        return shared.fleet.overview_of(RuleId::parse(rule).iter().collect(), ledger, &pools, now);
+/// The traffic of the selected rules, those rules, and how many the selection includes.
+fn selected_traffic(
+    shared: &Shared,
+    traffic: &FleetTraffic,
+    ledger: &Ledger,
+    selection: &Selection,
+    now: Moment,
+) -> (Overview, Rules, usize) {
+    if !selection.is_whole() && !selection.is_of_rules() && !selection.is_of_targets() {
+        return Default::default();
     }
-    let (mut overview, rules) = shared.fleet.overview(ledger, &pools, now);
-    shared.records.targets.complete(&mut overview, &rules, ledger, &pools);
-    (overview, rules)
+
+    let (rules, total) = selected_rules(shared, traffic, ledger, selection, now);
+    let mut overview = Overview::new(traffic, &rules, now);
+    if selection.is_of_targets() && selection.rule.is_empty() {
+        shared.records.targets.complete(
+            &mut overview,
+            &rules,
+            ledger,
+            &shared.records.pools.of(ledger),
+        );
+    }
+    (overview, rules, total)
 }
 
 pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> FleetDocument {
     let view = shared.records.view();
-    let ((overview, rules), rules_total) = selected_rules(shared, &view.ledger, selection, now);
-    let problems = if selection.is_whole() { all_problems(shared) } else { Vec::new() };
+    let traffic = shared.fleet.traffic();
+    let (overview, rules, rules_total) =
+        selected_traffic(shared, &traffic, &view.ledger, selection, now);
+    let problems =
+        if selection.is_whole() { problems_of(shared, &traffic, &rules, now) } else { Vec::new() };
+
     let (nodes, groups, changes) = {
         let followers = shared.fleet.followers();
         let position = view.ledger.position();
@@ -108,7 +132,7 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
     let sites = shared.records.sites.of(&view.ledger);
     let never_matching = shared.records.never_matching.found();
     let drains = shared.records.drained_regions();
-    let traffic = shared.fleet.traffic();
+
     let mut document = fleet_document(FleetFacts {
         source: Source {
             kind: "orchestrator".to_owned(),
@@ -133,16 +157,16 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
         nodes,
         changes,
     });
+
     add_readiness(&mut document, &drains, &traffic, now);
     sites.add_to(&mut document, &rules, selection);
     document.purges = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
     document.rollouts = Some(shared.records.rollouts.documents());
-    drop(traffic);
     document.problems = listed(shared, problems);
     document.groups = Some(groups.into_iter().map(GroupRow::from).collect());
     let maintenance = shared.records.hosts_in_maintenance().into_iter().take(MAX_LISTED);
     document.maintenance = Some(maintenance.map(|(host, _)| host).collect());
-    inventory::add_to_document(shared, &rules, &mut document);
+    inventory::add_to_document(shared, &traffic, &rules, &mut document);
     document
 }
 

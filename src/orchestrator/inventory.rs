@@ -10,6 +10,7 @@ use tradewind_engine::problems::certificate_states::{
 };
 use tradewind_engine::problems::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
 use tradewind_engine::problems::sync_sources::SourceState;
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ledger::Ledger;
 use tradewind_platform::telemetry::metric_text::samples;
@@ -17,18 +18,20 @@ use tradewind_platform::telemetry::metric_text::samples;
 use super::shared::Shared;
 
 /// Adds their keys to a fleet document that lists these `rules`. The caller holds no lock.
-pub(super) fn add_to_document(shared: &Shared, rules: &Rules, document: &mut FleetDocument) {
+pub(super) fn add_to_document(
+    shared: &Shared,
+    traffic: &FleetTraffic,
+    rules: &Rules,
+    document: &mut FleetDocument,
+) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
     let (now, wall) = (shared.clock.now(), shared.clock.wall());
     let mut in_ledger = ordered_certificates(shared, &view.ledger);
     let uploads = shared.records.certificate_records.uploads(&view.ledger).all;
     in_ledger.extend(uploads.iter().map(|held| CertificateStatus::of_upload(&held.value, wall)));
-    let (certificates, relays) = {
-        let traffic = shared.fleet.traffic();
-        let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
-        (CertificateStates::new(in_ledger, &traffic, now, wall), relays)
-    };
+    let relays = relay_overviews(&shared.fleet.followers(), traffic, now);
+    let certificates = CertificateStates::new(in_ledger, traffic, now, wall);
     let (sources, certificates, relays, ledger) = (&sources, &certificates, &relays, &view.ledger);
     Inventory { sources, certificates, relays, ledger, rules, now, wall }.add_to(document);
 }

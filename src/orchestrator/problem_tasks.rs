@@ -32,7 +32,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 async fn evaluate(shared: &Arc<Shared>) {
-    shared.fleet.traffic().resume(&shared.on_call.baselines.locked(), shared.clock.now());
+    let baselines = shared.on_call.baselines.locked().clone();
+    let started = shared.clock.now();
+    shared.fleet.intake.change(move |traffic| traffic.resume(&baselines, started));
+
     // Until the nodes have reconnected, all of them seem gone.
     sleep(MAX_INTERVAL).await;
     loop {

@@ -24,7 +24,7 @@ use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
 use tradewind_engine::problems::groups::{group_problems, groups};
 use tradewind_engine::problems::host_certificates::{Ordering, host_problems};
-use tradewind_engine::problems::lost_visitors::lost_visitors;
+use tradewind_engine::problems::lost_visitors::{drained_nodes, lost_visitors};
 use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
@@ -35,6 +35,7 @@ use tradewind_engine::problems::relay_problems::relay_problems;
 use tradewind_engine::problems::releases::mixed_releases;
 use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::problems::{fleet_certificates, uploads};
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
@@ -57,10 +58,14 @@ use crate::store::conflicts::Conflict;
 pub(crate) fn all_problems(shared: &Shared) -> Vec<Finding> {
     let now = shared.clock.now();
     let view = shared.records.view();
-    let rules =
-        shared.fleet.listed_rules(&view.ledger, &shared.records.pools.of(&view.ledger), now);
-    let overview = Overview::for_problems(&shared.fleet.traffic(), &rules, now);
-    problems_with(shared, &overview, &rules, now)
+    let traffic = shared.fleet.traffic();
+    let rules = shared.fleet.listed_rules(
+        &traffic,
+        &view.ledger,
+        &shared.records.pools.of(&view.ledger),
+        now,
+    );
+    problems_of(shared, &traffic, &rules, now)
 }
 
 /// The first `PROBLEMS` of them as people see them, with their past and their silences.
@@ -75,7 +80,14 @@ pub(crate) fn describe(found: &Finding, clock: Clock) -> ProblemEntry {
     ProblemEntry::of(found, |at| clock.wall_at(at).0)
 }
 
-fn problems_with(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) -> Vec<Finding> {
+/// Everything that needs attention with this traffic of these rules, the worst first.
+pub(crate) fn problems_of(
+    shared: &Shared,
+    traffic: &FleetTraffic,
+    rules: &Rules,
+    now: Moment,
+) -> Vec<Finding> {
+    let overview = &Overview::for_problems(traffic, rules, now);
     let view = shared.records.view();
     let trouble = shared.records.trouble();
     // The trouble says why they were not read.
@@ -100,9 +112,9 @@ fn problems_with(shared: &Shared, overview: &Overview, rules: &Rules, now: Momen
         problems.extend(groups.iter().filter_map(|group| group.retired_token_finding(&retired)));
     }
     {
-        let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
+        let wall = shared.clock.wall();
         problems.extend(relay_problems(
-            &traffic,
+            traffic,
             Some(&relay_regions(&shared.fleet.followers())),
             now,
         ));
@@ -119,11 +131,11 @@ fn problems_with(shared: &Shared, overview: &Overview, rules: &Rules, now: Momen
     problems.extend(tokens_of_revoked_issuers(shared));
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
-    problems.extend(hosts_without_certificates(shared, now));
+    problems.extend(hosts_without_certificates(shared, traffic, now));
     problems.extend(shared.fleet.heartbeats.problems(&view.ledger, &shared.fleet.followers()));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
-    problems.extend(readiness(shared, overview, now));
+    problems.extend(readiness(shared, traffic, overview, now));
     let has_authority = shared.cluster.authority.is_some();
     problems.extend(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
@@ -135,8 +147,8 @@ fn problems_with(shared: &Shared, overview: &Overview, rules: &Rules, now: Momen
     if store_works {
         problems.extend(shared.dependencies.silent_members());
     }
-    problems.extend(of_setup(shared, &view.ledger, now));
-    let mut found = of_clients(shared, overview, rules, now);
+    problems.extend(of_setup(shared, traffic, &view.ledger, now));
+    let mut found = of_clients(shared, traffic, overview, rules, now);
     found.extend(problems);
     merge_effects(&mut found);
     worst_first(&mut found);
@@ -161,17 +173,22 @@ fn is_revoked(shared: &Shared, follower: &Follower) -> bool {
 }
 
 /// The requests that go wrong.
-fn of_clients(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) -> Vec<Finding> {
-    let versions = suspects::versions(&shared.records, &shared.fleet, rules, now);
-    let traffic = shared.fleet.traffic();
-    let mut found = traffic_problems(overview, &traffic, rules, &versions, now);
+fn of_clients(
+    shared: &Shared,
+    traffic: &FleetTraffic,
+    overview: &Overview,
+    rules: &Rules,
+    now: Moment,
+) -> Vec<Finding> {
+    let versions = suspects::versions(&shared.records, traffic, rules, now);
+    let mut found = traffic_problems(overview, traffic, rules, &versions, now);
     relay_regions(&shared.fleet.followers()).correct_blame(overview, &mut found);
-    found.extend(refusal_problems(&traffic, &versions, now));
+    found.extend(refusal_problems(traffic, &versions, now));
     found
 }
 
 /// What is wrong with clocks, authentication and releases, and which clients and nodes are refused.
-fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
+fn of_setup(shared: &Shared, traffic: &FleetTraffic, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
     let protection = shared.records.protection.of(ledger);
     found.extend(protection.protected_auth_services(ledger));
@@ -180,8 +197,8 @@ fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     found.extend(shared.records.ports.problems(ledger, &shared.fleet.followers()));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
-    found.extend(auth_problems(&shared.fleet.traffic(), now));
-    found.extend(refused_clients(&shared.fleet.traffic(), now));
+    found.extend(auth_problems(traffic, now));
+    found.extend(refused_clients(traffic, now));
     found.extend(shared.fleet.refusals.recent(now));
     found.extend(shared.on_call.delivery_problem());
     found
@@ -264,7 +281,11 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
 }
 
 /// The hosts of rules for which HTTPS does not work, and no order is under way.
-fn hosts_without_certificates(shared: &Shared, now: Moment) -> Vec<Finding> {
+fn hosts_without_certificates(
+    shared: &Shared,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<Finding> {
     let ordering = match &shared.acme {
         None => Ordering::Off,
         Some(acme) if acme.from_rules => Ordering::RuleHosts,
@@ -278,7 +299,7 @@ fn hosts_without_certificates(shared: &Shared, now: Moment) -> Vec<Finding> {
             || wildcard.is_some_and(|name| names.contains_key(&name))
             || ordering == Ordering::RuleHosts && !skipped.contains(host)
     };
-    host_problems(&shared.fleet.traffic(), ordering, is_ordered, now)
+    host_problems(traffic, ordering, is_ordered, now)
 }
 
 /// What is wrong with the certificates that were uploaded.
@@ -341,22 +362,34 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
 }
 
 /// Regions that are drained, not ready or deserted, and `ready` rules that do less than they seem to.
-fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> {
+fn readiness(
+    shared: &Shared,
+    traffic: &FleetTraffic,
+    overview: &Overview,
+    now: Moment,
+) -> Vec<Finding> {
     let (view, drains) = (shared.records.view(), shared.records.drained_regions());
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
-    let mut traffic = shared.fleet.traffic();
-    let mut problems = not_ready_problems(&traffic, now);
-    problems.extend(refused_check_problems(&ready, &traffic, now));
+    let mut problems = not_ready_problems(traffic, now);
+    problems.extend(refused_check_problems(&ready, traffic, now));
     let followers = shared.fleet.followers();
-    let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, now);
+    let uncounted = |drained: &_| unreported_nodes(drained, &followers, traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
     let is_drained = |node: &NodeId, region: &str| {
         let is_leaving =
             |it: &Follower| it.shut_down || it.report.as_ref().is_some_and(|it| it.draining);
         drains.iter().any(|it| it.is(region)) || followers.get(node).is_some_and(is_leaving)
     };
-    problems.extend(lost_visitors(&mut traffic, is_drained, now));
+    let drained = drained_nodes(traffic, is_drained, now);
+    problems.extend(lost_visitors(traffic, &drained, now));
+    if !drained.is_empty() {
+        shared
+            .fleet
+            .intake
+            .change(move |traffic| drained.iter().for_each(|node| traffic.forget_visitors(node)));
+    }
+
     problems.extend(drain_problems(&drains, &ready, &followers));
     problems.extend(ignored_rule_problems(&ready, required, &followers));
     problems

@@ -7,9 +7,6 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::explain::Explain;
-use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::ledger::Ledger;
-use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::tracer::Tracer;
 
@@ -42,11 +39,4 @@ pub(crate) struct Shared {
     pub(crate) explain: Option<Explain>,
     pub(crate) clock: Clock,
     pub(crate) stopping: CancellationToken,
-}
-
-impl Shared {
-    /// The rules that the dashboard lists now, and their traffic.
-    pub(crate) fn overview(&self, ledger: &Ledger, now: Moment) -> (Overview, Rules) {
-        self.fleet.overview(ledger, &self.records.pools.of(ledger), now)
-    }
 }

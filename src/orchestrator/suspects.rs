@@ -12,6 +12,7 @@ use tradewind_engine::commits::filed::Filed;
 use tradewind_engine::problems::refusal_problems::suspects;
 use tradewind_engine::problems::rule_problems::sources;
 use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
@@ -21,7 +22,6 @@ use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use super::fleet::state::FleetState;
 use super::records::Records;
 
 /// Histories that are read for one list of problems.
@@ -34,7 +34,7 @@ const SYNC_MESSAGE: &str = "sync with ";
 /// The versions that the problems of traffic and refusals need.
 pub(super) fn versions(
     records: &Records,
-    fleet: &FleetState,
+    traffic: &FleetTraffic,
     rules: &Rules,
     now: Moment,
 ) -> Versions {
@@ -43,8 +43,8 @@ pub(super) fn versions(
     let has_changed = |id: &RuleId| {
         view.ledger.record(id).is_none_or(|record| age(record.changed, wall) < BLAME_PERIOD)
     };
-    // The traffic is not locked while the store is read.
-    let suspects = suspects(&fleet.traffic(), now);
+
+    let suspects = suspects(traffic, now);
     let history = |id: &RuleId| (id.clone(), past_versions(records, &view.ledger, id, wall));
     let changed = suspects.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX);
     let mut versions: Versions = changed.map(history).collect();
@@ -55,11 +55,11 @@ pub(super) fn versions(
     let outlines = versions.values().filter_map(|versions| versions.first()?.outline.as_ref());
     let services: BTreeSet<RuleId> = outlines.flat_map(|it| it.auth_rules.clone()).collect();
     versions.extend(services.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
-    let troubled: Vec<RuleId> = fleet.traffic().rules_with_incidents(now).cloned().collect();
+    let troubled: Vec<RuleId> = traffic.rules_with_incidents(now).cloned().collect();
     let sources: BTreeSet<&RuleId> = troubled.iter().flat_map(|id| sources(id, rules)).collect();
     versions
         .extend(sources.into_iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
-    let mut unserved: Vec<RuleId> = fleet.traffic().unserved_rules(now).cloned().collect();
+    let mut unserved: Vec<RuleId> = traffic.unserved_rules(now).cloned().collect();
     unserved.retain(|id| has_changed(id));
     unserved.sort_by_key(|id| Reverse(view.ledger.record(id).map(|record| record.revision)));
     versions.extend(unserved.iter().take(SUSPECTS_MAX).map(history));

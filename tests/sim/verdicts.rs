@@ -4,7 +4,7 @@
 
 mod claims;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -589,7 +589,7 @@ impl World {
         let overview = Overview::for_problems(&self.traffic, &self.rules, now);
         let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
         found.extend(refusal_problems(&self.traffic, &versions, now));
-        found.extend(lost_visitors(&mut self.traffic, |_, _| false, now));
+        found.extend(lost_visitors(&self.traffic, &BTreeSet::new(), now));
         found.retain(|it| it.severity != Severity::Notice);
         worst_first(&mut found);
         found

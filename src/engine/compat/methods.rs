@@ -1,23 +1,16 @@
 //! Released methods of shared types that the product no longer calls.
 
-use std::collections::BTreeMap;
-
-use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::sync_source::{Heartbeat, Markers, SyncReport};
-use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::traffic::{Requests, TrafficSummary};
 
 use super::problem::Problem;
-use crate::detector::second;
 use crate::problems::clocks::Clocks;
 use crate::problems::colleagues::Colleagues;
 use crate::problems::groups::Group;
 use crate::problems::relay_regions::RelayRegions;
 use crate::problems::sync_sources::{SyncSources, TooManySources};
 use crate::traffic::cache_figures::CacheSums;
-use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
 impl CacheSums {
@@ -75,33 +68,5 @@ impl SyncSources {
             balancer: Default::default(),
         };
         self.reported(&report, markers, now)
-    }
-}
-
-impl FleetTraffic {
-    /// A node sent a summary.
-    pub fn heard(&mut self, node: &NodeId, region: &str, summary: &TrafficSummary, now: Moment) {
-        self.add_summary(node, region, summary, None, now);
-    }
-
-    /// Since when too many requests of a rule fail, if they do.
-    pub fn failing_since(&self, rule: &RuleId) -> Option<Moment> {
-        let watch = self.outcomes.rules.get(rule)?;
-        let (newest, _) = self.seconds.back()?;
-        let (_, incident) =
-            watch.incidents(newest + 1).find(|(symptom, _)| *symptom == Symptom::Failed)?;
-        Some(incident.began())
-    }
-
-    /// The requests of each rule in the last two or three seconds.
-    pub fn latest_rules(&self, now: Moment) -> BTreeMap<&RuleId, Requests> {
-        let from = second(now).saturating_sub(2);
-        let mut latest: BTreeMap<&RuleId, Requests> = BTreeMap::new();
-        for (_, sums) in self.seconds.iter().filter(|(at, _)| *at >= from) {
-            for (rule, sums) in &sums.rules {
-                latest.entry(rule).or_default().add(sums.requests);
-            }
-        }
-        latest
     }
 }

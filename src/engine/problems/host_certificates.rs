@@ -10,6 +10,7 @@ use crate::detector::{Incident, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::node_row::NodeRow;
 
 /// How a fleet gets certificates, beside uploads and files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +32,7 @@ pub fn host_problems(
     now: Moment,
 ) -> Vec<Finding> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (node, _) in traffic.nodes(now) {
-        let Some(watch) = traffic.outcomes.nodes.get(node) else { continue };
+    for (node, NodeRow { watch, .. }) in traffic.node_rows(now) {
         for (host, handshakes) in &watch.hosts {
             let incident = handshakes.incident(second(now)).filter(|it| it.is_lasting(NEARLY_ALL));
             let (severity, effect) = match (host.has_certificate, incident) {

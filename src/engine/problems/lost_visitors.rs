@@ -1,6 +1,6 @@
 //! Nodes and regions whose visitors have vanished while other nodes keep theirs, as behind a closed port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
@@ -8,7 +8,9 @@ use tradewind_model::moment::Moment;
 use crate::detector::{Incident, MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
-use crate::traffic::fleet_traffic::{FleetTraffic, STEP};
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::node_row::NodeRow;
+use crate::traffic::window::STEP;
 
 /// The part of its requests that a node has lost. Health checks and open connections remain.
 const LOST_SHARE: f64 = 0.75;
@@ -19,26 +21,32 @@ const DRIFT: f64 = 0.1;
 /// The steps before and after the loss whose requests are compared.
 const COMPARED_STEPS: usize = 6;
 
-/// One problem for each region with such nodes. A node that `is_drained`, which also gets its region,
-/// loses its usual traffic: it takes a while to get visitors again.
-pub fn lost_visitors(
-    traffic: &mut FleetTraffic,
+/// The nodes that get no visitors on purpose. `is_drained` also gets the region of a node.
+pub fn drained_nodes(
+    traffic: &FleetTraffic,
     is_drained: impl Fn(&NodeId, &str) -> bool,
     now: Moment,
-) -> Vec<Finding> {
-    let second = second(now);
+) -> BTreeSet<NodeId> {
     let drained = traffic
         .nodes(now)
         .filter(|(node, it)| it.not_ready.is_some() || is_drained(node, &it.region));
-    for node in Vec::from_iter(drained.map(|(node, _)| node.clone())) {
-        traffic.outcomes.forget_visitors(&node);
-    }
+    drained.map(|(node, _)| node.clone()).collect()
+}
+
+/// One problem for each region with such nodes, apart from those that are drained.
+pub fn lost_visitors(
+    traffic: &FleetTraffic,
+    drained: &BTreeSet<NodeId>,
+    now: Moment,
+) -> Vec<Finding> {
+    let second = second(now);
     let mut regions: BTreeMap<&str, Vec<(&NodeId, Incident)>> = BTreeMap::new();
     let mut visited = Vec::new();
-    for (node, summary) in traffic.nodes(now) {
-        let watch =
-            traffic.outcomes.nodes.get(node).filter(|it| it.is_reporting(summary.window, second));
-        let Some(watch) = watch else { continue };
+    for (node, NodeRow { last: summary, watch }) in traffic.node_rows(now) {
+        if drained.contains(node) || !watch.is_reporting(summary.window, second) {
+            continue;
+        }
+
         let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
         let is_explained = || causes.iter().any(|it| it.incident(second).is_some());
         match watch.visitors.incident(second) {
@@ -54,6 +62,7 @@ pub fn lost_visitors(
             None => visited.push((summary.region.as_str(), watch.visitors.last_second())),
         }
     }
+
     regions.retain(|_, lost| visited.iter().any(|(_, last)| *last > lost[0].1.found));
     let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
     let problem = |(region, lost): (&str, Vec<(&NodeId, Incident)>)| {
@@ -127,7 +136,7 @@ mod tests {
                 traffic.add_summary(&NodeId::parse(name).unwrap(), name, &summary, None, s(second));
             }
         }
-        lost_visitors(&mut traffic, |_, _| is_drained, s(140))
+        lost_visitors(&traffic, &drained_nodes(&traffic, |_, _| is_drained, s(140)), s(140))
             .iter()
             .map(|it| it.severity)
             .collect()

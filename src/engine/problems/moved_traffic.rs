@@ -28,12 +28,12 @@ pub(super) struct Takeover<'a> {
 
 /// Where the requests come from that this rule answers badly.
 pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a>> {
-    let (now, watches) = (facts.now, &facts.traffic.outcomes.rules);
-    let watch = watches.get(to)?;
+    let Facts { traffic, now, .. } = *facts;
+    let watch = traffic.watch(to)?;
     let (symptom, incident) = watch.prevailing(second(now))?;
     let hosts = &facts.rules.get(to)?.1.hosts;
     let judge = |change: Change<'a>, from: &'a RuleId| {
-        let (former, changed) = (watches.get(from).filter(|_| from != to)?, change.second(now)?);
+        let (former, changed) = (traffic.watch(from).filter(|_| from != to)?, change.second(now)?);
         let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
         let before = change.outline_before().filter(|_| change.id == from).map(|it| &it.hosts);
         let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
@@ -59,7 +59,8 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
         })
     };
     let found = reroutings(facts.versions).flat_map(|change| {
-        let others = watches.keys().take(if change.id == to { usize::MAX } else { 0 });
+        let others =
+            traffic.watches().map(|(id, _)| id).take(if change.id == to { usize::MAX } else { 0 });
         others.chain([change.id]).filter_map(move |from| judge(change, from))
     });
     found.min_by_key(|it| (!it.incident.is_certain, it.change.after.age))
@@ -68,7 +69,7 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
 /// One notice for the rules that had steady traffic and now have next to none, apart from those `explained`.
 pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding> {
     let second = second(facts.now);
-    let rules = facts.traffic.outcomes.rules.iter().filter_map(|(id, watch)| {
+    let rules = facts.traffic.watches().filter_map(|(id, watch)| {
         let traffic_drop = watch.traffic_drop.incident(second).filter(|it| it.is_certain)?;
         let is_idle = watch.last_served < second.checked_sub(MIN_SILENCE / 2)
             && watch.prevailing(second).is_none()

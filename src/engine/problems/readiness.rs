@@ -252,7 +252,7 @@ pub fn refused_check_problems(
     traffic: &FleetTraffic,
     now: Moment,
 ) -> Vec<Finding> {
-    let reasons = traffic.refusal_history().reasons();
+    let reasons = traffic.refusal_reasons();
     let problems = reasons.filter_map(|(rule, history, reason)| {
         if reason.cause != RefusalCause::Access || !ready.iter().any(|one| one.id == *rule) {
             return None;

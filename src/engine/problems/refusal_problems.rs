@@ -71,7 +71,7 @@ enum Verdict<'a> {
 /// rules whose requests they refuse. It also uses the versions of their auth services.
 pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
     let mut suspects: Vec<(&RuleId, f64)> = Vec::new();
-    for (rule, history, reason) in traffic.refusal_history().reasons() {
+    for (rule, history, reason) in traffic.refusal_reasons() {
         let ongoing = history.ongoing(reason, 0..second(now), RECENT_BAD);
         let share = ongoing.filter(|it| it.refused >= MIN_BASELINE).map(|it| it.share());
         let share = share.or_else(|| Some(history.incident(second(now))?.share));
@@ -86,7 +86,7 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
 
 /// The refusals that need attention, the worst first. Without `versions`, no commit is named.
 pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
-    let reasons = traffic.refusal_history().reasons();
+    let reasons = traffic.refusal_reasons();
     let mut findings: Vec<Judged<'_>> = reasons
         .filter_map(|(rule, history, reason)| judge(rule, history, reason, versions, now))
         .collect();
@@ -211,7 +211,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     if let Some(reason) = &first.ongoing.auth_failure {
         text.push_str(&format!(" (auth_failure {reason})"));
     }
-    let watch = traffic.outcomes.rules.get(first.rule);
+    let watch = traffic.watch(first.rule);
     let location =
         watch.map(|it| it.locator.locate(Symptom::Refused, second(now))).unwrap_or_default();
     if let Some((filter, status)) =

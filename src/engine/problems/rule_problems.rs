@@ -78,7 +78,7 @@ impl<'a> Facts<'a> {
     /// The problems, and the targets that they name as a cause.
     pub(super) fn findings(&self) -> (Vec<Finding>, Vec<&'a TargetAddress>) {
         let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
-        for (id, watch) in &self.traffic.outcomes.rules {
+        for (id, watch) in self.traffic.watches() {
             let own = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
                 let change = self.edit_before(id, watch, symptom, &incident);
                 self.trouble((id, watch), symptom, incident, change)
@@ -233,7 +233,9 @@ impl<'a> Facts<'a> {
             causes.cut_off.get_or_insert_with(|| region.clone());
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());
         }
-        if let Some(by) = self.traffic.refusal_history().full_limit(id, second(self.now)) {
+        if let Some(by) =
+            self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
+        {
             causes.text.push_str(&format!("; they exceed limits.maxInFlight of {by}"));
             let advice = "raise that limit, unless the targets have become slow";
             causes.next.get_or_insert_with(|| Next::advise(advice, format!("tradewind get {by}")));
@@ -306,7 +308,7 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
 
 /// The highest median latency of a rule from any region, and what that usually is, in milliseconds.
 fn slowest(watch: &RuleWatch) -> (f64, f64) {
-    let medians = watch.medians.values().map(|it| (it.last_ms, it.usual_ms));
+    let medians = watch.medians.iter().map(|(_, it)| (it.last_ms, it.usual_ms));
     medians.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap_or_default()
 }
 

@@ -15,10 +15,11 @@ use super::relay_problems::is_hidden_by_relays;
 use crate::detector::{MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
-use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
+use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::hot_keys;
 use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_nodes};
 use crate::traffic::replicas::ReplicaRows;
+use crate::traffic::window::WINDOW;
 
 const PASSED_HANDSHAKE: &str =
     "fails the TLS handshake, which passthrough (`ssl-passthrough` on an Ingress) leaves to it";
@@ -125,21 +126,24 @@ pub fn faults<'a>(
     rules: &'a Rules,
     now: Moment,
 ) -> TargetFaults<'a> {
-    let (mut faults, checks) =
-        (rejecting(traffic, rules, second(now)), traffic.outcomes.failing_checks());
-    let indispensable = indispensable(overview, traffic, rules, now);
+    let mut faults = rejecting(traffic, rules, second(now));
+    let checks = traffic.failing_checks();
+    let indispensable = LazyCell::new(|| indispensable(overview, traffic, rules, now));
     let avoiding = avoiding_nodes(traffic, rules, now);
-    let fallbacks = traffic.outcomes.fallbacks();
+    let fallbacks = traffic.fallbacks();
     let hot_keys = LazyCell::new(|| hot_keys::advice(overview, rules));
     let passed = LazyCell::new(|| passthrough_targets(rules));
+
     for (address, target) in &overview.targets {
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
-        let mut error = traffic.outcomes.target_error(&url, recent);
-        let stall = error.take_if(|it| *it == TargetError::Stalled);
-        let is_planned = traffic.outcomes.planned_downtimes.is_planned(&url, second(now))
+        let row = traffic.targets.get(&*url);
+        let error = row.and_then(|it| it.error(recent));
+        let is_stalled = row.is_some_and(|it| it.is_stalled(recent));
+        let is_planned = row.is_some_and(|it| it.is_planned_downtime(second(now)))
             && !indispensable.contains(address);
         let replicas = unused_replicas(&traffic.replicas(&url, now));
+
         let kind = match target.state {
             TargetState::Unreachable { .. } | TargetState::Ejected { .. } if is_planned => {
                 Kind::Planned
@@ -151,9 +155,10 @@ pub fn faults<'a>(
             _ if replicas.is_some() => Kind::Replicas,
             _ if fallbacks.contains_key(url.as_str()) => Kind::Fallback,
             TargetState::Slow { .. } => Kind::Slow,
-            _ if stall.is_some() => Kind::Slow,
+            _ if is_stalled => Kind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
+
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
         let error = error.filter(|_| !is_checked).map(|error| match error {
             TargetError::Handshake if passed.contains(address) => PASSED_HANDSHAKE,
@@ -169,10 +174,11 @@ pub fn faults<'a>(
                 "is reached only through relays from {}",
                 node_names(&fallbacks[url.as_str()])
             ),
-            (Kind::Slow, ..) if stall.is_some() => TargetError::Stalled.as_str().to_owned(),
+            (Kind::Slow, ..) if is_stalled => TargetError::Stalled.as_str().to_owned(),
             _ => target.state.detail(),
         };
         let text = with_reason(kind, detail, checks.get(url.as_str()).copied(), error);
+
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
             let fails_requests = target.attempts.unsuccessful() > 0;
@@ -242,15 +248,12 @@ fn indispensable<'a>(
     rules: &'a Rules,
     now: Moment,
 ) -> BTreeSet<&'a TargetAddress> {
-    if traffic.outcomes.planned_downtimes.is_empty() {
-        return BTreeSet::new();
-    }
     let works = |target: &Target| {
         let state = overview.targets.get(&target.address).map(|it| &it.state);
         target.weight > 0 && !matches!(state, Some(TargetState::Unreachable { .. }))
     };
     let unserved = rules.iter().filter(|(id, (_, rule))| {
-        let watch = traffic.outcomes.rules.get(id).into_iter();
+        let watch = traffic.watch(id).into_iter();
         let fails =
             watch.flat_map(|it| it.incidents(second(now))).any(|(it, _)| it == Symptom::Failed);
         let is_answered =
@@ -270,7 +273,7 @@ pub fn hanging<'a>(
 ) -> BTreeMap<&'a TargetAddress, Moment> {
     let sole = rules.iter().filter_map(|(id, (_, rule))| {
         let [target] = rule.targets() else { return None };
-        let watch = traffic.outcomes.rules.get(id)?;
+        let watch = traffic.watch(id)?;
         let mut incidents = watch.incidents(second(now)).chain(watch.prevailing(second(now)));
         let (_, incident) = incidents.find(|(symptom, _)| *symptom == Symptom::Abandoned)?;
         let is_silent = overview.targets.get(&target.address)?.attempts.total() == 0;
@@ -283,7 +286,12 @@ pub fn hanging<'a>(
 fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> TargetFaults<'a> {
     let mut faults = TargetFaults::new();
     for (id, (version, rule)) in rules {
-        let watched = || traffic.outcomes.targets(id, *version);
+        let Some(row) = traffic.rules.get(id) else { continue };
+        let watched = || {
+            let current = row.targets.iter().filter(|it| it.key.version == Some(*version));
+            current.filter_map(|it| Some((it.key.place, it.rejections.as_ref()?)))
+        };
+
         for (index, own) in watched() {
             let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED)) else {
                 continue;
@@ -298,7 +306,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             let serves: Vec<bool> = siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED).collect();
             let serving = serves.iter().filter(|serves| **serves).count();
             if serving > 0 && serving as f64 >= serves.len() as f64 * MIN_SERVING_SIBLINGS {
-                let status = traffic.outcomes.rules.get(id).map_or(0, |watch| watch.rejected_with);
+                let status = traffic.watch(id).map_or(0, |watch| watch.rejected_with);
                 let answer =
                     if status == 0 { "with gRPC errors".to_owned() } else { status.to_string() };
                 let text = format!("answers {answer} where other targets of {id} succeed");

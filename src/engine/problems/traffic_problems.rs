@@ -14,7 +14,7 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named, worst_first};
 use crate::refusals::changes::Versions;
 use crate::traffic::fleet_traffic::FleetTraffic;
-use crate::traffic::outcomes::NodeWatch;
+use crate::traffic::node_watch::NodeWatch;
 use crate::traffic::overview::{Overview, Rules};
 
 /// Everything that is wrong with traffic, what affects most requests first. A commit in `versions` is
@@ -36,7 +36,7 @@ pub fn traffic_problems(
     worst_first(&mut found);
     found.truncate(MAX_PROBLEMS);
     found.extend(traffic.recent_cache(now).findings());
-    found.extend(traffic.cookies.findings(now));
+    found.extend(traffic.cookie_findings(now));
     found.extend(level_problems(overview, rules));
     found
 }
@@ -106,8 +106,7 @@ fn of_nodes(
     what: &str,
     advice: &str,
 ) -> Option<Finding> {
-    let nodes =
-        traffic.outcomes.nodes.iter().filter_map(|(node, watch)| Some((node, incident(watch)?)));
+    let nodes = traffic.nodes.iter().filter_map(|(node, row)| Some((node, incident(&row.watch)?)));
     let (nodes, incidents): (Vec<&NodeId>, Vec<Incident>) = nodes.unzip();
     let since = incidents.iter().map(Incident::began).min()?;
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();

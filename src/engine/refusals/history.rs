@@ -1,22 +1,17 @@
-//! How many requests each rule has served and refused lately, at all nodes together, and whose they were.
+//! How many requests a rule has served and refused lately, at all nodes together, and whose they were.
 //!
 //! Times are the seconds in which summaries arrived.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::clients::{ClientSample, ClientSet};
-use tradewind_model::reports::outcome_counts::OutcomeSummary;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals, RuleRefusals};
-use tradewind_model::reports::traffic::TrafficSummary;
 
-use super::changes::BLAME_PERIOD;
-use super::figures::without_refusals;
 use crate::detector::{Detector, Incident, MIN_BASELINE, MIN_SILENCE, NEARLY_ALL};
+use crate::traffic::arrival::{Arrival, RuleReport};
 
-/// Rules with a history. Rules with refusals may take a further fifth.
-const RULES_MAX: usize = 5_000;
 /// The seconds with requests that are kept of a rule.
 const STEPS: usize = 30;
 /// The reasons of one rule in one second.
@@ -24,20 +19,13 @@ const REASONS_MAX: usize = 16;
 /// Refusals have ended after this many of the usual gaps between requests without one.
 const SILENCE_GAPS: u64 = 8;
 
-/// The histories of all rules with requests.
-#[derive(Clone, Debug, Default)]
-pub struct RefusalHistory {
-    rules: BTreeMap<RuleId, RuleHistory>,
-    pruned: u64,
-}
-
 /// The history of one rule.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleHistory {
     /// The oldest first. Seconds without requests have no step.
     steps: VecDeque<Step>,
     /// It has counted all steps but the newest.
-    detector: Detector,
+    pub(crate) detector: Detector,
     /// The seconds that the last summary covered, rounded up.
     pub(crate) summary_seconds: u64,
     /// The first second with requests, and the last one with a served request.
@@ -77,83 +65,38 @@ pub(crate) struct Ongoing {
     pub(crate) limited: ClientSample,
 }
 
-impl RefusalHistory {
-    /// Adds a summary that has arrived in this second.
-    pub(crate) fn add(
-        &mut self,
-        summary: &TrafficSummary,
-        outcomes: Option<&OutcomeSummary>,
-        second: u64,
-    ) {
-        let Some(refusals) = &summary.refusals else { return };
-        if second >= self.pruned + STEPS as u64 {
-            self.pruned = second;
-            let is_current = |step: &Step| step.second + BLAME_PERIOD.as_secs() >= second;
-            self.rules.retain(|_, history| history.steps.back().is_some_and(is_current));
-        }
-        let summary_seconds = (summary.window.as_secs_f64().round() as u64).max(1);
-        for rule in &refusals.rules {
-            if let Some(history) = self.rule_mut(&rule.rule, RULES_MAX + RULES_MAX / 5) {
-                history.summary_seconds = summary_seconds;
-                history.count(second, rule.answered + rule.unmatched(), rule.refused());
-                history.add_details(rule);
-            }
-        }
-        for (rule, reason) in outcomes.iter().flat_map(|all| &all.auth_failures) {
-            if let Some(history) = self.rules.get_mut(rule) {
-                history.auth_failure = Some(reason.clone());
-            }
-        }
+impl RuleHistory {
+    pub(crate) fn add(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
         // A long poll that its client has ended was let in, too.
-        let left = outcomes
-            .iter()
-            .flat_map(|all| &all.rules)
-            .map(|it| (&it.rule, it.outcomes.unanswered()));
-        for (rule, admitted) in
-            without_refusals(summary, refusals).chain(left.filter(|(_, count)| *count > 0))
-        {
-            if let Some(history) = self.rule_mut(rule, RULES_MAX) {
-                history.count(second, admitted, 0);
-            }
+        let mut admitted = report.unanswered();
+        if let Some(rule) = report.refusals {
+            self.summary_seconds = (arrival.summary.window.as_secs_f64().round() as u64).max(1);
+            self.count(arrival.second, rule.answered + rule.unmatched(), rule.refused());
+            self.add_details(rule);
+        } else {
+            admitted += report.answered();
+        }
+
+        if admitted > 0 {
+            self.count(arrival.second, admitted, 0);
+        }
+        if let Some(reason) = report.auth_failure {
+            self.auth_failure = Some(reason.to_owned());
         }
     }
 
-    /// Each rule with each reason for which it had refusals lately.
-    pub(crate) fn reasons(&self) -> impl Iterator<Item = (&RuleId, &RuleHistory, &RefusalReason)> {
-        self.rules.iter().flat_map(|(rule, history)| {
-            let causes = history.steps.iter().flat_map(Step::causes);
-            let mut reasons: Vec<&RefusalReason> = causes.map(|one| &one.reason).collect();
-            reasons.sort();
-            reasons.dedup();
-            reasons.into_iter().map(move |reason| (rule, history, reason))
-        })
+    /// The reasons for which the rule had refusals lately.
+    pub(crate) fn reasons(&self) -> BTreeSet<&RefusalReason> {
+        self.steps.iter().flat_map(Step::causes).map(|one| &one.reason).collect()
     }
 
-    /// The rule or site whose `limits.maxInFlight` refuses requests of this rule in this second.
-    pub(crate) fn full_limit(&self, rule: &RuleId, second: u64) -> Option<&RuleId> {
-        let recent =
-            self.rules.get(rule)?.steps.iter().filter(|it| it.second + MIN_SILENCE >= second);
+    /// The rule or site whose `limits.maxInFlight` refuses requests in this second.
+    pub(crate) fn full_limit(&self, second: u64) -> Option<&RuleId> {
+        let recent = self.steps.iter().filter(|it| it.second + MIN_SILENCE >= second);
         let mut reasons = recent.flat_map(Step::causes).map(|refusals| &refusals.reason);
         reasons.find(|reason| reason.cause == RefusalCause::ConcurrencyLimit)?.by.as_ref()
     }
 
-    pub(crate) fn detector(&self, rule: &RuleId) -> Option<&Detector> {
-        Some(&self.rules.get(rule)?.detector)
-    }
-
-    pub(crate) fn detector_mut(&mut self, rule: RuleId) -> &mut Detector {
-        &mut self.rules.entry(rule).or_default().detector
-    }
-
-    fn rule_mut(&mut self, rule: &RuleId, rules_max: usize) -> Option<&mut RuleHistory> {
-        if self.rules.len() >= rules_max {
-            return self.rules.get_mut(rule);
-        }
-        Some(self.rules.entry(rule.clone()).or_default())
-    }
-}
-
-impl RuleHistory {
     /// The rise of its refusals that is going on in this second.
     pub(crate) fn incident(&self, second: u64) -> Option<Incident> {
         let mut detector = self.detector.clone();

@@ -6,5 +6,5 @@
 
 pub mod changes;
 pub mod figures;
-pub mod history;
+pub(super) mod history;
 pub(super) mod rise;

@@ -1,8 +1,17 @@
 //! Summaries of several nodes over time, as the orchestrator adds them up.
 
-use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic};
+use std::time::Duration;
+
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::traffic::{
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+};
 
 use super::*;
+use crate::traffic::overview::{Overview, Rules};
+use crate::traffic::window::WINDOW;
 
 fn summary(answered: u64, failed: u64, state: TargetCondition) -> TrafficSummary {
     let mut latencies = Latencies::default();
@@ -44,16 +53,17 @@ fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
             at(second),
         );
     }
-    let (sums, covered) = traffic.recent(at(130));
+    let sums = Overview::new(&traffic, &Rules::new(), at(130));
+    let covered = sums.covered;
     assert_eq!(covered, WINDOW);
     assert_eq!(sums.requests, Requests { answered: 400, failed: 30 });
     assert_eq!(sums.regions["iad"].0, Requests { answered: 300, failed: 30 });
     let shop = &sums.rules[&RuleId::parse("shop").unwrap()];
     assert_eq!((shop.requests.answered, shop.failed_with), (400, 502));
-    assert_eq!(sums.flows.len(), 2);
+    assert_eq!(traffic.recent_flows(&RuleId::parse("shop").unwrap(), at(130)).len(), 2);
     let troubled = traffic.nodes(at(130)).filter(|(_, node)| !node.troubled.is_empty());
     assert_eq!(troubled.map(|(node, _)| node.as_str()).collect::<Vec<_>>(), ["iad1"]);
-    assert_eq!(traffic.recent(at(145)).0.requests.answered, 0);
+    assert_eq!(Overview::new(&traffic, &Rules::new(), at(145)).requests.answered, 0);
     assert_eq!(traffic.nodes(at(145)).count(), 0, "they are silent");
 }
 
@@ -117,8 +127,8 @@ fn a_slow_target_stands_out_for_some_minutes() {
         latencies.attempts.succeeded = 5;
         latencies.latencies.add(Latencies::bucket(Duration::from_millis(ms)), 5);
         traffic.add_summary(&node("fra1"), "fra", &summary, None, at(second));
-        let (_, median) = traffic.medians().next().unzip();
-        median.map_or(1.0, |median| median.last_ms / median.usual_ms)
+        let median = traffic.rule_targets().flat_map(|it| it.medians.iter()).next();
+        median.map_or(1.0, |(_, median)| median.last_ms / median.usual_ms)
     };
     let before: Vec<f64> = (0..100).map(|second| with(second, 10)).collect();
     assert!(before.iter().all(|ratio| (0.9..1.1).contains(ratio)), "{before:?}");

@@ -1,10 +1,12 @@
 //! What the charts of rules and nodes show, and what they cost.
 
-use tradewind_model::reports::outcome_counts::RuleOutcomes;
-use tradewind_model::reports::traffic::{Attempts, Requests, TargetTraffic};
-use tradewind_model::samples::{id, node};
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, RuleOutcomes};
+use tradewind_model::reports::traffic::{Attempts, Requests, TargetTraffic, TrafficSummary};
+use tradewind_model::samples::{id, node, s};
 
 use super::*;
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::window::STEP;
 
 /// One step of these rules, each with 100 requests, of which the given number fail.
 fn summary(rules: impl IntoIterator<Item = (RuleId, u64)>) -> TrafficSummary {
@@ -22,34 +24,47 @@ fn summary(rules: impl IntoIterator<Item = (RuleId, u64)>) -> TrafficSummary {
     summary
 }
 
-fn rates(timelines: &Timelines, subject: &Subject, end: u32, length: u32) -> Vec<Option<f32>> {
-    let series = timelines.series(subject, end, length, 6);
+fn add(
+    traffic: &mut FleetTraffic,
+    summary: &TrafficSummary,
+    outcomes: Option<&OutcomeSummary>,
+    step: u32,
+) {
+    traffic.add_summary(&node(), "", summary, outcomes, s(10 * u64::from(step)));
+}
+
+fn kept<'a>(traffic: &'a FleetTraffic, rule: &str) -> &'a Vec<Interval> {
+    &traffic.rules.timeline(&id(rule)).unwrap().closed
+}
+
+fn rates(traffic: &FleetTraffic, subject: &Subject, end: u32, length: u32) -> Vec<Option<f32>> {
+    let series = traffic.series(subject, end, length, 6);
     series.iter().map(|it| Some(it.as_ref()?.total_rate())).collect()
 }
 
 #[test]
 fn a_rule_without_requests_is_at_zero_and_a_silent_node_has_a_gap() {
-    let mut timelines = Timelines::default();
+    let mut traffic = FleetTraffic::default();
     for step in [11, 12, 15] {
-        timelines.add(&node(), &summary([(id("shop"), 0)]), None, step);
+        add(&mut traffic, &summary([(id("shop"), 0)]), None, step);
     }
     let (shop, ten) = (Subject::Rule(id("shop")), Some(10.0));
-    assert_eq!(rates(&timelines, &shop, 16, 1), [None, ten, ten, Some(0.0), Some(0.0), ten]);
-    assert_eq!(rates(&timelines, &shop, 16, 2)[3..], [ten, Some(5.0), Some(5.0)]);
-    assert_eq!(rates(&timelines, &Subject::Node(node()), 16, 1), [None, ten, ten, None, ten, ten]);
+    assert_eq!(rates(&traffic, &shop, 16, 1), [None, ten, ten, Some(0.0), Some(0.0), ten]);
+    assert_eq!(rates(&traffic, &shop, 16, 2)[3..], [ten, Some(5.0), Some(5.0)]);
+    assert_eq!(rates(&traffic, &Subject::Node(node()), 16, 1), [None, ten, ten, None, ten, ten]);
 
-    timelines.forget(&node());
-    assert_eq!(rates(&timelines, &Subject::Node(node()), 16, 1), [None; 6]);
+    traffic.forget(&node());
+    assert_eq!(rates(&traffic, &Subject::Node(node()), 16, 1), [None; 6]);
 }
 
 #[test]
 fn a_node_that_reports_rarely_has_its_true_rate_without_gaps() {
-    let mut timelines = Timelines::default();
+    let mut traffic = FleetTraffic::default();
     for step in [10, 14, 18] {
         let rare = TrafficSummary { window: 4 * STEP, ..summary([(id("shop"), 0)]) };
-        timelines.add(&node(), &rare, None, step);
+        add(&mut traffic, &rare, None, step);
     }
-    assert_eq!(rates(&timelines, &Subject::Node(node()), 19, 1), [Some(2.5); 6]);
+    assert_eq!(rates(&traffic, &Subject::Node(node()), 19, 1), [Some(2.5); 6]);
 }
 
 #[test]
@@ -65,44 +80,44 @@ fn each_request_has_one_outcome() {
         hedges: Default::default(),
     };
     let report = OutcomeSummary { total: outcomes, rules: vec![rule], ..Default::default() };
-    let mut timelines = Timelines::default();
-    timelines.add(&node(), &summary([(id("shop"), 0)]), Some(&report), 0);
+    let mut traffic = FleetTraffic::default();
+    add(&mut traffic, &summary([(id("shop"), 0)]), Some(&report), 0);
     for subject in [Subject::Rule(id("shop")), Subject::Node(node())] {
-        let step = timelines.series(&subject, 1, 1, 1)[0].unwrap();
+        let step = traffic.series(&subject, 1, 1, 1)[0].unwrap();
         assert_eq!(ChartOutcome::ALL.map(|it| step.rate(it)), [10.0, 2.0, 3.0, 4.0, 1.0]);
     }
 }
 
 #[test]
 fn a_day_keeps_its_requests_and_the_steps_in_which_an_incident_began_and_ended() {
-    let mut timelines = Timelines::default();
+    let mut traffic = FleetTraffic::default();
     let (incident, end) = (3_001..3_004, RETENTION + 1_000);
     for step in 0..=end {
         let failed = if incident.contains(&step) { 100 } else { u64::from(step % 3) };
-        timelines.add(&node(), &summary([(id("shop"), failed)]), None, step);
+        add(&mut traffic, &summary([(id("shop"), failed)]), None, step);
     }
     let shop = Subject::Rule(id("shop"));
-    assert_eq!(timelines.closed[&shop].len(), MAX_PER_TIMELINE);
-    assert!(timelines.closed[&shop][0].from > 500, "it keeps more than a day");
-    let day = timelines.series(&shop, end, RETENTION, 1)[0].unwrap();
+    assert_eq!(kept(&traffic, "shop").len(), MAX_PER_TIMELINE);
+    assert!(kept(&traffic, "shop")[0].from > 500, "it keeps more than a day");
+    let day = traffic.series(&shop, end, RETENTION, 1)[0].unwrap();
     assert!((day.total_rate() - 10.0).abs() < 0.01 && (8.0..13.0).contains(&day.p50_ms), "{day:?}");
-    let around = timelines.series(&shop, incident.end + 1, 1, 5).into_iter().flatten();
+    let around = traffic.series(&shop, incident.end + 1, 1, 5).into_iter().flatten();
     let is_down = around.map(|it| it.unusable_targets == 1 && it.rate(ChartOutcome::Failed) > 9.9);
     assert_eq!(is_down.collect::<Vec<_>>(), [false, true, true, true, false]);
 }
 
 #[test]
 fn ten_thousand_rules_stay_within_the_memory_and_each_keeps_its_onset() {
-    let mut timelines = Timelines::default();
+    let mut traffic = FleetTraffic::default();
     let ids: Vec<RuleId> = (0..10_000).map(|number| id(&format!("rule-{number}"))).collect();
     for step in 0..40 {
         let failed = if step < 7 { 0 } else { 30 };
-        timelines.add(&node(), &summary(ids.iter().map(|id| (id.clone(), failed))), None, step);
+        add(&mut traffic, &summary(ids.iter().map(|id| (id.clone(), failed))), None, step);
     }
-    let allocated: usize = timelines.closed.values().map(Vec::capacity).sum();
-    assert!(allocated <= MAX_INTERVALS + timelines.closed.len(), "{allocated}");
+    let allocated: usize = ids.iter().map(|id| kept(&traffic, id.as_str()).capacity()).sum();
+    assert!(allocated <= MAX_INTERVALS + ids.len(), "{allocated}");
     assert_eq!(size_of::<Interval>(), 40);
-    let around = timelines.series(&Subject::Rule(id("rule-9999")), 8, 1, 2).into_iter().flatten();
+    let around = traffic.series(&Subject::Rule(id("rule-9999")), 8, 1, 2).into_iter().flatten();
     assert_eq!(
         around.map(|it| it.rate(ChartOutcome::Failed).round()).collect::<Vec<_>>(),
         [0., 3.]
@@ -111,13 +126,14 @@ fn ten_thousand_rules_stay_within_the_memory_and_each_keeps_its_onset() {
 
 #[test]
 fn beyond_the_limit_the_rules_go_that_have_been_silent_longest() {
-    let mut timelines = Timelines::default();
-    for step in 0..7 {
-        let passing = (0..5_000).map(|number| (id(&format!("rule-{step}-{number}")), 0));
-        timelines.add(&node(), &summary(passing.chain([(id("shop"), 0)])), None, step);
-        assert!(timelines.closed.len() <= MAX_TIMELINES);
+    let mut traffic = FleetTraffic::default();
+    // A rule's row ends after an hour.
+    for hour in 0..7 {
+        let passing = (0..5_000).map(|number| (id(&format!("rule-{hour}-{number}")), 0));
+        add(&mut traffic, &summary(passing.chain([(id("shop"), 0)])), None, 361 * hour);
+        assert!(traffic.rules.timeline_count() <= 20_000 + 5_000);
     }
-    assert_eq!(rates(&timelines, &Subject::Rule(id("shop")), 6, 1), [Some(10.0); 6]);
-    assert!(!timelines.closed.contains_key(&Subject::Rule(id("rule-0-0"))));
-    assert!(timelines.closed.contains_key(&Subject::Rule(id("rule-5-0"))));
+    assert_eq!(kept(&traffic, "shop").len(), 6);
+    assert!(traffic.rules.timeline(&id("rule-0-0")).is_none());
+    assert_eq!(kept(&traffic, "rule-5-0").len(), 1);
 }

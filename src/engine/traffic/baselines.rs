@@ -4,8 +4,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::Symptom;
 
-use super::fleet_traffic::FleetTraffic;
-use super::rule_watch::RuleWatch;
+use super::fleet_traffic::{FleetTraffic, MAX_RULES};
+use super::rule_row::RuleRow;
 use crate::detector::second;
 
 const MAX_BASELINES: usize = 1_000;
@@ -17,14 +17,18 @@ impl FleetTraffic {
     /// Those of the incidents that are going on. Failures need none.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn baselines(&self, now: Moment) -> Vec<Baseline> {
-        let all = self.outcomes.rules.iter().flat_map(|(id, watch)| {
-            let refusals = self.refusal_history.detector(id).map(|it| (Symptom::Refused, it));
+        let watched =
+            self.rules.iter().filter_map(|(id, row)| Some((id, row, row.watch.as_ref()?)));
+        let all = watched.flat_map(|(id, row, watch)| {
+            let refusals = [(Symptom::Refused, &row.refusals.detector)];
             let detectors =
                 watch.detectors().chain(refusals).filter(|(it, _)| *it != Symptom::Failed);
             detectors.filter_map(move |(symptom, detector)| {
                 let usual = detector.usual_before_incident(second(now))?;
-                let latencies =
-                    watch.medians.iter().map(|(region, it)| (region.clone(), it.usual_ms));
+                let latencies = watch
+                    .medians
+                    .iter()
+                    .map(|(region, it)| (self.regions.name(*region).to_owned(), it.usual_ms));
                 Some((id.to_string(), symptom.as_str().to_owned(), usual, latencies.collect()))
             })
         });
@@ -38,15 +42,18 @@ impl FleetTraffic {
             let Some((id, symptom)) = RuleId::parse(rule).zip(Symptom::parse(symptom)) else {
                 continue;
             };
-            let watch = self
-                .outcomes
-                .rules
-                .entry(id.clone())
-                .or_insert_with(|| RuleWatch::new(second(now)));
-            latencies.iter().for_each(|(region, ms)| watch.follow(region, *ms, now));
+            let Some((row, _)) = self.rules.entry(&id, MAX_RULES, RuleRow::default) else {
+                continue;
+            };
+
+            row.heard = second(now);
+            let watch = row.watch_mut(second(now));
+            for (region, ms) in latencies {
+                watch.medians.follow(self.regions.number(region), *ms, now);
+            }
             match watch.detector_mut(symptom) {
                 Some(detector) => detector.resume(*usual),
-                None => self.refusal_history.detector_mut(id).resume(*usual),
+                None => row.refusals.detector.resume(*usual),
             }
         }
     }

@@ -1,18 +1,15 @@
 //! Adds up what the caches of all nodes did in the last seconds, and finds the rules that only work
 //! because of stale responses.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSummary};
+use tradewind_model::reports::cache_traffic::{CacheRequests, RuleCacheTraffic};
 use tradewind_model::reports::traffic::share;
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
 
-/// Rules that are kept for each second.
-const RULES_MAX: usize = 5_000;
 /// Reasons not to store that are kept for each rule.
 const REASONS_MAX: usize = 16;
 /// A single failure of a target is no problem of its rule.
@@ -21,12 +18,6 @@ const HIDDEN_FAILURES_MIN: u64 = 2;
 const HIDDEN_SHARE_MIN: f64 = 0.05;
 /// Problems that are reported.
 const PROBLEMS_MAX: usize = 20;
-
-/// The sums of each of the last seconds.
-#[derive(Clone, Debug, Default)]
-pub(super) struct CacheFigures {
-    seconds: VecDeque<(u64, CacheSums)>,
-}
 
 /// What the caches of all nodes did in some seconds.
 #[derive(Clone, Debug, Default)]
@@ -43,38 +34,6 @@ pub struct RuleCacheSums {
     /// Its requests.
     pub requests: CacheRequests,
     unstored: BTreeMap<String, u64>,
-}
-
-impl CacheFigures {
-    /// Adds a summary that has arrived in this second.
-    pub(super) fn add(&mut self, summary: &CacheSummary, second: u64) {
-        if self.seconds.back().is_none_or(|(last, _)| *last < second) {
-            self.seconds.push_back((second, CacheSums::default()));
-        }
-        let Some((_, sums)) = self.seconds.back_mut() else { return };
-        sums.total.add(&summary.total);
-        for rule in &summary.rules {
-            let unstored = rule.unstored.iter().map(|(reason, count)| (reason, count));
-            sums.add_rule(&rule.rule, &rule.requests, unstored);
-        }
-    }
-
-    pub(super) fn forget_before(&mut self, second: u64) {
-        while self.seconds.front().is_some_and(|(at, _)| *at < second) {
-            self.seconds.pop_front();
-        }
-    }
-
-    pub(super) fn sums(&self, seconds: Range<u64>) -> CacheSums {
-        let mut all = CacheSums::default();
-        for (_, sums) in self.seconds.iter().filter(|(at, _)| seconds.contains(at)) {
-            all.total.add(&sums.total);
-            for (id, rule) in &sums.rules {
-                all.add_rule(id, &rule.requests, rule.unstored.iter());
-            }
-        }
-        all
-    }
 }
 
 impl CacheSums {
@@ -99,27 +58,27 @@ impl CacheSums {
         });
         problems.collect()
     }
-
-    fn add_rule<'a>(
-        &mut self,
-        id: &RuleId,
-        requests: &CacheRequests,
-        unstored: impl Iterator<Item = (&'a String, &'a u64)>,
-    ) {
-        if self.rules.len() >= RULES_MAX && !self.rules.contains_key(id) {
-            return;
-        }
-        let rule = self.rules.entry(id.clone()).or_default();
-        rule.requests.add(requests);
-        for (reason, count) in unstored {
-            if rule.unstored.len() < REASONS_MAX || rule.unstored.contains_key(reason) {
-                *rule.unstored.entry(reason.clone()).or_default() += count;
-            }
-        }
-    }
 }
 
 impl RuleCacheSums {
+    pub(super) fn count(&mut self, new: &RuleCacheTraffic) {
+        self.requests.add(&new.requests);
+        if let Some((reason, count)) = &new.unstored {
+            self.count_unstored(reason, *count);
+        }
+    }
+
+    pub(super) fn add(&mut self, more: &RuleCacheSums) {
+        self.requests.add(&more.requests);
+        more.unstored.iter().for_each(|(reason, count)| self.count_unstored(reason, *count));
+    }
+
+    fn count_unstored(&mut self, reason: &str, count: u64) {
+        if self.unstored.len() < REASONS_MAX || self.unstored.contains_key(reason) {
+            *self.unstored.entry(reason.to_owned()).or_default() += count;
+        }
+    }
+
     /// The most frequent reason why a response was not stored, and the number of those responses.
     pub fn most_frequent_unstored(&self) -> Option<(&str, u64)> {
         let (reason, count) = self.unstored.iter().max_by_key(|(_, count)| **count)?;
@@ -136,9 +95,12 @@ impl RuleCacheSums {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::reports::cache_traffic::RuleCacheTraffic;
+    use tradewind_model::reports::cache_traffic::CacheSummary;
+    use tradewind_model::reports::traffic::TrafficSummary;
+    use tradewind_model::samples::{node, s};
 
     use super::*;
+    use crate::traffic::fleet_traffic::FleetTraffic;
 
     fn summary(hits: u64, hidden_failures: u64, misses: u64, reason: &str) -> CacheSummary {
         let by_result = [hits, hidden_failures, 0, 0, 0, misses, 0];
@@ -148,29 +110,37 @@ mod tests {
         CacheSummary { total: requests, rules: vec![rule], ..CacheSummary::default() }
     }
 
+    fn traffic(summaries: impl IntoIterator<Item = (u64, CacheSummary)>) -> FleetTraffic {
+        let mut traffic = FleetTraffic::default();
+        for (second, cache) in summaries {
+            let summary = TrafficSummary { cache: Some(cache), ..Default::default() };
+            traffic.add_summary(&node(), "", &summary, None, s(second));
+        }
+        traffic
+    }
+
     #[test]
     fn stale_responses_that_hide_failures_are_a_warning_also_among_many_hits() {
-        let mut figures = CacheFigures::default();
-        figures.add(&summary(10_000, 20, 0, "private"), 1);
-        figures.add(&summary(0, 4, 100, "private"), 2);
-        figures.add(&summary(0, 1, 0, "private"), 3);
-        let problems = figures.sums(1..2).findings();
+        let findings = |hits, hidden, misses| {
+            traffic([(1, summary(hits, hidden, misses, "private"))]).recent_cache(s(2)).findings()
+        };
+        let problems = findings(10_000, 20, 0);
         assert_eq!((problems.len(), problems[0].severity), (1, Severity::Warning));
-        assert_eq!(figures.sums(2..3).findings(), [], "most requests reach a target");
-        assert_eq!(figures.sums(3..4).findings(), [], "one failure");
+        assert_eq!(findings(0, 4, 100), [], "most requests reach a target");
+        assert_eq!(findings(0, 1, 0), [], "one failure");
     }
 
     #[test]
     fn the_summaries_of_nodes_add_up_until_they_are_forgotten() {
-        let mut figures = CacheFigures::default();
-        figures.add(&summary(5, 0, 4, "private"), 1);
-        figures.add(&summary(5, 0, 3, "set_cookie"), 1);
-        figures.add(&summary(5, 0, 3, "set_cookie"), 2);
-        let sums = figures.sums(0..3);
+        let traffic = traffic([
+            (1, summary(5, 0, 4, "private")),
+            (1, summary(5, 0, 3, "set_cookie")),
+            (2, summary(5, 0, 3, "set_cookie")),
+        ]);
+        let sums = traffic.recent_cache(s(3));
         assert_eq!((sums.total.total(), sums.total.reused()), (25, 15));
         let reasons: Vec<_> = sums.rules.values().map(|it| it.most_frequent_unstored()).collect();
         assert_eq!(reasons, [Some(("set_cookie", 6))]);
-        figures.forget_before(2);
-        assert_eq!(figures.sums(0..3).total.total(), 8);
+        assert_eq!(traffic.recent_cache(s(12)).total.total(), 8);
     }
 }

@@ -1,78 +1,36 @@
 //! Finds the rules whose `cache` filter needs `sessionCookies`, or lacks a name there.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-
 use tradewind_model::ids::RuleId;
-use tradewind_model::moment::Moment;
-use tradewind_model::reports::cache_traffic::{CacheResult, CacheSummary, RuleCookies};
+use tradewind_model::reports::cache_traffic::{CacheResult, RuleCacheTraffic, RuleCookies};
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
 
-/// Long enough to try a page in a browser, and then run `check`.
-const WINDOW: Duration = Duration::from_secs(60);
-/// Reports within this time are added up, and forgotten together.
-const STEP: Duration = Duration::from_secs(10);
-/// Rules that are kept for each step.
-const RULES_MAX: usize = 1_000;
 /// Fewer misses are not worth a notice.
 const COOKIE_MISSES_MIN: u64 = 10;
-/// Problems that are reported.
-const PROBLEMS_MAX: usize = 20;
-
-/// The sums of each step in the last minute, with its beginning.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct CookieFigures(VecDeque<(Moment, BTreeMap<RuleId, Sums>)>);
 
 #[derive(Clone, Debug, Default)]
-struct Sums {
+pub(super) struct CookieSums {
     misses: u64,
     cookie_misses: u64,
     dropped: Option<String>,
 }
 
-impl CookieFigures {
+impl CookieSums {
     /// Adds the report of a node.
-    pub(super) fn add(&mut self, cookies: &[RuleCookies], cache: &CacheSummary, now: Moment) {
-        self.0.retain(|(begun, _)| now.since(*begun) < WINDOW);
-        if self.0.back().is_none_or(|(begun, _)| now.since(*begun) >= STEP) {
-            self.0.push_back((now, BTreeMap::new()));
-        }
-        let Some((_, rules)) = self.0.back_mut() else { return };
-        let mut add = |id: &RuleId, more: Sums| {
-            if rules.len() < RULES_MAX || rules.contains_key(id) {
-                rules.entry(id.clone()).or_default().add(&more);
-            }
-        };
-        for one in cookies {
-            add(
-                &one.rule,
-                Sums { misses: 0, cookie_misses: one.misses, dropped: one.dropped.clone() },
-            );
-        }
-        for one in &cache.rules {
-            let misses = one.requests.with(CacheResult::Miss);
-            add(&one.rule, Sums { misses, ..Sums::default() });
-        }
+    pub(super) fn count(
+        &mut self,
+        cache: Option<&RuleCacheTraffic>,
+        cookies: Option<&RuleCookies>,
+    ) {
+        self.add(&CookieSums {
+            misses: cache.map_or(0, |it| it.requests.with(CacheResult::Miss)),
+            cookie_misses: cookies.map_or(0, |it| it.misses),
+            dropped: cookies.and_then(|it| it.dropped.clone()),
+        });
     }
 
-    /// At most one for each rule, the warnings first.
-    pub(crate) fn findings(&self, now: Moment) -> Vec<Finding> {
-        let mut rules: BTreeMap<&RuleId, Sums> = BTreeMap::new();
-        let steps = self.0.iter().filter(|(begun, _)| now.since(*begun) < WINDOW);
-        for (id, sums) in steps.flat_map(|(_, rules)| rules) {
-            rules.entry(id).or_default().add(sums);
-        }
-        let mut found: Vec<_> = rules.iter().filter_map(|(id, sums)| sums.finding(id)).collect();
-        found.sort_by_key(|finding| finding.severity);
-        found.truncate(PROBLEMS_MAX);
-        found
-    }
-}
-
-impl Sums {
-    fn add(&mut self, more: &Sums) {
+    pub(super) fn add(&mut self, more: &CookieSums) {
         self.misses = self.misses.saturating_add(more.misses);
         self.cookie_misses = self.cookie_misses.saturating_add(more.cookie_misses);
         if more.dropped.is_some() {
@@ -80,7 +38,7 @@ impl Sums {
         }
     }
 
-    fn finding(&self, id: &RuleId) -> Option<Finding> {
+    pub(super) fn finding(&self, id: &RuleId) -> Option<Finding> {
         // A report may have had no room for the rule's total.
         let cookie_misses = self.cookie_misses.min(self.misses);
         let finding = if let Some(name) = &self.dropped {
@@ -106,9 +64,13 @@ impl Sums {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::reports::cache_traffic::{CacheRequests, RuleCacheTraffic};
+    use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSummary};
+    use tradewind_model::reports::outcome_counts::OutcomeSummary;
+    use tradewind_model::reports::traffic::TrafficSummary;
+    use tradewind_model::samples::{node, s};
 
     use super::*;
+    use crate::traffic::fleet_traffic::FleetTraffic;
 
     #[test]
     fn dropped_cookies_and_a_majority_of_misses_are_reported_for_a_minute() {
@@ -122,10 +84,15 @@ mod tests {
             let requests = CacheRequests { by_result: [0, 0, 0, 0, 0, all, 0], hidden_failures: 0 };
             let rules = vec![RuleCacheTraffic { rule: rule.clone(), requests, unstored: None }];
             let cache = CacheSummary { rules, ..CacheSummary::default() };
-            let mut figures = CookieFigures::default();
-            figures.add(&[RuleCookies { rule, misses, dropped }], &cache, Moment::START);
-            assert_eq!(figures.findings(Moment::START + STEP).first().map(|it| it.kind), expected);
-            assert_eq!(figures.findings(Moment::START + WINDOW), []);
+            let summary = TrafficSummary { cache: Some(cache), ..Default::default() };
+            let outcomes = OutcomeSummary {
+                cookies: vec![RuleCookies { rule, misses, dropped }],
+                ..Default::default()
+            };
+            let mut traffic = FleetTraffic::default();
+            traffic.add_summary(&node(), "", &summary, Some(&outcomes), s(0));
+            assert_eq!(traffic.cookie_findings(s(10)).first().map(|it| it.kind), expected);
+            assert_eq!(traffic.cookie_findings(s(60)), []);
         }
     }
 }

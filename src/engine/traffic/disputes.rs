@@ -8,7 +8,9 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::{Rule, Target};
 
-use super::fleet_traffic::{FleetTraffic, NodeTraffic, TargetPlace};
+use super::fleet_traffic::FleetTraffic;
+use super::node_row::{NodeRow, NodeTraffic};
+use super::rule_target::TargetPlace;
 
 /// Reports of different nodes may cross by this much.
 const REPORT_SKEW: Duration = Duration::from_secs(2);
@@ -27,7 +29,7 @@ impl<'a> Disputes<'a> {
     pub(super) fn new(traffic: &'a FleetTraffic, now: Moment) -> Disputes<'a> {
         let is_cut_off = |node: &NodeTraffic| {
             node.troubled.iter().any(|(key, (_, since))| {
-                traffic.evidence.last_answer(key) > Some(*since + REPORT_SKEW)
+                traffic.rule_target(key).and_then(|it| it.last_answer) > Some(*since + REPORT_SKEW)
             })
         };
         let cut_off =
@@ -42,37 +44,35 @@ impl<'a> Disputes<'a> {
         target: &Target,
         since: Moment,
     ) -> bool {
-        let Some(witnesses) = self.traffic.evidence.witnesses(key) else { return false };
+        let Some(evidence) = self.traffic.rule_target(key) else { return false };
+        let Some(witnesses) = evidence.witnesses() else { return false };
         if witnesses.iter().all(|node| self.cut_off.contains(node)) {
             return true;
         }
         // Silence from another region may be that of the link, unless a node there confirms it.
-        let error = self.traffic.outcomes.target_error(&target.address.to_string(), 0);
-        if target.region.is_empty()
-            || !matches!(error, None | Some(TargetError::ConnectTimeout | TargetError::Stalled))
-        {
+        let error = self.traffic.target_error(&target.address);
+        if target.region.is_empty() || !matches!(error, None | Some(TargetError::ConnectTimeout)) {
             return false;
         }
         let local = self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region);
         let confirms: Vec<bool> = local.map(|(node, _)| witnesses.contains(node)).collect();
         confirms.contains(&false)
             && (!confirms.contains(&true)
-                || self.traffic.evidence.last_failure(key) < Some(since + CONTRADICTION_TIME))
+                || evidence.last_failure < Some(since + CONTRADICTION_TIME))
     }
 
     /// Whether the target passes the rule's health check at some node.
     pub(super) fn passes_elsewhere(&self, rule: &Rule, target: &Target) -> bool {
         let url = target.address.to_string();
-        self.traffic.nodes(self.now).any(|(node, NodeTraffic { region, window, .. })| {
+        self.traffic.node_rows(self.now).any(|(_, NodeRow { last, watch })| {
+            let NodeTraffic { region, window, .. } = last;
             let checks_it = rule.nodes.selects(region, &Default::default())
                 && rule.allows_region(region, &target.region)
                 && target.address.is_reached_from(region);
             checks_it
-                && self.traffic.outcomes.nodes.get(node).is_some_and(|watch| {
-                    watch.lists_all_checks
-                        && watch.is_reporting(*window, crate::detector::second(self.now))
-                        && watch.failing_checks.iter().all(|(failing, _)| *failing != url)
-                })
+                && watch.lists_all_checks
+                && watch.is_reporting(*window, crate::detector::second(self.now))
+                && watch.failing_checks.iter().all(|(failing, _)| *failing != url)
         })
     }
 }

@@ -1,19 +1,36 @@
 //! The fleet's traffic, added up from the summaries and usage reports of its nodes.
+//!
+//! [`fleet_traffic`] takes each summary apart, and adds the parts to the rows of rules, targets and nodes.
+//! [`figures`] and [`overview`] add up those rows for readers.
+
+pub(crate) mod arrival;
+pub mod fleet_traffic;
+mod flows;
+pub mod medians;
+mod table;
+pub mod timelines;
+pub mod totals;
+pub mod window;
 
 pub mod baselines;
 pub mod cache_figures;
 mod cookie_figures;
-mod disputes;
-mod downtimes;
-mod evidence;
-pub mod fleet_traffic;
-pub(crate) mod hot_keys;
-mod origins;
-pub mod outcomes;
-pub mod overview;
-pub mod replicas;
+pub mod rule_row;
+pub mod rule_target;
 pub(crate) mod rule_watch;
+
+mod downtime;
+pub mod replicas;
+mod target_row;
+
+pub mod node_row;
+pub(crate) mod node_watch;
+
+mod disputes;
+pub mod figures;
+pub(crate) mod hot_keys;
+pub mod overview;
 mod suspects;
-pub mod timelines;
+
 pub mod usage;
 pub mod usage_delay;

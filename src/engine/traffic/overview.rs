@@ -10,13 +10,16 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition};
 use tradewind_model::rule::{Rule, Target, TargetAddress};
 use tradewind_model::words;
 
 use super::disputes::Disputes;
-use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace, is_slow};
+use super::fleet_traffic::FleetTraffic;
+use super::flows::Flow;
+use super::medians::is_slow;
+use super::rule_row::RuleSums;
+use super::rule_target::{RuleTarget, TargetPlace};
 use super::suspects::suspects;
 use crate::refusals::figures::RefusalSums;
 
@@ -147,49 +150,46 @@ impl Failure {
 impl Overview {
     /// The traffic of these rules, and of all together.
     pub fn new(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
-        Overview::with_sums(traffic.recent(now), traffic, rules, now)
+        let sums = traffic.rules.iter().filter_map(|(id, row)| Some((id.clone(), row.sums(now)?)));
+        Overview {
+            rules: sums.collect(),
+            refusals: traffic.recent_refusals(now),
+            ..Overview::of_targets(traffic, rules, now)
+        }
     }
 
     /// Only as much of it as finding the problems needs.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn for_problems(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let rules = suspects(traffic, rules, now);
-        Overview::with_sums(
-            traffic.recent_of(|id| rules.contains_key(id), now),
-            traffic,
-            &rules,
-            now,
-        )
+        let sums =
+            rules.keys().filter_map(|id| Some((id.clone(), traffic.rules.get(id)?.sums(now)?)));
+        Overview { rules: sums.collect(), ..Overview::of_targets(traffic, &rules, now) }
     }
 
-    fn with_sums(
-        (sums, covered): (Sums, Duration),
-        traffic: &FleetTraffic,
-        rules: &Rules,
-        now: Moment,
-    ) -> Overview {
-        let Sums { requests, latencies, regions, rules: by_rule, flows } = sums;
+    /// The totals, and the targets of these rules.
+    fn of_targets(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let mut overview = Overview {
-            covered,
-            requests,
-            latencies,
-            regions,
-            rules: by_rule,
-            refusals: traffic.recent_refusals(now),
+            covered: traffic.covered(now),
+            regions: traffic.recent_regions(now),
             ..Overview::default()
         };
-        rules.values().for_each(|(_, rule)| overview.add_targets(rule.targets()));
-        for ((region, target_key), (attempts, latencies)) in flows {
-            let Some(address) = find(rules, &target_key) else { continue };
-            if let Some(target) = overview.targets.get_mut(address) {
-                target.attempts.add(attempts);
-            }
-            *overview.shares.entry((target_key.rule, address.clone())).or_default() +=
-                attempts.total();
-            let flow = overview.flows.entry((region, address.clone())).or_default();
-            flow.0.add(attempts);
-            flow.1 += &latencies;
+        for (requests, latencies) in overview.regions.values() {
+            overview.requests.add(*requests);
+            overview.latencies += latencies;
         }
+
+        for (id, (version, rule)) in rules {
+            overview.add_targets(rule.targets());
+            let flows = traffic.rules.get(id).into_iter().flat_map(|row| row.flows(now));
+            for (key, flow) in flows.filter(|(key, _)| key.version == Some(*version)) {
+                let Some(Target { address, .. }) = rule.target_at(key.place) else { continue };
+                *overview.shares.entry((id.clone(), address.clone())).or_default() +=
+                    flow.attempts.total();
+                overview.add_flow(traffic.regions.name(key.region), address, flow);
+            }
+        }
+
         overview.find_slow(traffic, rules);
         overview.find_ejected(traffic, rules, now);
         overview.find_unreachable(traffic, rules, now);
@@ -201,6 +201,13 @@ impl Overview {
     pub fn add_idle_rule(&mut self, id: &RuleId, targets: &[Target]) {
         self.add_targets(targets);
         self.shares.extend(targets.iter().map(|it| ((id.clone(), it.address.clone()), 0)));
+    }
+
+    fn add_flow(&mut self, region: &str, address: &TargetAddress, flow: &Flow) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.attempts.add(flow.attempts);
+        }
+        flow.add_to(self.flows.entry((region.to_owned(), address.clone())).or_default());
     }
 
     fn add_targets(&mut self, targets: &[Target]) {
@@ -218,23 +225,29 @@ impl Overview {
     }
 
     fn find_slow(&mut self, traffic: &FleetTraffic, rules: &Rules) {
-        // Of one region to one target, whichever rule: the last median, and the lowest usual one.
-        let mut medians: BTreeMap<(&TargetAddress, &str), (f64, f64)> = BTreeMap::new();
-        for ((region, target_key), median) in traffic.medians() {
-            let Some(address) = find(rules, target_key) else { continue };
-            let (last, usual) = medians.entry((address, region)).or_insert((0.0, f64::MAX));
-            (*last, *usual) = (last.max(median.last_ms), usual.min(median.usual_ms));
-        }
-        // The closest region shows best how fast a target is.
-        let mut closest: BTreeMap<&TargetAddress, (f64, f64)> = BTreeMap::new();
-        for ((address, _), (last, usual)) in medians {
-            let held = closest.entry(address).or_insert((last, usual));
-            if usual < held.1 {
-                *held = (last, usual);
+        let mut by_address: BTreeMap<&TargetAddress, Vec<&RuleTarget>> = BTreeMap::new();
+        for target in
+            rules.keys().filter_map(|id| traffic.rules.get(id)).flat_map(|row| &row.targets)
+        {
+            if let Some(address) = find(rules, &target.key) {
+                by_address.entry(address).or_default().push(target);
             }
         }
-        for (address, (last_ms, usual_ms)) in closest {
-            if is_slow(last_ms, usual_ms) {
+
+        for (address, uses) in by_address {
+            // For each region, the highest last median of any rule, and the lowest usual one.
+            let mut medians = BTreeMap::new();
+            for (region, median) in uses.iter().flat_map(|it| it.medians.iter()) {
+                let (last, usual) = medians.entry(region).or_insert((0.0, f64::MAX));
+                *last = median.last_ms.max(*last);
+                *usual = median.usual_ms.min(*usual);
+            }
+
+            // The closest region shows best how fast a target is.
+            let closest = medians.into_values().min_by(|one, other| one.1.total_cmp(&other.1));
+            if let Some((last_ms, usual_ms)) = closest
+                && is_slow(last_ms, usual_ms)
+            {
                 self.worsen(address, TargetState::Slow { last_ms, usual_ms }, None);
             }
         }
@@ -256,14 +269,7 @@ impl Overview {
                 || refused.attempts.unsuccessful() >= FAILED_ATTEMPTS;
             let rule = &rules[&target_key.rule].1;
             let is_disputed = |target| match how {
-                Failure::Errors
-                    if traffic
-                        .outcomes
-                        .target_error(&address.to_string(), 0)
-                        .is_none_or(|it| it == TargetError::Stalled) =>
-                {
-                    false
-                }
+                Failure::Errors if traffic.target_error(address).is_none() => false,
                 _ if refused.state == TargetCondition::Down
                     && disputes.passes_elsewhere(rule, target) =>
                 {

@@ -3,14 +3,12 @@
 //! Every request that has ended is good or has one symptom. Each symptom is held against the good requests by
 //! itself, because a scanner or a usual behaviour of the clients that adds one symptom must not hide another.
 
-use std::collections::BTreeMap;
-
 use tradewind_model::ids::NodeId;
-use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
-use super::fleet_traffic::Median;
+use super::arrival::Arrival;
+use super::medians::Medians;
 use crate::detector::{Detector, Incident, Norm, RECENT_BAD};
 use crate::places::locator::Locator;
 
@@ -47,7 +45,7 @@ pub(crate) struct RuleWatch {
     pub(crate) first: u64,
     pub(crate) last_served: Option<u64>,
     /// The latency from each region.
-    pub(crate) medians: BTreeMap<String, Median>,
+    pub(crate) medians: Medians,
     /// The statuses of the last failure and of the last rejection; 0 if they had none.
     pub(crate) failed_with: u16,
     pub(crate) rejected_with: u16,
@@ -63,7 +61,7 @@ impl RuleWatch {
             locator: Locator::default(),
             first: second,
             last_served: None,
-            medians: BTreeMap::new(),
+            medians: Medians::default(),
             failed_with: 0,
             rejected_with: 0,
         }
@@ -104,22 +102,12 @@ impl RuleWatch {
     }
 
     /// Counts the responses of its targets to the nodes of a region, as timely or slow.
-    pub(super) fn time(
-        &mut self,
-        second: u64,
-        (node, region): (&NodeId, &str),
-        latencies: &Latencies,
-    ) {
-        let limit = self.medians.get(region).map_or(f64::INFINITY, Median::noticed_from_ms);
-        let (all, slow) = (latencies.count(), latencies.above(limit));
+    pub(super) fn time(&mut self, latencies: &Latencies, arrival: &Arrival<'_>) {
+        let Arrival { node, region, region_name, second, .. } = *arrival;
+        let all = latencies.count();
+        let slow = self.medians.get(region).map_or(0, |it| latencies.above(it.noticed_from_ms()));
         self.detectors[0].count(second, all, slow);
-        self.locator.count((node, region), Symptom::Slow, all, slow, second);
-    }
-
-    /// Learns what is usual from the median latency of the last seconds.
-    pub(super) fn follow(&mut self, region: &str, last_ms: f64, now: Moment) {
-        let median = Median::after(self.medians.get(region), last_ms, now);
-        self.medians.insert(region.to_owned(), median);
+        self.locator.count((node, region_name), Symptom::Slow, all, slow, second);
     }
 
     /// The last second with requests.
@@ -143,6 +131,11 @@ impl RuleWatch {
             };
             Some((symptom, detector.incident(second).or_else(local)?))
         })
+    }
+
+    /// Whether the rule has lost its good requests, or gets mostly others.
+    pub(super) fn is_unserved(&self, second: u64) -> bool {
+        self.traffic_drop.incident(second).is_some() || self.prevailing(second).is_some()
     }
 
     /// The symptom that most requests have, even if that has never been different.

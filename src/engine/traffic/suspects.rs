@@ -6,20 +6,26 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Rule, Target};
 
-use super::fleet_traffic::{FleetTraffic, is_slow};
+use super::fleet_traffic::FleetTraffic;
+use super::medians::is_slow;
 use super::overview::Rules;
 use crate::detector::MIN_BASELINE;
 
 /// The rules with any sign of trouble, and those that share a target with them.
 pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Rules {
     let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
-    let slow = traffic.medians().filter(|(_, it)| is_slow(it.last_ms, it.usual_ms));
+    let slow = traffic
+        .rule_targets()
+        .filter(|target| target.medians.iter().any(|(_, it)| is_slow(it.last_ms, it.usual_ms)));
     let targets =
-        unused.chain(traffic.refused(now).map(|(key, _)| key)).chain(slow.map(|((_, key), _)| key));
+        unused.chain(traffic.refused(now).map(|(key, _)| key)).chain(slow.map(|it| &it.key));
     let mut unanswered = traffic.recent_unanswered(now).rules;
     unanswered.retain(|_, count| *count as f64 >= MIN_BASELINE);
     let ids: BTreeSet<&RuleId> = targets.map(|key| &key.rule).chain(unanswered.keys()).collect();
-    let urls = traffic.outcomes.reported_urls();
+
+    let troubled = traffic.targets.iter().filter(|(_, row)| row.has_trouble());
+    let urls: BTreeSet<&str> =
+        troubled.map(|(url, _)| &**url).chain(traffic.fallbacks().into_keys()).collect();
     let is_reported =
         |target: &Target| !urls.is_empty() && urls.contains(&*target.address.to_string());
     let is_suspect = |id: &RuleId, rule: &Rule| {
@@ -28,8 +34,12 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
             || !rule.region_preferences().is_empty()
             || rule.targets().iter().any(is_reported)
             || rule.targets().iter().any(|it| it.priority > 0)
-                && traffic.evidence.tried_targets(id).any(is_standby)
+                && traffic
+                    .rules
+                    .get(id)
+                    .is_some_and(|row| row.targets.iter().any(|it| is_standby(it.key.place)))
     };
+
     let suspects = rules.iter().filter(|(id, (_, rule))| is_suspect(id, rule));
     let addresses: BTreeSet<_> =
         suspects.flat_map(|(_, (_, rule))| rule.targets()).map(|it| &it.address).collect();

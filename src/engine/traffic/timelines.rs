@@ -1,26 +1,27 @@
-//! The requests of each rule and each node in the last day, for the charts of the dashboard.
+//! The requests of a rule or node in the last day, for the charts of the dashboard.
 //!
 //! All timelines share `MAX_INTERVALS`, so memory does not depend on the size of the fleet. A timeline that
 //! exceeds its share merges two adjacent intervals: preferably old ones, and not those between which an
-//! incident begins or ends.
+//! incident begins or ends. All times in this file are numbers of a `STEP`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom};
-use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition, TrafficSummary};
+use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition};
 use tradewind_model::words;
 
-/// The shortest interval. All times in this file are numbers of such steps.
-pub const STEP: Duration = Duration::from_secs(10);
+use super::arrival::{Arrival, RuleReport};
+use super::window::STEP;
+
 const RETENTION: u32 = 24 * 360;
 /// An interval takes 40 bytes, so all together take 6 MB.
 const MAX_INTERVALS: usize = 150_000;
 /// With so many, a timeline keeps every step of the last eight minutes.
 const MAX_PER_TIMELINE: usize = 400;
-const MAX_TIMELINES: usize = 20_000;
+/// Beyond 20,000 timelines, each still has room for an incident.
+const MIN_PER_TIMELINE: usize = 7;
 /// Intervals whose outcomes differ completely are merged as late as alike ones that are this much longer.
 const CONTRAST: f32 = 1_000.0;
 
@@ -64,14 +65,10 @@ pub struct Interval {
     pub unusable_targets: u32,
 }
 
-/// The timelines of all rules with requests, and of all nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Timelines {
-    closed: BTreeMap<Subject, Vec<Interval>>,
-    open: BTreeMap<Subject, Counts>,
-    /// The step that `open` is about.
-    step: u32,
-    first_step: Option<u32>,
+pub(super) struct Timeline {
+    closed: Vec<Interval>,
+    open: Option<Counts>,
 }
 
 /// What was reported in the current step.
@@ -85,108 +82,62 @@ struct Counts {
     covered: Option<Duration>,
 }
 
-impl Timelines {
-    /// Adds a summary that arrives in this step.
-    pub(super) fn add(
-        &mut self,
-        node: &NodeId,
-        summary: &TrafficSummary,
-        outcomes: Option<&OutcomeSummary>,
-        step: u32,
-    ) {
-        if step > self.step {
-            self.close();
-            self.step = step;
-        }
-        self.first_step.get_or_insert(step);
-        if let Some(counts) = self.counts(Subject::Node(node.clone())) {
-            counts.add_outcomes(&outcomes.map_or(summary.total.into(), |it| it.total));
-            counts.add_latencies(&summary.latencies);
-            // Rules can share a target, and a summary does not say which.
-            summary.rules.iter().for_each(|rule| counts.note_unusable(rule));
-            *counts.covered.get_or_insert_default() += summary.window;
-        }
-        for rule in &summary.rules {
-            let Some(counts) = self.counts(Subject::Rule(rule.rule.clone())) else { continue };
+impl Timeline {
+    /// Counts the requests of a node.
+    pub(super) fn add_node(&mut self, arrival: &Arrival<'_>) {
+        let counts = self.open.get_or_insert_default();
+        counts.add_outcomes(&arrival.total());
+        counts.add_latencies(&arrival.summary.latencies);
+        // Rules can share a target, and a summary does not say which.
+        arrival.summary.rules.iter().for_each(|rule| counts.note_unusable(rule));
+        *counts.covered.get_or_insert_default() += arrival.summary.window;
+    }
+
+    /// Counts the requests of a rule at one node.
+    pub(super) fn add_rule(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
+        for rule in &report.traffic {
+            let counts = self.open.get_or_insert_default();
             rule.targets.iter().for_each(|target| counts.add_latencies(&target.latencies));
             counts.note_unusable(rule);
-            if outcomes.is_none() {
+            if arrival.outcomes.is_none() {
                 counts.add_outcomes(&rule.requests.into());
             }
         }
-        for rule in outcomes.iter().flat_map(|all| &all.rules) {
-            if let Some(counts) = self.counts(Subject::Rule(rule.rule.clone())) {
-                counts.add_outcomes(&rule.outcomes);
-            }
+        for rule in &report.outcomes {
+            self.open.get_or_insert_default().add_outcomes(&rule.outcomes);
         }
     }
 
-    pub(super) fn forget(&mut self, node: &NodeId) {
-        let subject = Subject::Node(node.clone());
-        self.closed.remove(&subject);
-        self.open.remove(&subject);
-    }
-
-    /// `count` intervals of `length` steps, the last of which ends at the step `end`. An interval is none
-    /// where nothing is known: before the first summary, and while a node sent none.
-    pub fn series(
-        &self,
-        subject: &Subject,
-        end: u32,
-        length: u32,
-        count: u32,
-    ) -> Vec<Option<Interval>> {
-        let mut kept = self.closed.get(subject).cloned().unwrap_or_default();
-        let open = self.open.get(subject).filter(|_| self.step < end);
-        kept.extend(open.map(|counts| counts.interval(self.step, kept.last())));
-        let sample = |back: u32| {
-            let to = end.checked_sub(back * length)?;
-            let from = to.saturating_sub(length).max(self.first_step?);
-            let within = kept.iter().filter(|it| it.from < to && from < it.to);
-            let parts =
-                within.map(|it| Interval { from: it.from.max(from), to: it.to.min(to), ..*it });
-            let known = parts.reduce(|earlier, later| earlier.merged(&later));
-            match subject {
-                Subject::Node(_) => known,
-                // Summaries leave out the rules without requests.
-                Subject::Rule(_) => (from < to).then(|| {
-                    let idle = Interval { from, to, ..Interval::default() };
-                    known.map_or(idle, |known| idle.merged(&known))
-                }),
-            }
-        };
-        (0..count).rev().map(sample).collect()
-    }
-
-    fn counts(&mut self, subject: Subject) -> Option<&mut Counts> {
-        let has_room = self.open.len() < MAX_TIMELINES || self.open.contains_key(&subject);
-        has_room.then(|| self.open.entry(subject).or_default())
-    }
-
-    /// Ends the current step, and brings all timelines back within their limits.
-    fn close(&mut self) {
-        let step = self.step;
-        for (subject, counts) in std::mem::take(&mut self.open) {
-            let timeline = self.closed.entry(subject).or_default();
-            timeline.reserve_exact(1);
-            timeline.push(counts.interval(step, timeline.last()));
+    /// Ends this step, and brings the timeline back within its share among so many.
+    pub(super) fn close(&mut self, step: u32, timelines: usize) {
+        if let Some(counts) = self.open.take() {
+            self.closed.reserve_exact(1);
+            self.closed.push(counts.interval(step, self.closed.last()));
         }
-        let end = |timeline: &Vec<Interval>| timeline.last().map_or(0, |last| last.to);
-        let mut ends: Vec<u32> = self.closed.values().map(end).collect();
-        ends.sort_unstable_by(|one, other| other.cmp(one));
-        // If there are too many, those go that have been silent for the longest time.
-        let evicted = ends.get(MAX_TIMELINES).copied().unwrap_or(0);
-        self.closed.retain(|_, timeline| {
-            timeline.retain(|interval| interval.to + RETENTION > step);
-            end(timeline) > evicted
-        });
-        let limit = (MAX_INTERVALS / self.closed.len().max(1)).min(MAX_PER_TIMELINE);
-        for timeline in self.closed.values_mut() {
-            while timeline.len() > limit {
-                merge_cheapest(timeline, step);
-            }
-            timeline.shrink_to(limit + 1);
+        self.closed.retain(|interval| interval.to + RETENTION > step);
+
+        let limit = (MAX_INTERVALS / timelines.max(1)).clamp(MIN_PER_TIMELINE, MAX_PER_TIMELINE);
+        while self.closed.len() > limit {
+            merge_cheapest(&mut self.closed, step);
         }
+        self.closed.shrink_to(limit + 1);
+    }
+
+    /// The step after the last closed one with figures; 0 without any.
+    pub(super) fn end(&self) -> u32 {
+        self.closed.last().map_or(0, |last| last.to)
+    }
+
+    /// The figures of these steps, if there are any. `open_step` is the step that has not been closed yet.
+    pub(super) fn between(&self, from: u32, to: u32, open_step: Option<u32>) -> Option<Interval> {
+        let open = self
+            .open
+            .as_ref()
+            .zip(open_step)
+            .map(|(counts, step)| counts.interval(step, self.closed.last()));
+        let within = self.closed.iter().chain(&open).filter(|it| it.from < to && from < it.to);
+        let parts = within.map(|it| Interval { from: it.from.max(from), to: it.to.min(to), ..*it });
+        parts.reduce(|earlier, later| earlier.merged(&later))
     }
 }
 
@@ -246,6 +197,12 @@ impl Counts {
 }
 
 impl Interval {
+    /// The interval of these steps, which had no requests beyond the known ones.
+    pub(super) fn padded(known: Option<Interval>, from: u32, to: u32) -> Interval {
+        let idle = Interval { from, to, ..Interval::default() };
+        known.map_or(idle, |known| idle.merged(&known))
+    }
+
     /// Requests a second with this outcome.
     pub fn rate(&self, outcome: ChartOutcome) -> f32 {
         self.rates[outcome as usize]

@@ -1,6 +1,5 @@
 //! What an orchestrator knows about the nodes of its fleet. None of it is in the ledger.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use tradewind_engine::problems::clocks::Clocks;
 use tradewind_engine::problems::relay_regions::RelayRegions;
 use tradewind_engine::rollout::stages::Member;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -92,9 +91,9 @@ impl FleetState {
         self.clocks.locked()
     }
 
-    /// Can wait for seconds in a large fleet, so call it only where blocking is allowed.
-    pub(crate) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
-        self.intake.lock()
+    /// A snapshot of the traffic. This waits for the queued summaries, so call it only where blocking is allowed.
+    pub(crate) fn traffic(&self) -> Arc<FleetTraffic> {
+        self.intake.snapshot()
     }
 
     /// Drops everything about a node, unless it is connected.
@@ -143,44 +142,34 @@ impl FleetState {
         }
     }
 
-    /// The rules that the dashboard lists now with the targets of their pools, and their traffic.
-    pub(crate) fn overview(
+    /// The rules that the dashboard lists now, with the targets of their pools.
+    pub(crate) fn listed_rules(
         &self,
+        traffic: &FleetTraffic,
         ledger: &Ledger,
         pools: &Pools,
         now: Moment,
-    ) -> (Overview, Rules) {
-        self.with_traffic(self.listed_rules(ledger, pools, now), now)
-    }
-
-    /// Those rules alone.
-    pub(crate) fn listed_rules(&self, ledger: &Ledger, pools: &Pools, now: Moment) -> Rules {
+    ) -> Rules {
         let mut kept = self.document.rules();
         let live = ledger.records().filter(|record| record.is_live_rule());
         let first = live.take(MAX_LISTED).map(|record| &record.id);
-        let mut chosen: BTreeSet<RuleId> = first.cloned().collect();
-        chosen.extend(self.traffic().rules(now).into_iter().cloned());
-        *kept = decode_rules(ledger, &chosen, &kept);
+        let mut chosen = traffic.rules(now);
+        chosen.extend(first);
+        *kept = decode_rules(ledger, chosen, &kept);
         let rules = kept.clone();
         drop(kept);
         join(rules, pools)
     }
 
-    /// The same for these rules alone.
-    pub(crate) fn overview_of(
+    /// These rules with the targets of their pools.
+    pub(crate) fn chosen_rules(
         &self,
         chosen: Vec<&RuleId>,
         ledger: &Ledger,
         pools: &Pools,
-        now: Moment,
-    ) -> (Overview, Rules) {
+    ) -> Rules {
         let rules = decode_rules(ledger, chosen, &self.document.rules());
-        self.with_traffic(join(rules, pools), now)
-    }
-
-    fn with_traffic(&self, rules: Rules, now: Moment) -> (Overview, Rules) {
-        let overview = Overview::new(&self.traffic(), &rules, now);
-        (overview, rules)
+        join(rules, pools)
     }
 
     /// The connected nodes that know rollouts and are meant by one of these selectors.

@@ -1,7 +1,8 @@
-//! Adds the summaries of nodes to the fleet's traffic, on a thread of its own.
+//! The thread that owns the fleet's traffic.
 //!
 //! Streams only queue their summaries, so telemetry holds up no write, delta or health check. A summary
-//! counts for the time of its arrival, however long it has waited.
+//! counts for the time of its arrival, however long it has waited. Readers get snapshots, so they hold up
+//! neither the summaries nor each other.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,10 +16,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 
-/// Further summaries are dropped. A fleet of 9,000 nodes sends this many in three seconds.
+/// Further summaries are dropped. The largest fleet sends this many in four seconds.
 const MAX_QUEUED: usize = 8_192;
-/// Readers get their turn after this many updates.
-const MAX_BATCH: usize = 256;
 
 /// The fleet's traffic and its queue. The thread ends when this is dropped.
 pub(crate) struct TrafficIntake {
@@ -28,9 +27,6 @@ pub(crate) struct TrafficIntake {
 
 #[derive(Default)]
 struct State {
-    traffic: Mutex<FleetTraffic>,
-    /// Held while waiting for `traffic`, so that a busy thread cannot take that lock twice in a row.
-    turn: Mutex<()>,
     relay_reports: Mutex<FleetTraffic>,
     queued: AtomicUsize,
     dropped: AtomicU64,
@@ -39,6 +35,8 @@ struct State {
 enum Update {
     Summary(Box<Arrival>),
     Forget(NodeId),
+    Change(Box<dyn FnOnce(&mut FleetTraffic) + Send>),
+    Snapshot(mpsc::SyncSender<Arc<FleetTraffic>>),
 }
 
 struct Arrival {
@@ -85,11 +83,19 @@ impl TrafficIntake {
         }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, FleetTraffic> {
-        self.state.lock()
+    /// Changes the traffic after the queued summaries.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut FleetTraffic) + Send + 'static) {
+        self.send(Update::Change(Box::new(change)));
     }
 
-    /// The nodes that report problems with relays. Writes read this copy, so that they wait for no reader.
+    /// The traffic after the queued summaries. Rows that change while it is kept take their memory twice.
+    pub(super) fn snapshot(&self) -> Arc<FleetTraffic> {
+        let (reply, snapshot) = mpsc::sync_channel(1);
+        self.send(Update::Snapshot(reply));
+        snapshot.recv().unwrap_or_default()
+    }
+
+    /// The nodes that report problems with relays. Writes read this copy, so that they wait for no summaries.
     pub(crate) fn relay_reports(&self) -> MutexGuard<'_, FleetTraffic> {
         self.state.relay_reports.locked()
     }
@@ -101,52 +107,53 @@ impl TrafficIntake {
 }
 
 impl State {
-    fn lock(&self) -> MutexGuard<'_, FleetTraffic> {
-        let _turn = self.turn.locked();
-        self.traffic.locked()
+    fn run(&self, updates: &mpsc::Receiver<Update>) {
+        let mut traffic = Arc::<FleetTraffic>::default();
+        // The drops that lie before the summaries which were added, and before the last snapshot.
+        let mut passed_drops = 0;
+        let mut known_drops = 0;
+
+        for update in updates {
+            self.queued.fetch_sub(1, Relaxed);
+            match update {
+                Update::Summary(arrival) => {
+                    passed_drops = arrival.dropped_before.max(passed_drops);
+                    self.add(&arrival, Arc::make_mut(&mut traffic));
+                }
+                Update::Forget(node) => {
+                    Arc::make_mut(&mut traffic).forget(&node);
+                    self.relay_reports.locked().forget(&node);
+                }
+                Update::Change(change) => change(Arc::make_mut(&mut traffic)),
+                Update::Snapshot(reply) => {
+                    // The gap lies behind the last snapshot, or further back in the queue.
+                    if self.dropped.load(Relaxed) > known_drops {
+                        Arc::make_mut(&mut traffic).forget_usual_visitors();
+                    }
+                    known_drops = passed_drops;
+                    drop(reply.send(traffic.clone()));
+                }
+            }
+        }
     }
 
-    fn run(&self, updates: &mpsc::Receiver<Update>) {
-        let mut known_drops = 0;
-        while let Ok(first) = updates.recv() {
-            let mut traffic = self.lock();
-            let mut drops = known_drops;
-
-            for update in std::iter::once(first).chain(updates.try_iter()).take(MAX_BATCH) {
-                self.queued.fetch_sub(1, Relaxed);
-                let node = match update {
-                    Update::Summary(arrival) => {
-                        let Arrival { node, region, report, at, dropped_before } = *arrival;
-                        drops = drops.max(dropped_before);
-                        let outcomes = report.outcomes.as_ref();
-                        let add =
-                            || traffic.add_summary(&node, &region, &report.summary, outcomes, at);
-                        // A panic has been printed, and must not end the telemetry of all nodes.
-                        drop(catch_unwind(AssertUnwindSafe(add)));
-                        node
-                    }
-                    Update::Forget(node) => {
-                        traffic.forget(&node);
-                        node
-                    }
-                };
-                traffic.copy_relay_report(&node, &mut self.relay_reports.locked());
-            }
-
-            // The gap lies in this batch, or further back in the queue.
-            if self.dropped.load(Relaxed) > known_drops {
-                traffic.forget_usual_visitors();
-            }
-            known_drops = drops;
-        }
+    fn add(&self, arrival: &Arrival, traffic: &mut FleetTraffic) {
+        let Arrival { node, region, report, at, .. } = arrival;
+        let add =
+            || traffic.add_summary(node, region, &report.summary, report.outcomes.as_ref(), *at);
+        // A panic has been printed, and must not end the telemetry of all nodes.
+        drop(catch_unwind(AssertUnwindSafe(add)));
+        traffic.copy_relay_report(node, &mut self.relay_reports.locked());
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::time::Duration;
 
     use tradewind_engine::problems::lost_visitors::lost_visitors;
+    use tradewind_engine::traffic::overview::{Overview, Rules};
     use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
     use tradewind_model::reports::traffic::{Requests, TrafficSummary};
     use tradewind_model::samples::{id, s};
@@ -163,27 +170,41 @@ mod tests {
         TrafficSummary { window: Duration::from_secs(1), total, ..Default::default() }
     }
 
-    fn wait_until_empty(intake: &TrafficIntake) {
-        while intake.state.queued.load(Relaxed) > 0 {
-            std::thread::yield_now();
-        }
-        drop(intake.lock());
+    fn answered(traffic: &FleetTraffic) -> u64 {
+        Overview::new(traffic, &Rules::new(), s(2)).requests.answered
+    }
+
+    #[test]
+    fn a_snapshot_stays_as_it_is_and_holds_up_no_summary() {
+        let intake = TrafficIntake::start().unwrap();
+        add(&intake, "fra", requests(1), 1);
+        let first = intake.snapshot();
+        add(&intake, "fra", requests(2), 1);
+
+        assert_eq!(answered(&intake.snapshot()), 3);
+        assert_eq!(answered(&first), 1);
+        assert_eq!(first.nodes(s(2)).next().unwrap().1.requests.answered, 1);
     }
 
     #[test]
     fn a_full_queue_drops_summaries_but_still_forgets_nodes() {
         let intake = TrafficIntake::start().unwrap();
-        let reader = intake.lock();
+        let pause = Arc::new(std::sync::Barrier::new(2));
+        let of_thread = pause.clone();
+        intake.change(move |_| {
+            of_thread.wait();
+            of_thread.wait();
+        });
+        pause.wait();
         for _ in 0..MAX_QUEUED + 7 {
             add(&intake, "fra", requests(1), 1);
         }
         intake.forget(&NodeId::parse("fra").unwrap());
         assert_eq!(intake.dropped(), 7);
 
-        drop(reader);
-        wait_until_empty(&intake);
-        let traffic = intake.lock();
-        assert_eq!(traffic.recent(s(2)).0.requests.answered, MAX_QUEUED as u64);
+        pause.wait();
+        let traffic = intake.snapshot();
+        assert_eq!(answered(&traffic), MAX_QUEUED as u64);
         assert_eq!(traffic.nodes(s(2)).count(), 0);
     }
 
@@ -196,9 +217,9 @@ mod tests {
                 intake.state.dropped.fetch_add(u64::from(is_late && is_overloaded), Relaxed);
                 add(&intake, "fra", requests(30), second);
                 add(&intake, "iad", requests(if is_late { 1 } else { 30 }), second);
-                wait_until_empty(&intake);
+                intake.snapshot();
             }
-            assert_eq!(lost_visitors(&mut intake.lock(), |_, _| false, s(140)).len(), problems);
+            assert_eq!(lost_visitors(&intake.snapshot(), &BTreeSet::new(), s(140)).len(), problems);
         }
     }
 
@@ -209,7 +230,7 @@ mod tests {
         for relay_problems in [vec![problem], Vec::new()] {
             let expected = relay_problems.len();
             add(&intake, "fra", TrafficSummary { relay_problems, ..requests(1) }, 1);
-            wait_until_empty(&intake);
+            intake.snapshot();
             assert_eq!(intake.relay_reports().nodes(s(1)).count(), expected);
         }
     }

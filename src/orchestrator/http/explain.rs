@@ -154,13 +154,10 @@ type Flow<'a> = (&'a TargetAddress, u64, Option<f64>);
 /// Where requests of a rule go, by the region of the nodes.
 fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<RegionFlows> {
     let version = ledger.record(id).map(|record| record.version);
-    let (sums, _) = fleet.traffic().recent(fleet.clock.now());
-    // The sums are in the order of the regions.
+    let flows = fleet.traffic().recent_flows(id, fleet.clock.now());
+    // The flows are in the order of the regions.
     let mut regions: Vec<(String, Vec<Flow<'_>>)> = Vec::new();
-    let flows = sums
-        .flows
-        .into_iter()
-        .filter(|((_, target_key), _)| target_key.rule == *id && target_key.version == version);
+    let flows = flows.into_iter().filter(|((_, target_key), _)| target_key.version == version);
     for ((region, target_key), (attempts, latencies)) in flows {
         if let Some(target) = rule.target_at(target_key.place) {
             let flow = (&target.address, attempts.total(), latencies.quantile(0.5));

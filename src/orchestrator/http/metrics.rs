@@ -35,6 +35,7 @@ pub(super) fn text(shared: &Shared) -> String {
             (format!("state=\"{state}\""), count)
         });
     samples("tradewind_nodes", "gauge", "Nodes by their state.", nodes, &mut text);
+
     for (name, help, reading) in [
         ("tradewind_followers", "Nodes with an open stream.", followers as u64),
         ("tradewind_ledger_revision", "The ledger's revision.", view.ledger.head().revision.0),
@@ -43,9 +44,11 @@ pub(super) fn text(shared: &Shared) -> String {
     ] {
         value(name, "gauge", help, reading, &mut text);
     }
+
     write_surroundings(shared, &mut text);
     inventory::write_metrics(shared, &mut text);
     shared.on_call.write_metrics(shared.clock.wall().0, &mut text);
+
     let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
     let bytes = "Bytes of deltas, each counted once for all followers.";
     let conflicting = "Overrides whose base the ledger had moved on from.";
@@ -58,6 +61,7 @@ pub(super) fn text(shared: &Shared) -> String {
     ] {
         value(name, "counter", help, count.get(), &mut text);
     }
+
     let help = "Traffic summaries of nodes that found the queue full.";
     value(
         "tradewind_summaries_dropped_total",
@@ -67,6 +71,7 @@ pub(super) fn text(shared: &Shared) -> String {
         &mut text,
     );
     usage_dropped(shared.fleet.shared_limits.dropped.load(Relaxed), &mut text);
+
     let help = "From a commit to a node's report that it is active.";
     let propagation = propagation.locked();
     histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);

@@ -211,7 +211,7 @@ async fn waiting_is_about_the_named_rules() {
 }
 
 #[tokio::test]
-async fn a_write_reaches_a_node_while_a_reader_holds_the_traffic() {
+async fn a_write_reaches_a_node_while_the_thread_of_the_traffic_is_busy() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -220,10 +220,9 @@ async fn a_write_reaches_a_node_while_a_reader_holds_the_traffic() {
     let fleet = orchestrator.shared().fleet.clone();
     let (locked, is_locked) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::channel();
-    let reader = tokio::task::spawn_blocking(move || {
-        let _traffic = fleet.traffic();
+    fleet.intake.change(move |_| {
         locked.send(()).unwrap();
-        released.recv_timeout(Duration::from_secs(60))
+        released.recv_timeout(Duration::from_secs(60)).unwrap_or_default()
     });
     is_locked.await.unwrap();
 
@@ -234,7 +233,6 @@ async fn a_write_reaches_a_node_while_a_reader_holds_the_traffic() {
     client.put_rule(put("a", 9001)).await.unwrap();
     node.reach(1).await;
 
-    release.send(()).expect("the reader has given up, so something has waited for it");
-    reader.await.unwrap().unwrap();
+    release.send(()).expect("the thread has given up, so something has waited for it");
     assert_eq!(listing.await.unwrap().unwrap().into_inner().total, 1);
 }

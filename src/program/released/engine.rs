@@ -67,9 +67,14 @@ pub mod fleet_certificates {
 }
 
 pub mod fleet_traffic {
-    pub use tradewind_engine::traffic::fleet_traffic::{
-        FleetTraffic, Median, NodeTraffic, Refused, RuleSums, STEP, Step, Sums, TargetPlace, WINDOW,
-    };
+    pub use tradewind_engine::compat::traffic::Sums;
+    pub use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
+    pub use tradewind_engine::traffic::medians::Median;
+    pub use tradewind_engine::traffic::node_row::NodeTraffic;
+    pub use tradewind_engine::traffic::rule_row::RuleSums;
+    pub use tradewind_engine::traffic::rule_target::{Refused, TargetPlace};
+    pub use tradewind_engine::traffic::totals::Step;
+    pub use tradewind_engine::traffic::window::{STEP, WINDOW};
 }
 
 pub mod followers {
@@ -235,13 +240,12 @@ pub mod refusals {
     }
 
     pub mod figures {
-        pub use tradewind_engine::refusals::figures::{
-            RefusalFigures, RefusalStep, RefusalSums, RefusedShare,
-        };
+        pub use tradewind_engine::compat::traffic::RefusalFigures;
+        pub use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
     }
 
     pub mod history {
-        pub use tradewind_engine::refusals::history::RefusalHistory;
+        pub use tradewind_engine::compat::traffic::RefusalHistory;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The key `history`: the last hour of the fleet, or a period of one rule or node.
 
-use tradewind_engine::traffic::timelines::{ChartOutcome, Interval, STEP, Subject};
+use tradewind_engine::traffic::timelines::{ChartOutcome, Interval, Subject};
+use tradewind_engine::traffic::window::STEP;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::Requests;
@@ -53,7 +54,7 @@ fn of_fleet(facts: &FleetFacts<'_>) -> History {
 fn of_subject(facts: &FleetFacts<'_>, subject: &Subject, steps: u32, end: u64) -> History {
     let length = steps.div_ceil(MAX_POINTS);
     let end = u32::try_from(end).unwrap_or(u32::MAX);
-    let intervals = facts.traffic.timelines().series(subject, end, length, steps / length);
+    let intervals = facts.traffic.series(subject, end, length, steps / length);
     let series = |parts: f64, of: &dyn Fn(&Interval) -> Option<f32>| -> Vec<Option<f64>> {
         intervals.iter().map(|it| Some(rounded(of(it.as_ref()?)?.into(), parts))).collect()
     };

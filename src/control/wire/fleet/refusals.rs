@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
-use tradewind_engine::traffic::fleet_traffic::STEP;
+use tradewind_engine::traffic::window::STEP;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::StatusClasses;
 

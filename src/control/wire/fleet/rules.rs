@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::outcomes::Unanswered;
+use tradewind_engine::traffic::figures::Unanswered;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::network::Party;
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
-use tradewind_model::rule::extensions::REQUESTED_PORT;
-use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::extensions::{REQUESTED_PORT, RuleExtensions};
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,

@@ -1,0 +1,76 @@
+//! Whether a target is out of service on purpose.
+//!
+//! An announcement holds while the health check keeps failing, even if the node that saw it has restarted.
+
+use tradewind_model::reports::outcome_counts::{MAX_PLANNED_DOWNTIME, OutcomeSummary};
+
+use super::arrival::TargetReport;
+
+/// What nodes have reported about a target outlasts its return, and a node's restart takes some time.
+const GRACE_SECONDS: u64 = 20;
+/// Nodes up to 0.4.0 report an announcement only in these words.
+const RELEASED_ANNOUNCEMENT: &str = "status 503";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Downtime {
+    since: u64,
+    last: u64,
+    /// A later failure needs an announcement of its own.
+    has_returned: bool,
+}
+
+impl Downtime {
+    /// The downtime of a target after a node's report about it.
+    pub(super) fn after(
+        known: Option<Downtime>,
+        report: &TargetReport<'_>,
+        outcomes: &OutcomeSummary,
+        second: u64,
+    ) -> Option<Downtime> {
+        let known = known.filter(|it| it.is_current(second));
+        let is_announced = report.is_planned_downtime
+            || !outcomes.lists_all_checks && report.failing_check == Some(RELEASED_ANNOUNCEMENT);
+        if is_announced {
+            let since = known.filter(|it| !it.has_returned).map_or(second, |it| it.since);
+            return Some(Downtime { since, last: second, has_returned: false });
+        }
+
+        let mut downtime = known?;
+        if report.failing_check.is_some() && !downtime.has_returned {
+            downtime.last = second;
+        } else if report.had_failing_check {
+            // A node that has just started has no results yet.
+            downtime.has_returned |= outcomes.lists_all_checks || !outcomes.rules.is_empty();
+        }
+        Some(downtime)
+    }
+
+    pub(super) fn is_planned(&self, second: u64) -> bool {
+        self.is_current(second) && second < self.since + MAX_PLANNED_DOWNTIME.as_secs()
+    }
+
+    fn is_current(&self, second: u64) -> bool {
+        second <= self.last + GRACE_SECONDS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_announcement_outlasts_its_witness_for_ten_minutes() {
+        for (first, planned_seconds) in [("status 503", 600), ("status 500", 0)] {
+            let mut downtime = None;
+            for second in 0..700 {
+                let why = if second == 0 { first } else { "connection refused" };
+                let report = TargetReport { failing_check: Some(why), ..Default::default() };
+                downtime = Downtime::after(downtime, &report, &OutcomeSummary::default(), second);
+                assert_eq!(
+                    downtime.is_some_and(|it| it.is_planned(second)),
+                    second < planned_seconds
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Everything that is known about the recent traffic of one node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::login::AuthProblem;
+use tradewind_model::moment::Moment;
+use tradewind_model::readiness::NotReady;
+use tradewind_model::reports::cache_traffic::CacheSize;
+use tradewind_model::reports::expiry::{Expiry, FileCertificates};
+use tradewind_model::reports::relay_problem::RelayProblem;
+use tradewind_model::reports::traffic::{RefusedClient, Requests, TargetCondition};
+
+use super::arrival::Arrival;
+use super::node_watch::NodeWatch;
+use super::rule_target::TargetPlace;
+use super::window::WINDOW;
+
+/// A node without summaries is forgotten after this time.
+const RETENTION: Duration = Duration::from_secs(90);
+
+#[derive(Clone, Debug)]
+pub(crate) struct NodeRow {
+    pub(crate) last: NodeTraffic,
+    pub(crate) watch: NodeWatch,
+}
+
+/// The last summary of one node.
+#[derive(Clone, Debug)]
+pub struct NodeTraffic {
+    /// Its region; empty when it has none.
+    pub region: String,
+    /// When it came.
+    pub heard: Moment,
+    /// The time that it covers.
+    pub window: Duration,
+    /// All of its requests in that time.
+    pub requests: Requests,
+    /// Until the heads of their responses, in milliseconds.
+    pub p99_ms: Option<f64>,
+    /// The targets that it does not use, and since when.
+    pub troubled: BTreeMap<TargetPlace, (TargetCondition, Moment)>,
+    /// The shortest round trip to each other region.
+    pub distances: Vec<(String, Duration)>,
+    /// Its certificates that have expired or should have been renewed.
+    pub expiring: Vec<Expiry>,
+    /// Clients beyond a rate limit.
+    pub refused: Vec<RefusedClient>,
+    /// Password files, keys and auth services that it cannot use.
+    pub auth_problems: Vec<AuthProblem>,
+    /// Its problems with the relays of other regions.
+    pub relay_problems: Vec<RelayProblem>,
+    /// A `ready` rule that answers 503 there, if there is one.
+    pub not_ready: Option<NotReady>,
+    /// The names in its certificate files, if it reports them.
+    pub file_certificates: Option<FileCertificates>,
+    /// What its response cache holds.
+    pub cache_size: CacheSize,
+}
+
+impl NodeRow {
+    pub(super) fn new(arrival: &Arrival<'_>) -> NodeRow {
+        NodeRow { last: NodeTraffic::of(arrival, None), watch: NodeWatch::new() }
+    }
+
+    pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
+        self.last = NodeTraffic::of(arrival, Some(&self.last));
+        self.watch.add(arrival);
+    }
+
+    /// Whether the node still sends summaries.
+    pub(super) fn is_current(&self, now: Moment) -> bool {
+        now.since(self.last.heard) < WINDOW.max(self.last.window * 3)
+    }
+
+    pub(super) fn is_needed(&self, now: Moment) -> bool {
+        self.is_current(now) || now.since(self.last.heard) < RETENTION
+    }
+}
+
+impl NodeTraffic {
+    fn of(arrival: &Arrival<'_>, before: Option<&NodeTraffic>) -> NodeTraffic {
+        let Arrival { region_name: region, summary, now, .. } = *arrival;
+        let mut troubled = BTreeMap::new();
+        for rule in &summary.rules {
+            let targets = rule.targets.iter();
+            for target in targets.filter(|target| target.state > TargetCondition::Failing) {
+                let target_key = TargetPlace::of(rule, target);
+                let since = before.and_then(|node| node.troubled.get(&target_key));
+                troubled.insert(target_key, (target.state, since.map_or(now, |(_, since)| *since)));
+            }
+        }
+
+        NodeTraffic {
+            region: region.to_owned(),
+            heard: now,
+            window: summary.window,
+            requests: summary.total,
+            p99_ms: summary.latencies.quantile(0.99),
+            troubled,
+            distances: summary.distances.clone(),
+            expiring: summary.expiring.clone(),
+            refused: summary.refused.clone(),
+            auth_problems: summary.auth_problems.clone(),
+            relay_problems: summary.relay_problems.clone(),
+            not_ready: summary.not_ready.clone(),
+            file_certificates: summary.file_certificates.clone(),
+            cache_size: summary.cache.as_ref().map(|cache| cache.size).unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Watches the visitors and connections of one node.
+
+use std::time::Duration;
+
+use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::refusal::RefusalCause;
+use tradewind_model::reports::tunnels::Tunnels;
+
+use super::arrival::Arrival;
+use crate::detector::{Detector, Norm};
+
+#[derive(Clone, Debug)]
+pub(crate) struct NodeWatch {
+    /// The requests that its rules get and accept.
+    pub(crate) visitors: Detector,
+    pub(crate) shed: Detector,
+    /// Those that are malformed or for hosts that no rule has had, and which of the two most were lately.
+    pub(crate) unrouted: Detector,
+    pub(crate) are_malformed: bool,
+    /// Of its connections, and why the last one failed.
+    pub(crate) refused_connections: Detector,
+    pub(crate) unusable: Detector,
+    pub(crate) fault: Option<ConnectionFault>,
+    /// The hosts in its last summary, each with its failed handshakes.
+    pub(crate) hosts: Vec<(TlsHost, Detector)>,
+    pub(crate) redirects: bool,
+    /// The last summary's second, and its health checks that fail.
+    heard: u64,
+    pub(super) failing_checks: Vec<(String, String)>,
+    pub(super) lists_all_checks: bool,
+    pub(super) fallbacks: Vec<String>,
+    pub(super) tunnels: Vec<Tunnels>,
+}
+
+impl NodeWatch {
+    pub(super) fn new() -> NodeWatch {
+        NodeWatch {
+            visitors: Detector::new(Norm::Steady),
+            shed: Detector::new(Norm::Rare),
+            refused_connections: Detector::new(Norm::Rare),
+            unrouted: Detector::default(),
+            are_malformed: false,
+            unusable: Detector::default(),
+            fault: None,
+            hosts: Vec::new(),
+            redirects: false,
+            heard: 0,
+            failing_checks: Vec::new(),
+            lists_all_checks: false,
+            fallbacks: Vec::new(),
+            tunnels: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
+        let Arrival { summary, outcomes, second, .. } = *arrival;
+        let total = arrival.total();
+        let refusals = || summary.refusals.iter();
+        let [shed, malformed, unmatched] =
+            [RefusalCause::Overload, RefusalCause::BadRequest, RefusalCause::NoRule].map(|cause| {
+                let all =
+                    refusals().flat_map(|it| &it.causes).filter(|it| it.reason.cause == cause);
+                all.map(|it| it.requests).sum::<u64>()
+            });
+        let of_rules: u64 = refusals().flat_map(|it| &it.rules).map(|it| it.unmatched()).sum();
+        let unknown = unmatched.saturating_sub(of_rules);
+
+        let routed = outcomes.map(|all| {
+            all.rules
+                .iter()
+                .map(|it| {
+                    it.outcomes.requests.saturating_sub(
+                        it.outcomes[Symptom::Refused] + it.outcomes[Symptom::Rejected],
+                    )
+                })
+                .sum()
+        });
+        self.count_visitors(routed.unwrap_or(total.requests), summary.window, second);
+        if malformed != unknown {
+            self.are_malformed = malformed > unknown;
+        }
+
+        // A scanner must not dilute the share.
+        let wanted =
+            total.requests.saturating_sub(total[Symptom::Refused] + total[Symptom::Rejected]);
+        self.shed.count(second, wanted, shed);
+        self.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
+
+        if let Some(outcomes) = outcomes {
+            self.count_connections(&outcomes.connections, second);
+            self.fallbacks.clone_from(&outcomes.fallbacks);
+            self.tunnels.clone_from(&outcomes.tunnels);
+        }
+        self.heard = second;
+        self.lists_all_checks = outcomes.is_some_and(|it| it.lists_all_checks);
+        self.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
+    }
+
+    /// Whether its last summary, which covered this time, is recent.
+    pub(crate) fn is_reporting(&self, window: Duration, second: u64) -> bool {
+        second <= self.heard + 2 * window.as_secs() + 2
+    }
+
+    fn count_visitors(&mut self, requests: u64, window: Duration, second: u64) {
+        if !self.is_reporting(window, second) {
+            // Summaries that were lost are not visitors who stayed away.
+            self.visitors = Detector::new(Norm::Steady);
+        }
+        self.visitors.count(second, requests, 0);
+    }
+
+    fn count_connections(&mut self, connections: &Connections, second: u64) {
+        let Connections { usable, refused, failed, fault, redirects, .. } = *connections;
+        self.refused_connections.count(second, usable + refused, refused);
+        self.unusable.count(second, usable + failed, failed);
+        (self.fault, self.redirects) = (fault.or(self.fault), redirects);
+        let before = std::mem::take(&mut self.hosts);
+        for host in &connections.hosts {
+            let known = before.iter().find(|(known, _)| known.name == host.name);
+            let mut detector = known.map_or(Detector::new(Norm::Rare), |(_, it)| it.clone());
+            detector.count(second, host.handshakes, host.failed);
+            self.hosts.push((host.clone(), detector));
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Everything that is known about the recent traffic of one rule or site.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::{NodeId, Version};
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::refusal::SiteRequests;
+use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
+
+use super::arrival::{Arrival, Region, RuleReport};
+use super::cache_figures::RuleCacheSums;
+use super::cookie_figures::CookieSums;
+use super::flows::{Flow, Flows};
+use super::rule_target::{RuleTarget, TargetPlace};
+use super::rule_watch::RuleWatch;
+use super::window::{Recent, Window, recent_seconds, step};
+use crate::detector::{Detector, Norm, second};
+use crate::refusals::changes::BLAME_PERIOD;
+use crate::refusals::figures::RefusedShare;
+use crate::refusals::history::RuleHistory;
+
+/// The targets of all versions of one rule. As many again are kept if they fail.
+const MAX_TARGETS: usize = 4_096;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RuleRow {
+    /// None before its first request.
+    pub(crate) watch: Option<Box<RuleWatch>>,
+    pub(crate) refusals: RuleHistory,
+    /// In the order of their versions and indexes.
+    pub(crate) targets: Vec<RuleTarget>,
+    pub(crate) seconds: Recent<RuleSecond>,
+    pub(super) site: Recent<SiteRequests>,
+    pub(super) cache: Recent<RuleCacheSums>,
+    /// The steps of a minute, which is long enough to try a page in a browser and then run `check`.
+    pub(super) cookies: Window<CookieSums, 5>,
+    /// The late requests in each second of a minute.
+    pub(super) hedges: Window<HedgeCounts, 59>,
+    pub(super) heard: u64,
+}
+
+/// What all nodes have reported of a rule in one second.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RuleSecond {
+    /// None if no summary had the rule's traffic.
+    pub(crate) requests: Option<Requests>,
+    failed_with: u16,
+    pub(super) unanswered: u64,
+    pub(super) rejected: u64,
+    pub(super) refused: RefusedShare,
+    flows: Flows<FlowKey>,
+    /// The first numbers of each node's `Outcomes`, in a third of their size.
+    origins: Vec<(NodeId, [u32; 1 + Symptom::UNSUCCESSFUL.len()])>,
+}
+
+/// The way from the nodes of a region to one target of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FlowKey {
+    pub(super) region: Region,
+    pub(super) version: Option<Version>,
+    pub(super) place: u32,
+}
+
+/// The requests of one rule at all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct RuleSums {
+    /// All of them.
+    pub requests: Requests,
+    /// The status of the last failure; 0 where there was none.
+    pub failed_with: u16,
+    /// Until the heads of the responses.
+    pub latencies: Latencies,
+}
+
+impl RuleRow {
+    pub(super) fn add(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
+        let second = arrival.second;
+        self.heard = second;
+
+        for outcomes in &report.outcomes {
+            self.add_outcomes(outcomes, arrival);
+        }
+        for traffic in &report.traffic {
+            self.add_traffic(traffic, arrival);
+            self.add_targets(traffic, report.outcomes.first().copied(), arrival);
+        }
+        if let Some(places) = report.places
+            && let Some(watch) = &mut self.watch
+        {
+            watch.locator.hear(arrival.node, places, second);
+        }
+
+        // The requests of nodes that report no refusals must not count as served.
+        if arrival.summary.refusals.is_some() {
+            self.add_refusals(report, arrival);
+        }
+        if let Some(requests) = report.site {
+            self.site.at(second).add(*requests);
+        }
+
+        if let Some(cache) = report.cache {
+            self.cache.at(second).count(cache);
+        }
+        if arrival.outcomes.is_some() && (report.cache.is_some() || report.cookies.is_some()) {
+            self.cookies.at(step(arrival.now)).count(report.cache, report.cookies);
+        }
+    }
+
+    /// Learns the usual latencies, forgets what is old, and returns whether the row is still needed.
+    pub(super) fn end_step(&mut self, now: Moment) -> bool {
+        self.learn_medians(now);
+
+        let second = second(now);
+        self.targets.retain_mut(|target| target.prune(now));
+        self.seconds.prune(second);
+        self.site.prune(second);
+        self.cache.prune(second);
+        self.cookies.prune(step(now));
+        self.hedges.prune(second);
+        self.watch.take_if(|it| it.last_second() + BLAME_PERIOD.as_secs() < second);
+        self.heard + BLAME_PERIOD.as_secs() >= second
+    }
+
+    pub(super) fn watch_mut(&mut self, second: u64) -> &mut RuleWatch {
+        self.watch.get_or_insert_with(|| Box::new(RuleWatch::new(second)))
+    }
+
+    pub(super) fn target(&self, version: Option<Version>, place: u32) -> Option<&RuleTarget> {
+        Some(&self.targets[self.position(version, place).ok()?])
+    }
+
+    /// The requests of the last seconds, if a summary had the rule's traffic.
+    pub(crate) fn sums(&self, now: Moment) -> Option<RuleSums> {
+        let mut all: Option<RuleSums> = None;
+        for second in self.seconds.within(recent_seconds(now)) {
+            let Some(requests) = second.requests else { continue };
+            let sums = all.get_or_insert_default();
+            sums.requests.add(requests);
+            if second.failed_with > 0 {
+                sums.failed_with = second.failed_with;
+            }
+            second.flows.iter().for_each(|(_, flow)| flow.add_latencies_to(&mut sums.latencies));
+        }
+        all
+    }
+
+    /// The attempts of the last seconds. A key appears once for each second.
+    pub(super) fn flows(&self, now: Moment) -> impl Iterator<Item = &(FlowKey, Flow)> {
+        let flows = self.seconds.within(recent_seconds(now)).flat_map(|it| it.flows.iter());
+        flows.filter(|(_, flow)| flow.attempts.total() > 0)
+    }
+
+    /// The outcomes of the last seconds at each node.
+    pub(super) fn origins(&self, now: Moment) -> BTreeMap<&NodeId, Outcomes> {
+        let mut sums: BTreeMap<_, Outcomes> = BTreeMap::new();
+        for (node, counts) in self.seconds.within(recent_seconds(now)).flat_map(|it| &it.origins) {
+            sums.entry(node).or_default().add(&Outcomes::from_counts(&counts.map(u64::from)));
+        }
+        sums
+    }
+
+    fn add_outcomes(&mut self, new: &RuleOutcomes, arrival: &Arrival<'_>) {
+        let ended = Outcomes { requests: new.ended, ..new.outcomes };
+        let unknown = arrival.outcomes.map_or(&[][..], |it| it.unknown_symptoms);
+        let watch = self.watch_mut(arrival.second);
+        watch.count(arrival.second, (arrival.node, arrival.region_name), &ended, unknown);
+        if ended[Symptom::Rejected] > 0 {
+            watch.rejected_with = new.rejected_with;
+        }
+
+        if new.hedges != HedgeCounts::default() {
+            self.hedges.at(arrival.second).add(new.hedges);
+        }
+
+        let second = self.seconds.at(arrival.second);
+        second.unanswered = second.unanswered.saturating_add(ended.unanswered());
+        second.rejected = second.rejected.saturating_add(ended[Symptom::Rejected]);
+        let mut counts = new.outcomes.counts().map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+        second.origins.reserve_exact(1);
+        second
+            .origins
+            .push((arrival.node.clone(), std::array::from_fn(|_| counts.next().unwrap_or(0))));
+    }
+
+    fn add_traffic(&mut self, new: &RuleTraffic, arrival: &Arrival<'_>) {
+        let second = self.seconds.at(arrival.second);
+        second.requests.get_or_insert_default().add(new.requests);
+        if new.failed_with > 0 {
+            second.failed_with = new.failed_with;
+        }
+        for target in &new.targets {
+            let key = FlowKey { region: arrival.region, version: new.version, place: target.place };
+            second.flows.add(key, target.attempts, &target.latencies);
+        }
+
+        if arrival.outcomes.is_none() {
+            let origin = (arrival.node, arrival.region_name);
+            self.watch_mut(arrival.second).count(
+                arrival.second,
+                origin,
+                &new.requests.into(),
+                Symptom::beyond(1),
+            );
+        }
+        let Some(watch) = &mut self.watch else { return };
+        new.targets.iter().for_each(|target| watch.time(&target.latencies, arrival));
+        if new.requests.failed > 0 {
+            watch.failed_with = new.failed_with;
+        }
+    }
+
+    fn add_targets(
+        &mut self,
+        rule: &RuleTraffic,
+        outcomes: Option<&RuleOutcomes>,
+        arrival: &Arrival<'_>,
+    ) {
+        for new in &rule.targets {
+            let Some(target) = self.target_mut(rule, new, arrival.now) else { continue };
+            target.add(arrival.node, new, arrival.now);
+
+            if let Some(outcomes) = outcomes
+                && new.attempts.succeeded > 0
+            {
+                let rejected = outcomes.rejected_at.iter().find(|(index, _)| *index == new.place);
+                let rejected = rejected.map_or(0, |(_, count)| *count);
+                let detector = target.rejections.get_or_insert_with(|| Detector::new(Norm::Rare));
+                detector.count(arrival.second, new.attempts.succeeded, rejected);
+            }
+        }
+    }
+
+    fn add_refusals(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
+        self.refusals.add(report, arrival);
+
+        let share = match report.refusals {
+            Some(it) => {
+                RefusedShare { answered: it.answered, refused: it.refused() - it.unmatched() }
+            }
+            None => RefusedShare { answered: report.answered(), refused: 0 },
+        };
+        if share != RefusedShare::default() {
+            self.seconds.at(arrival.second).refused.add(share);
+        }
+    }
+
+    fn learn_medians(&mut self, now: Moment) {
+        let mut flows: Vec<_> = self.flows(now).cloned().collect();
+        flows.sort_unstable_by_key(|(key, _)| *key);
+
+        for of_region in flows.chunk_by(|one, other| one.0.region == other.0.region) {
+            let region = of_region[0].0.region;
+            if let Some(watch) = &mut self.watch
+                && let Some(last_ms) = median_ms(of_region)
+            {
+                watch.medians.follow(region, last_ms, now);
+            }
+
+            for of_target in of_region.chunk_by(|one, other| one.0 == other.0) {
+                let FlowKey { version, place, .. } = of_target[0].0;
+                if let Ok(index) = self.position(version, place)
+                    && let Some(last_ms) = median_ms(of_target)
+                {
+                    self.targets[index].medians.follow(region, last_ms, now);
+                }
+            }
+        }
+    }
+
+    fn target_mut(
+        &mut self,
+        rule: &RuleTraffic,
+        target: &TargetTraffic,
+        now: Moment,
+    ) -> Option<&mut RuleTarget> {
+        let index = match self.position(rule.version, target.place) {
+            Ok(index) => index,
+            Err(_)
+                if self.targets.len() >= MAX_TARGETS && target.state == TargetCondition::Used =>
+            {
+                return None;
+            }
+            Err(_) if self.targets.len() >= 2 * MAX_TARGETS => return None,
+            Err(index) => {
+                self.targets.reserve_exact(1);
+                self.targets.insert(index, RuleTarget::new(TargetPlace::of(rule, target), now));
+                index
+            }
+        };
+        Some(&mut self.targets[index])
+    }
+
+    fn position(&self, version: Option<Version>, place: u32) -> Result<usize, usize> {
+        self.targets.binary_search_by_key(&(version, place), |it| (it.key.version, it.key.place))
+    }
+}
+
+fn median_ms(flows: &[(FlowKey, Flow)]) -> Option<f64> {
+    let mut latencies = Latencies::default();
+    flows.iter().for_each(|(_, flow)| flow.add_latencies_to(&mut latencies));
+    latencies.quantile(0.5)
+}

@@ -1,0 +1,133 @@
+//! One target of one rule: when it last answered, which nodes have failed at it since, and how fast it is.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::traffic::{Attempts, RuleTraffic, TargetCondition, TargetTraffic};
+
+use super::medians::Medians;
+use super::window::WINDOW;
+use crate::detector::{Detector, second};
+use crate::times::TIMES;
+
+/// A target that answered a node within this time is in use.
+const ANSWERED: Duration = Duration::from_millis(1_250);
+/// So many nodes that fail at a target are believed.
+const MAX_WITNESSES: usize = 16;
+/// The rejections of a target without responses are forgotten after this time.
+const REJECTION_SECONDS: u64 = 90;
+
+/// One target of one version of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TargetPlace {
+    /// Which rule.
+    pub rule: RuleId,
+    /// Which version; none for an overlay without a rule.
+    pub version: Option<Version>,
+    /// The place among its targets.
+    pub place: u32,
+}
+
+/// A target that answers no request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Refused {
+    /// Since when.
+    pub since: Moment,
+    /// All attempts since then; none where only a health check failed.
+    pub attempts: Attempts,
+    /// What nodes do with it.
+    pub state: TargetCondition,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct RuleTarget {
+    pub(crate) key: TargetPlace,
+    pub(crate) medians: Medians,
+    /// Watches its statuses 4xx.
+    pub(crate) rejections: Option<Detector>,
+    pub(super) last_answer: Option<Moment>,
+    /// When a request or a health check last failed. An ejection alone outlasts its cause.
+    pub(super) last_failure: Option<Moment>,
+    failures: Option<Box<Failures>>,
+    heard: Moment,
+}
+
+/// The failures of a target since its last answer.
+#[derive(Clone, Debug)]
+struct Failures {
+    refused: Refused,
+    heard: Moment,
+    /// The nodes that have had them; at most `MAX_WITNESSES`.
+    witnesses: BTreeSet<NodeId>,
+}
+
+impl TargetPlace {
+    pub(super) fn of(rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
+        TargetPlace { rule: rule.rule.clone(), version: rule.version, place: target.place }
+    }
+}
+
+impl RuleTarget {
+    pub(super) fn new(key: TargetPlace, now: Moment) -> RuleTarget {
+        RuleTarget {
+            key,
+            medians: Medians::default(),
+            rejections: None,
+            last_answer: None,
+            last_failure: None,
+            failures: None,
+            heard: now,
+        }
+    }
+
+    pub(super) fn add(&mut self, node: &NodeId, traffic: &TargetTraffic, now: Moment) {
+        let TargetTraffic { attempts, state, .. } = *traffic;
+        self.heard = now;
+
+        // In the second in which it ends, a target answers first, so its state takes precedence.
+        if state == TargetCondition::Used && attempts.succeeded > 0 {
+            self.last_answer = Some(now);
+            self.failures = None;
+            return;
+        }
+        if state == TargetCondition::Used && attempts.total() == 0 {
+            return;
+        }
+
+        let failures = self.failures.get_or_insert_with(|| {
+            let refused = Refused { since: now, attempts: Attempts::default(), state };
+            Box::new(Failures { refused, heard: now, witnesses: BTreeSet::new() })
+        });
+        failures.refused.attempts.add(attempts);
+        failures.refused.state = state;
+        failures.heard = now;
+        if failures.witnesses.len() < MAX_WITNESSES {
+            failures.witnesses.insert(node.clone());
+        }
+        if attempts.total() > 0 || state == TargetCondition::Down {
+            self.last_failure = Some(now);
+        }
+    }
+
+    /// Forgets what is old, and returns whether anything remains.
+    pub(super) fn prune(&mut self, now: Moment) -> bool {
+        self.medians.prune(now);
+        self.rejections.take_if(|it| it.last_second() + REJECTION_SECONDS < second(now));
+        now.since(self.heard) < TIMES.traffic_retention
+    }
+
+    /// How the target fails, if it has answered no node lately.
+    pub(super) fn refused(&self, now: Moment) -> Option<Refused> {
+        let failures = self.failures.as_ref()?;
+        // Other nodes may reach it, and say so once a second.
+        let is_answered = self.last_answer.is_some_and(|at| now.since(at) < ANSWERED);
+        (!is_answered && now.since(failures.heard) < WINDOW).then_some(failures.refused)
+    }
+
+    /// The nodes that have failed at the target since its last answer, if they are few.
+    pub(super) fn witnesses(&self) -> Option<&BTreeSet<NodeId>> {
+        Some(&self.failures.as_ref()?.witnesses).filter(|all| all.len() < MAX_WITNESSES)
+    }
+}

@@ -1,0 +1,64 @@
+//! What is known about one target, whichever rules use it.
+
+use tradewind_model::reports::outcome_counts::TargetError;
+
+use super::arrival::{Arrival, TargetReport};
+use super::downtime::Downtime;
+use super::replicas::Replicas;
+
+/// An error that nobody reports any more is forgotten after this time.
+const RETENTION_SECONDS: u64 = 90;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TargetRow {
+    pub(super) replicas: Replicas,
+    /// Why the target fails, and the second in which that was last reported.
+    error: Option<(TargetError, u64)>,
+    /// The last second in which a node's requests piled up there, without failing.
+    stalled: Option<u64>,
+    downtime: Option<Downtime>,
+    heard: u64,
+}
+
+impl TargetRow {
+    pub(super) fn add(&mut self, report: &TargetReport<'_>, arrival: &Arrival<'_>) {
+        let second = arrival.second;
+        self.heard = second;
+
+        match report.error {
+            Some(TargetError::Stalled) => self.stalled = Some(second),
+            Some(error) => self.error = Some((error, second)),
+            None => {}
+        }
+        if let Some(set) = report.replicas {
+            self.replicas.add(set, arrival);
+        }
+        if let Some(outcomes) = arrival.outcomes {
+            self.downtime = Downtime::after(self.downtime, report, outcomes, second);
+        }
+    }
+
+    /// Forgets what is old, and returns whether the row is still needed.
+    pub(super) fn prune(&mut self, second: u64) -> bool {
+        self.error.take_if(|(_, heard)| *heard + RETENTION_SECONDS < second);
+        self.stalled.take_if(|heard| *heard + RETENTION_SECONDS < second);
+        self.replicas.prune(second) || self.heard + RETENTION_SECONDS >= second
+    }
+
+    pub(super) fn has_trouble(&self) -> bool {
+        self.error.is_some() || self.stalled.is_some() || self.replicas.has_unused()
+    }
+
+    /// The last error, if a node has reported it since this second.
+    pub(crate) fn error(&self, since: u64) -> Option<TargetError> {
+        self.error.filter(|(_, heard)| *heard >= since).map(|(error, _)| error)
+    }
+
+    pub(crate) fn is_stalled(&self, since: u64) -> bool {
+        self.stalled >= Some(since)
+    }
+
+    pub(crate) fn is_planned_downtime(&self, second: u64) -> bool {
+        self.downtime.is_some_and(|it| it.is_planned(second))
+    }
+}

@@ -1,0 +1,94 @@
+//! The requests of all rules together, by second and by step.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::reports::cache_traffic::CacheRequests;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::refusal::RefusalReason;
+use tradewind_model::reports::traffic::{Figures, Requests, TrafficSummary};
+
+use super::arrival::{Arrival, Region};
+use crate::refusals::figures::{RefusalStep, RefusedShare};
+
+/// The reasons of refusals in one second.
+const MAX_REASONS: usize = 20_000;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FleetSecond {
+    pub(super) regions: BTreeMap<Region, RegionSecond>,
+    pub(super) reasons: BTreeMap<RefusalReason, u64>,
+    pub(super) has_more_sites: bool,
+    pub(super) cache: CacheRequests,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct RegionSecond {
+    pub(super) requests: Requests,
+    pub(super) latencies: Latencies,
+    pub(super) unanswered: u64,
+    /// None if no node of the region reports refusals.
+    pub(super) refused: Option<RefusedShare>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct FleetStep {
+    pub(super) figures: Step,
+    pub(super) details: StepDetails,
+    pub(super) refusals: Option<RefusalStep>,
+}
+
+/// All requests in ten seconds.
+pub type Step = Figures;
+
+/// What else is kept of those ten seconds.
+#[derive(Clone, Debug, Default)]
+pub struct StepDetails {
+    /// The requests of all rules with a cache.
+    pub cache: CacheRequests,
+    /// The nodes that sent summaries; counted when the next step begins.
+    pub nodes: Option<usize>,
+}
+
+impl FleetSecond {
+    pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
+        let summary = arrival.summary;
+        let region = self.regions.entry(arrival.region).or_default();
+        region.requests.add(summary.total);
+        region.latencies += &summary.latencies;
+        region.unanswered = region.unanswered.saturating_add(arrival.total().unanswered());
+        if let Some(cache) = &summary.cache {
+            self.cache.add(&cache.total);
+        }
+
+        let Some(refusals) = &summary.refusals else {
+            self.has_more_sites = true;
+            return;
+        };
+        self.has_more_sites |= refusals.has_more_sites;
+        region
+            .refused
+            .get_or_insert_default()
+            .add(RefusedShare { answered: summary.total.answered, refused: refusals.refused });
+        for one in refusals.causes.iter().take(MAX_REASONS - self.reasons.len()) {
+            let sum = self.reasons.entry(one.reason.clone()).or_default();
+            *sum = sum.saturating_add(one.requests);
+        }
+    }
+}
+
+impl FleetStep {
+    pub(super) fn add(&mut self, summary: &TrafficSummary) {
+        self.figures.requests.add(summary.total);
+        self.figures.latencies += &summary.latencies;
+        if let Some(cache) = &summary.cache {
+            self.details.cache.add(&cache.total);
+        }
+
+        if let Some(refusals) = &summary.refusals {
+            let step = self.refusals.get_or_insert_default();
+            step.total
+                .add(RefusedShare { answered: summary.total.answered, refused: refusals.refused });
+            step.by_status.add(refusals.by_status);
+        }
+    }
+}
