@@ -6,6 +6,7 @@ use tradewind_model::limits;
 use tradewind_model::protocol::follow::{
     Hello, RelayList, RelayNode, Settled, SettledOutcome, Welcome,
 };
+use tradewind_model::reports::budget::SummaryBudget;
 
 use super::values::parsed;
 use crate::codecs::{AsIs, AtMost, EmptyIsNone, Millis, Reason, Required, SkipInvalid};
@@ -45,6 +46,7 @@ message!(Welcome {
     summary_interval: summary_interval_ms = Millis,
     orchestrators = AsIs,
 }, read = |_, message| field::valid(message.beacon_interval_ms > 0, "beacon_interval_ms"));
+message!(SummaryBudget { interval: interval_ms = Millis, rules });
 message!(Settled as proto::SettledOverride { mark = Required, outcome, why = Reason });
 message!(RelayList as proto::Relays {
     relays = AtMost(limits::RELAYS),

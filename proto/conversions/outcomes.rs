@@ -9,9 +9,10 @@ use tradewind_model::reports::cache_traffic::RuleCookies;
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
+    MAX_LISTED, OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
+use tradewind_model::reports::traffic::Attempts;
 use tradewind_model::reports::tunnels::Tunnels;
 
 use super::values::{parsed, without_last_zeros};
@@ -20,6 +21,9 @@ use crate::{field, fields, message, v1 as proto};
 
 /// What a node counts that does not say so: release 0.3.0.
 const FIRST_SYMPTOMS: u32 = 6;
+const RULE_BYTES: usize = 48 << 10;
+const REFUSAL_BYTES: usize = 16 << 10;
+const ATTEMPT_BYTES: usize = 16 << 10;
 const CHECK_BYTES: usize = 512;
 const MAX_PLANNED: usize = 128;
 const REPLICA_BYTES: usize = 8 << 10;
@@ -28,12 +32,17 @@ const HOST_BYTES: usize = 256;
 const AUTH_FAILURE_BYTES: usize = 256;
 const COOKIE_BYTES: usize = 256;
 /// More than full lists with the longest ids need. The usual size is below 1 KiB.
-const MAX_BYTES: usize = 128 << 10;
+const MAX_BYTES: usize = 256 << 10;
 
 message!(
     OutcomeSummary {
         total,
-        rules = SendFirst(MAX_LISTED),
+        rules = Fitting(RULE_BYTES),
+        has_waiting_rules,
+        accepted,
+        more_rules = Fitting(RULE_BYTES),
+        more_refusals = Fitting(REFUSAL_BYTES),
+        other_attempts = Fitting(ATTEMPT_BYTES),
         rollouts = SendFirst(MAX_LISTED),
         failing_checks = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         target_errors = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
@@ -63,6 +72,11 @@ message!(
 message!((String, String) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((String, TargetError) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
+message!(OtherAttempts {
+    url = AsIs,
+    attempts: Attempts { succeeded, failed, unconnected, timed_out },
+    latencies,
+});
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
 message!(RulePlaces { rule, places = SkipInvalid });
 message!(Place as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });

@@ -11,6 +11,7 @@ use tradewind_model::reports::cache_traffic::{
 };
 use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+use tradewind_model::reports::outcome_counts::MAX_LISTED_TARGETS;
 use tradewind_model::reports::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
 use tradewind_model::reports::responses::{PLACES, Responses};
 use tradewind_model::reports::traffic::{
@@ -25,8 +26,6 @@ use crate::codecs::{
 use crate::convert::Field;
 use crate::{field, fields, message, v1 as proto};
 
-/// Targets of one rule; those in trouble come first.
-const TARGETS: usize = 8;
 /// Regions whose distance is reported.
 const DISTANCES: usize = 24;
 /// Certificates that are named.
@@ -60,7 +59,7 @@ message!(RuleTraffic {
     version = EmptyIsNone,
     requests = OrDefault,
     failed_with,
-    targets = SendFirst(TARGETS),
+    targets = SendFirst(MAX_LISTED_TARGETS),
 });
 message!(TargetTraffic {
     place,

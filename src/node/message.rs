@@ -14,6 +14,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::protocol::report_details::NodeLinks;
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::rate_limit::UsageReport;
 
@@ -42,6 +43,8 @@ pub(crate) enum Message {
     DigestAnswered { to: PeerAddr, reply: Box<DigestReply>, details: DigestDetails, rtt: Duration },
     /// If the node is drained, it stays so after a restart.
     KeepDrain,
+    /// The orchestrator has said how much the node may report.
+    SummaryBudget(SummaryBudget),
     /// Rules written at the peer port while no orchestrator is reachable.
     Write {
         writes: Vec<OverrideWrite>,

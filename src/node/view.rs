@@ -10,6 +10,7 @@ use tradewind_model::ledger::head::Beacon;
 use tradewind_model::ledger::key::KeyLink;
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::protocol::peer::Neighbour;
+use tradewind_model::reports::budget::SummaryBudget;
 
 /// The state of the engine after its last input.
 pub(crate) struct View {
@@ -34,7 +35,7 @@ pub(crate) struct View {
     /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
     pub(crate) rules_missing: Option<Arc<str>>,
     /// From one traffic summary to the next, as the orchestrator wants them.
-    pub(crate) summary_interval: Duration,
+    pub(crate) summary_budget: SummaryBudget,
 }
 
 /// What a node does whose certificate was revoked.
@@ -64,7 +65,7 @@ impl View {
             outage_began: None,
             keeps_drain: false,
             rules_missing: None,
-            summary_interval: Duration::ZERO,
+            summary_budget: SummaryBudget::of_interval(Duration::ZERO),
         }
     }
 

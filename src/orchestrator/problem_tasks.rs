@@ -39,6 +39,9 @@ async fn evaluate(shared: &Arc<Shared>) {
     // Until the nodes have reconnected, all of them seem gone.
     sleep(MAX_INTERVAL).await;
     loop {
+        // Nodes may have left, or have connected to other orchestrators.
+        shared.fleet.update_summary_budget();
+
         let begun = Instant::now();
         let shared = shared.clone();
         let evaluation = move || {

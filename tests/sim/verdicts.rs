@@ -3,6 +3,7 @@
 //! Scanners, long polls, streams, closed tabs, lulls, traffic that moves and harmless commits raise no error.
 
 mod claims;
+mod node;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,25 +14,24 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, worst_first};
-use tradewind_engine::places::samples::RuleSamples;
 use tradewind_engine::problems::lost_visitors::lost_visitors;
 use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::refusals::changes::{PastVersion, Versions};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
+use tradewind_model::ids::{NodeId, Revision, Version};
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::clients::ClientSet;
-use tradewind_model::reports::connections::{ConnectionFault, Connections};
+use tradewind_model::reports::connections::ConnectionFault;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
-use tradewind_model::reports::places::{RequestSample, RulePlaces};
-use tradewind_model::reports::refusal::{
-    RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
-};
-use tradewind_model::reports::traffic::{Attempts, RuleTraffic, TargetTraffic, TrafficSummary};
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::places::RequestSample;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
+use tradewind_model::rule::{Action, Rule};
 use tradewind_model::samples::{forwarding, id, s};
+
+use self::node::{Node, PODS, Service};
 
 /// The rule that gets the fault, one whose pages are bursts of requests, one with long polls and streams, and
 /// one that a commit may create. All have the same hosts.
@@ -40,7 +40,8 @@ const SHOP: usize = 0;
 const BLOG: usize = 1;
 const CHAT: usize = 2;
 const PROMO: usize = 3;
-const PODS: usize = 4;
+/// The requests a second of the busiest other rule. The second has half as many, the third a third, and so on.
+const BUSIEST_OTHER_RATE: f64 = 300.0;
 /// The regions of the nodes with even and odd numbers, and their latencies in milliseconds.
 const REGIONS: [(&str, f64); 2] = [("fra", 20.0), ("syd", 450.0)];
 
@@ -103,21 +104,6 @@ enum Event {
     Delete,
 }
 
-/// What one node has counted of one rule in one second.
-#[derive(Clone, Copy, Default)]
-struct Counted {
-    outcomes: Outcomes,
-    refused_clients: ClientSet,
-    attempts: [Attempts; PODS],
-    rejected: [u64; PODS],
-    shed: u64,
-    malformed: u64,
-    /// Responses that have begun, and those of earlier seconds that have ended.
-    begun: u64,
-    finished: u64,
-    latencies: [Latencies; PODS],
-}
-
 /// A request that has not ended yet.
 struct Pending {
     rule: usize,
@@ -143,8 +129,9 @@ struct World {
     /// The shares of the ordinary requests that go wrong.
     noise: [(Symptom, f64); 5],
     phase: f64,
-    counted: Vec<[Counted; 4]>,
-    connections: Vec<Connections>,
+    nodes: Vec<Node>,
+    /// Those of `RULES`, and then the others, which stay healthy.
+    services: Vec<Service>,
     /// Each with the second in which it begins.
     events: Vec<(u64, Event)>,
     /// The requests that end in a later second.
@@ -156,8 +143,6 @@ struct World {
     /// Whether the fault has hit the request that is being counted, and the node of its visitor.
     is_hit: bool,
     entrance: Option<usize>,
-    /// For each node and rule, with the requests of this second.
-    samples: Vec<[(RuleSamples, Vec<RequestSample>); 4]>,
     /// The seconds of the commits of each rule.
     commits: [Vec<u64>; 4],
     rules: Rules,
@@ -174,33 +159,26 @@ pub fn arrivals(rng: &mut ChaCha8Rng, mean: f64) -> usize {
     .count()
 }
 
-/// The list of refusals for one reason, which is empty without any.
-fn refusals(
-    cause: RefusalCause,
-    by: Option<RuleId>,
-    requests: u64,
-    clients: ClientSet,
-) -> Vec<Refusals> {
-    let reason = RefusalReason { cause, by };
-    Vec::from_iter((requests > 0).then_some(Refusals { reason, requests, clients }))
-}
-
-impl Counted {
-    fn targets(&self) -> Vec<TargetTraffic> {
-        let target = |(place, attempts): (u32, Attempts)| TargetTraffic {
-            place,
-            attempts,
-            latencies: self.latencies[place as usize],
-            state: Default::default(),
-        };
-        (0..).zip(self.attempts).filter(|(_, it)| it.total() > 0).map(target).collect()
+impl Node {
+    /// Counts a visitor who does not reach any rule, if the fault is of that kind.
+    fn suffers(&mut self, fault: Fault) -> bool {
+        match fault {
+            Fault::Shedding => self.shed += 1,
+            Fault::Malformed => self.malformed += 1,
+            Fault::NoDescriptors => self.connections.refused += 1,
+            Fault::BadCertificate => {
+                self.connections.failed += 1;
+                self.connections.fault = Some(ConnectionFault::Certificate);
+            }
+            _ => return false,
+        }
+        true
     }
 }
 
 impl World {
     fn new(seed: u64) -> World {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let rule = Arc::new(forwarding(&[1; PODS]));
         let noise = [
             (Symptom::Failed, 0.003),
             (Symptom::Rejected, 0.03),
@@ -217,8 +195,8 @@ impl World {
             ],
             noise: noise.map(|(symptom, most)| (symptom, rng.random_range(0.0..most))),
             phase: rng.random_range(0.0..std::f64::consts::TAU),
-            counted: vec![Default::default(); rng.random_range(3..6)],
-            connections: Vec::new(),
+            nodes: (0..rng.random_range(3..6usize)).map(|_| Node::default()).collect(),
+            services: Vec::new(),
             events: Vec::new(),
             later: BTreeMap::new(),
             scanners: Vec::new(),
@@ -226,15 +204,49 @@ impl World {
             place: Place::Anywhere,
             is_hit: false,
             entrance: None,
-            samples: Vec::new(),
             commits: [vec![0], vec![0], vec![0], Vec::new()],
-            rules: RULES.map(|name| (id(name), (Version::FIRST, rule.clone()))).into(),
+            rules: Rules::new(),
             traffic: FleetTraffic::default(),
             rng,
         };
-        world.connections.resize(world.counted.len(), Connections::default());
-        world.samples.resize(world.counted.len(), Default::default());
+        RULES.into_iter().for_each(|name| world.add_rule(name, forwarding(&[1; PODS])));
         world
+    }
+
+    /// Adds healthy rules. Each hundredth shares its targets with the first.
+    fn add_other_rules(&mut self, count: usize) {
+        for number in 0..count {
+            let mut rule = forwarding(&[1; PODS]);
+            let Action::Forward(targets) = &mut rule.action else { unreachable!() };
+            targets.iter_mut().for_each(|it| it.address.port += 10 * (1 + number % 100) as u16);
+            self.add_rule(&format!("other-{number}"), rule);
+        }
+    }
+
+    fn add_rule(&mut self, name: &str, rule: Rule) {
+        let pods = std::array::from_fn(|pod| Arc::new(rule.targets()[pod].address.clone()));
+        self.services.push(Service { id: id(name), pods });
+        self.rules.insert(id(name), (Version::FIRST, Arc::new(rule)));
+    }
+
+    fn visit_others(&mut self, tide: f64) {
+        let others = (self.services.len() - RULES.len()) as f64;
+        if others == 0.0 {
+            return;
+        }
+
+        for _ in 0..arrivals(&mut self.rng, BUSIEST_OTHER_RATE * tide * (others + 1.0).ln()) {
+            let rank = (others + 1.0).powf(self.rng.random()) as usize;
+            if !self.loses_visitor() {
+                self.request(RULES.len() + rank - 1, None);
+            }
+        }
+    }
+
+    /// Whether a fault of the first node keeps a visitor of another rule from that rule.
+    fn loses_visitor(&mut self) -> bool {
+        let Some((fault, share)) = self.fault else { return false };
+        self.rng.random_bool(share) && self.nodes[0].suffers(fault)
     }
 
     /// The seconds since an event of this kind began.
@@ -260,8 +272,8 @@ impl World {
             self.commits[BLOG].push(self.second);
         }
         if let Some((..180, _)) = self.since(|it| matches!(it, Event::HandshakeScan)) {
-            self.connections[0].failed += arrivals(&mut self.rng, 20.0) as u64;
-            self.connections[0].fault = Some(ConnectionFault::Handshake);
+            self.nodes[0].connections.failed += arrivals(&mut self.rng, 20.0) as u64;
+            self.nodes[0].connections.fault = Some(ConnectionFault::Handshake);
         }
         let visits = self.rates.map(|rate| arrivals(&mut self.rng, rate * tide));
         (0..visits[SHOP]).filter(|_| !has_stopped).for_each(|_| self.visit_shop());
@@ -298,6 +310,7 @@ impl World {
                 self.count(rule, pod, client, Some(symptom));
             }
         }
+        self.visit_others(tide);
         self.report();
         self.second += 1;
     }
@@ -341,7 +354,6 @@ impl World {
             Some(Fault::NotFound) => self.request(SHOP, Some(Symptom::Rejected)),
             Some(Fault::DeadPod) => self.count(SHOP, 0, 0, Some(Symptom::Failed)),
             Some(Fault::RejectingPod) => self.count(SHOP, 0, 0, Some(Symptom::Rejected)),
-            Some(Fault::Shedding) => self.counted[0][SHOP].shed += 1,
             Some(Fault::Stall(patience)) => self.stream(SHOP, patience),
             Some(Fault::Takeover) => self.request(PROMO, Some(Symptom::Rejected)),
             Some(Fault::RedirectLoop) => {
@@ -351,12 +363,7 @@ impl World {
             }
             Some(Fault::EmptyPages) => self.request(SHOP, Some(Symptom::Empty)),
             Some(Fault::Slowness) => self.end_after(4, SHOP, Some(Symptom::Slow)),
-            Some(Fault::Malformed) => self.counted[0][SHOP].malformed += 1,
-            Some(Fault::NoDescriptors) => self.connections[0].refused += 1,
-            Some(Fault::BadCertificate) => {
-                self.connections[0].failed += 1;
-                self.connections[0].fault = Some(ConnectionFault::Certificate);
-            }
+            Some(of_node) => assert!(self.nodes[0].suffers(of_node)),
         }
         (self.is_hit, self.entrance) = (false, None);
     }
@@ -371,7 +378,13 @@ impl World {
     }
 
     /// Gives a request its path and its replica.
-    fn sample(&mut self, pod: usize, client: u32, symptom: Option<Symptom>) -> RequestSample {
+    fn sample(
+        &mut self,
+        rule: usize,
+        pod: usize,
+        client: u32,
+        symptom: Option<Symptom>,
+    ) -> RequestSample {
         let paths =
             [("GET", "/"), ("GET", "/items/17"), ("GET", "/static/app.js"), ("POST", "/cart")];
         let (method, path) = match self.place {
@@ -383,7 +396,8 @@ impl World {
             _ => self.rng.random_range(0..2),
         };
         RequestSample {
-            target: (symptom != Some(Symptom::Refused)).then(|| self.pod_url(pod)),
+            target: (symptom != Some(Symptom::Refused))
+                .then(|| self.services[rule].pods[pod].to_string()),
             replica: Some([10, 2, pod as u8, replica].into()),
             status: match symptom {
                 Some(Symptom::Failed) => 500,
@@ -395,25 +409,21 @@ impl World {
         }
     }
 
-    fn pod_url(&self, pod: usize) -> String {
-        self.rules.values().next().unwrap().1.targets()[pod].address.to_string()
-    }
-
     /// A response that begins now, and that its client ends after these seconds.
     fn stream(&mut self, rule: usize, seconds: u64) {
         let node = self.node();
         if self.is_closed(node) {
             return;
         }
-        self.counted[node][rule].outcomes.requests += 1;
-        self.counted[node][rule].begun += 1;
+        self.nodes[node].counted(rule).outcomes.requests += 1;
+        self.nodes[node].counted(rule).begun += 1;
         self.end_after(seconds, rule, Some(Symptom::Unfinished));
     }
 
     fn node(&mut self) -> usize {
-        let node = self.entrance.unwrap_or_else(|| self.rng.random_range(0..self.counted.len()));
+        let node = self.entrance.unwrap_or_else(|| self.rng.random_range(0..self.nodes.len()));
         let has_moved = self.since(|it| matches!(it, Event::Move)).is_some();
-        if has_moved { 1 % self.counted.len() } else { node }
+        if has_moved { 1 % self.nodes.len() } else { node }
     }
 
     fn client(&mut self) -> u32 {
@@ -423,7 +433,8 @@ impl World {
     /// A request of a visitor, which goes to a pod that works.
     fn request(&mut self, rule: usize, symptom: Option<Symptom>) {
         let noise = self.noise.into_iter().find(|(_, share)| self.rng.random_bool(*share));
-        let has_bad_pod = matches!(self.fault, Some((Fault::DeadPod | Fault::RejectingPod, _)));
+        let has_bad_pod = rule < RULES.len()
+            && matches!(self.fault, Some((Fault::DeadPod | Fault::RejectingPod, _)));
         let (pod, client) = (self.rng.random_range(usize::from(has_bad_pod)..PODS), self.client());
         self.count(rule, pod, client, symptom.or(noise.map(|(symptom, _)| symptom)));
     }
@@ -434,12 +445,15 @@ impl World {
             return;
         }
         let pod = if self.is_hit && self.place == Place::Replica { 0 } else { pod };
-        let sample = self.sample(pod, client, symptom.filter(|it| *it != Symptom::Slow));
-        self.samples[node][rule].1.push(sample);
+        if self.nodes[node].samples.contains_key(&self.services[rule].id) {
+            let sample = self.sample(rule, pod, client, symptom.filter(|it| *it != Symptom::Slow));
+            self.nodes[node].samples.get_mut(&self.services[rule].id).unwrap().push(sample);
+        }
+
         let is_local = rule == BLOG && self.since(|it| matches!(it, Event::Redirect)).is_some();
         let is_rejected = node == 0 && matches!(self.fault, Some((Fault::BadCertificate, _)));
-        self.connections[node].usable += u64::from(!is_rejected);
-        let counted = &mut self.counted[node][rule];
+        self.nodes[node].connections.usable += u64::from(!is_rejected);
+        let counted = self.nodes[node].counted(rule);
         if symptom == Some(Symptom::Unfinished) {
             counted.finished += 1;
         } else {
@@ -473,80 +487,16 @@ impl World {
         }
     }
 
-    fn places(&mut self, node: usize) -> Vec<RulePlaces> {
-        let rules = RULES.into_iter().zip(&mut self.samples[node]);
-        rules
-            .filter_map(|(name, (samples, new))| {
-                Some(RulePlaces {
-                    places: samples.update(std::mem::take(new), s(self.second))?,
-                    rule: id(name),
-                })
-            })
-            .collect()
-    }
-
     fn report(&mut self) {
-        for number in 0..self.counted.len() {
-            let counted = std::mem::take(&mut self.counted[number]);
-            let Counted { shed, malformed, .. } = counted[SHOP];
-            let own = [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)];
-            let own = own.map(|(cause, count)| refusals(cause, None, count, ClientSet::default()));
-            let mut refused = RefusalSummary { causes: own.concat(), ..RefusalSummary::default() };
-            let mut all = OutcomeSummary {
-                total: Outcomes::from_counts(&[shed + malformed, shed, 0, malformed]),
-                connections: std::mem::take(&mut self.connections[number]),
-                places: self.places(number),
-                ..OutcomeSummary::default()
-            };
-            let mut rules = Vec::new();
-            for (name, one) in RULES
-                .into_iter()
-                .zip(counted)
-                .filter(|(_, one)| one.outcomes.requests + one.finished > 0)
-            {
-                let (rule, outcomes, requests) = (id(name), one.outcomes, one.outcomes.answered());
-                let causes = refusals(
-                    RefusalCause::Access,
-                    Some(rule.clone()),
-                    outcomes[Symptom::Refused],
-                    one.refused_clients,
-                );
-                refused.rules.push(RuleRefusals {
-                    answered: requests.answered,
-                    causes,
-                    ..RuleRefusals::new(rule.clone())
-                });
-                all.total.add(&outcomes);
-                all.rules.push(RuleOutcomes {
-                    rule: rule.clone(),
-                    outcomes,
-                    ended: outcomes.requests + one.finished - one.begun,
-                    rejected_with: 404,
-                    rejected_at: (0..).zip(one.rejected).collect(),
-                    hedges: Default::default(),
-                });
-                let targets = one.targets();
-                rules.push(RuleTraffic {
-                    rule,
-                    version: Some(Version::FIRST),
-                    requests,
-                    failed_with: 500,
-                    targets,
-                });
-            }
-            let summary = TrafficSummary {
-                window: Duration::from_secs(1),
-                total: all.total.answered(),
-                rules,
-                refusals: Some(refused),
-                ..TrafficSummary::default()
-            };
-            let node = NodeId::parse(&format!("n{number}")).unwrap();
+        let budget = SummaryBudget::among(self.nodes.len());
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            let (summary, outcomes) = node.summarize(&self.services, budget, s(self.second));
+            let name = NodeId::parse(&format!("n{number}")).unwrap();
             self.traffic.add_summary(
-                &node,
+                &name,
                 REGIONS[number % 2].0,
                 &summary,
-                Some(&all),
+                Some(&outcomes),
                 s(self.second),
             );
         }

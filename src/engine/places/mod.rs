@@ -5,6 +5,7 @@
 
 mod contrast;
 pub(crate) mod locator;
+pub mod sampler;
 pub mod samples;
 
 #[cfg(test)]

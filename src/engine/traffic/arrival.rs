@@ -7,7 +7,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::{RuleCacheTraffic, RuleCookies};
 use tradewind_model::reports::outcome_counts::{
-    OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
+    OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::places::{Place, ReplicaSet};
 use tradewind_model::reports::refusal::{RuleRefusals, SiteRequests};
@@ -52,6 +52,7 @@ pub(crate) struct RuleReport<'a> {
 /// Everything that a summary says about one target, apart from its rules.
 #[derive(Default)]
 pub(super) struct TargetReport<'a> {
+    pub(super) attempts: Option<&'a OtherAttempts>,
     pub(super) error: Option<TargetError>,
     pub(super) replicas: Option<&'a ReplicaSet>,
     /// Why its health check fails.
@@ -78,9 +79,14 @@ impl Regions {
 }
 
 impl<'a> Arrival<'a> {
+    /// The traffic of all listed rules. A rule with many targets in trouble has several entries.
+    pub(super) fn rules(&self) -> impl Iterator<Item = &'a RuleTraffic> + use<'a> {
+        self.summary.rules.iter().chain(self.outcomes.into_iter().flat_map(|it| &it.more_rules))
+    }
+
     pub(super) fn by_rule(&self) -> BTreeMap<&'a RuleId, RuleReport<'a>> {
         let mut rules: BTreeMap<_, RuleReport<'a>> = BTreeMap::new();
-        for traffic in &self.summary.rules {
+        for traffic in self.rules() {
             rules.entry(&traffic.rule).or_default().traffic.push(traffic);
         }
         for cache in self.summary.cache.iter().flat_map(|it| &it.rules) {
@@ -97,6 +103,9 @@ impl<'a> Arrival<'a> {
         }
 
         let Some(all) = self.outcomes else { return rules };
+        for refusals in &all.more_refusals {
+            rules.entry(&refusals.rule).or_default().refusals = Some(refusals);
+        }
         for outcomes in &all.rules {
             rules.entry(&outcomes.rule).or_default().outcomes.push(outcomes);
         }
@@ -120,6 +129,9 @@ impl<'a> Arrival<'a> {
         let mut targets: BTreeMap<&str, TargetReport<'a>> = BTreeMap::new();
         let Some(all) = self.outcomes else { return targets };
 
+        for other in &all.other_attempts {
+            targets.entry(&other.url).or_default().attempts = Some(other);
+        }
         for (url, error) in &all.target_errors {
             targets.entry(url).or_default().error = Some(*error);
         }

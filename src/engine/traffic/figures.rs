@@ -41,6 +41,12 @@ impl FleetTraffic {
         Duration::from_secs(first.map_or(1, |first| second(now) - first))
     }
 
+    /// Whether a rule without recent figures may only be waiting for its turn.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn has_waiting_rules(&self, now: Moment) -> bool {
+        self.seconds.within(recent_seconds(now)).any(|it| it.has_waiting_rules)
+    }
+
     /// The recent requests by the region of their nodes.
     pub(crate) fn recent_regions(&self, now: Moment) -> BTreeMap<String, (Requests, Latencies)> {
         let mut sums: BTreeMap<_, (Requests, Latencies)> = BTreeMap::new();

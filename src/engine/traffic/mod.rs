@@ -1,7 +1,10 @@
 //! The fleet's traffic, added up from the summaries and usage reports of its nodes.
 //!
+//! At a node, [`turns`] chooses what a summary lists.
 //! [`fleet_traffic`] takes each summary apart, and adds the parts to the rows of rules, targets and nodes.
 //! [`figures`] and [`overview`] add up those rows for readers.
+
+pub mod turns;
 
 pub(crate) mod arrival;
 pub mod fleet_traffic;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
-use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::tunnels::Tunnels;
 
@@ -63,18 +62,13 @@ impl NodeWatch {
                     refusals().flat_map(|it| &it.causes).filter(|it| it.reason.cause == cause);
                 all.map(|it| it.requests).sum::<u64>()
             });
-        let of_rules: u64 = refusals().flat_map(|it| &it.rules).map(|it| it.unmatched()).sum();
+        let more = outcomes.iter().flat_map(|it| &it.more_refusals);
+        let of_rules: u64 =
+            refusals().flat_map(|it| &it.rules).chain(more).map(|it| it.unmatched()).sum();
         let unknown = unmatched.saturating_sub(of_rules);
 
         let routed = outcomes.map(|all| {
-            all.rules
-                .iter()
-                .map(|it| {
-                    it.outcomes.requests.saturating_sub(
-                        it.outcomes[Symptom::Refused] + it.outcomes[Symptom::Rejected],
-                    )
-                })
-                .sum()
+            all.accepted.unwrap_or_else(|| all.rules.iter().map(|it| it.outcomes.accepted()).sum())
         });
         self.count_visitors(routed.unwrap_or(total.requests), summary.window, second);
         if malformed != unknown {
@@ -82,8 +76,7 @@ impl NodeWatch {
         }
 
         // A scanner must not dilute the share.
-        let wanted =
-            total.requests.saturating_sub(total[Symptom::Refused] + total[Symptom::Rejected]);
+        let wanted = total.accepted();
         self.shed.count(second, wanted, shed);
         self.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
 

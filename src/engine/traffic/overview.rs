@@ -16,11 +16,12 @@ use tradewind_model::words;
 
 use super::disputes::Disputes;
 use super::fleet_traffic::FleetTraffic;
-use super::flows::Flow;
+use super::flows::{Flow, Flows};
 use super::medians::is_slow;
 use super::rule_row::RuleSums;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::suspects::suspects;
+use super::window::recent_seconds;
 use crate::refusals::figures::RefusalSums;
 
 /// The rules that an overview is about, as they are in force.
@@ -190,6 +191,7 @@ impl Overview {
             }
         }
 
+        overview.add_other_attempts(traffic, now);
         overview.find_slow(traffic, rules);
         overview.find_ejected(traffic, rules, now);
         overview.find_unreachable(traffic, rules, now);
@@ -201,6 +203,24 @@ impl Overview {
     pub fn add_idle_rule(&mut self, id: &RuleId, targets: &[Target]) {
         self.add_targets(targets);
         self.shares.extend(targets.iter().map(|it| ((id.clone(), it.address.clone()), 0)));
+    }
+
+    /// Adds the attempts that nodes have reported without their rules.
+    fn add_other_attempts(&mut self, traffic: &FleetTraffic, now: Moment) {
+        if traffic.targets.is_empty() {
+            return;
+        }
+
+        let rows = self.targets.keys().filter_map(|address| {
+            traffic.targets.get(&*address.to_string()).map(|row| (address.clone(), row))
+        });
+        for (address, row) in Vec::from_iter(rows) {
+            for (region, flow) in
+                row.other_attempts.within(recent_seconds(now)).flat_map(Flows::iter)
+            {
+                self.add_flow(traffic.regions.name(*region), &address, flow);
+            }
+        }
     }
 
     fn add_flow(&mut self, region: &str, address: &TargetAddress, flow: &Flow) {

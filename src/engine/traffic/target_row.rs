@@ -2,15 +2,19 @@
 
 use tradewind_model::reports::outcome_counts::TargetError;
 
-use super::arrival::{Arrival, TargetReport};
+use super::arrival::{Arrival, Region, TargetReport};
 use super::downtime::Downtime;
+use super::flows::Flows;
 use super::replicas::Replicas;
+use super::window::Recent;
 
 /// An error that nobody reports any more is forgotten after this time.
 const RETENTION_SECONDS: u64 = 90;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TargetRow {
+    /// The attempts that the rows of rules lack.
+    pub(super) other_attempts: Recent<Flows<Region>>,
     pub(super) replicas: Replicas,
     /// Why the target fails, and the second in which that was last reported.
     error: Option<(TargetError, u64)>,
@@ -25,6 +29,9 @@ impl TargetRow {
         let second = arrival.second;
         self.heard = second;
 
+        if let Some(other) = report.attempts {
+            self.other_attempts.at(second).add(arrival.region, other.attempts, &other.latencies);
+        }
         match report.error {
             Some(TargetError::Stalled) => self.stalled = Some(second),
             Some(error) => self.error = Some((error, second)),
@@ -40,6 +47,7 @@ impl TargetRow {
 
     /// Forgets what is old, and returns whether the row is still needed.
     pub(super) fn prune(&mut self, second: u64) -> bool {
+        self.other_attempts.prune(second);
         self.error.take_if(|(_, heard)| *heard + RETENTION_SECONDS < second);
         self.stalled.take_if(|heard| *heard + RETENTION_SECONDS < second);
         self.replicas.prune(second) || self.heard + RETENTION_SECONDS >= second

@@ -89,7 +89,7 @@ impl Timeline {
         counts.add_outcomes(&arrival.total());
         counts.add_latencies(&arrival.summary.latencies);
         // Rules can share a target, and a summary does not say which.
-        arrival.summary.rules.iter().for_each(|rule| counts.note_unusable(rule));
+        arrival.rules().for_each(|rule| counts.note_unusable(rule));
         *counts.covered.get_or_insert_default() += arrival.summary.window;
     }
 

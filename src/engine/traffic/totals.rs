@@ -18,6 +18,7 @@ pub(crate) struct FleetSecond {
     pub(super) regions: BTreeMap<Region, RegionSecond>,
     pub(super) reasons: BTreeMap<RefusalReason, u64>,
     pub(super) has_more_sites: bool,
+    pub(super) has_waiting_rules: bool,
     pub(super) cache: CacheRequests,
 }
 
@@ -59,6 +60,7 @@ impl FleetSecond {
         if let Some(cache) = &summary.cache {
             self.cache.add(&cache.total);
         }
+        self.has_waiting_rules |= arrival.outcomes.is_some_and(|it| it.has_waiting_rules);
 
         let Some(refusals) = &summary.refusals else {
             self.has_more_sites = true;

@@ -2,6 +2,7 @@
 //!
 //! Begin with [`traffic::TrafficSummary`], which a node sends to its orchestrator.
 
+pub mod budget;
 pub mod cache_traffic;
 pub mod clients;
 pub mod connections;

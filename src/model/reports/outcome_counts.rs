@@ -5,6 +5,9 @@
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
+use super::latencies::Latencies;
+use super::refusal::RuleRefusals;
+use super::traffic::{Attempts, RuleTraffic};
 use crate::ids::RuleId;
 use crate::reports::cache_traffic::RuleCookies;
 use crate::reports::connections::Connections;
@@ -85,6 +88,16 @@ pub struct OutcomeSummary {
     pub total: Outcomes,
     /// Rules take turns, and each has all requests since it was last listed.
     pub rules: Vec<RuleOutcomes>,
+    /// Whether rules with requests still wait for their turn.
+    pub has_waiting_rules: bool,
+    /// The requests that rules have accepted since the last summary, if `rules` has a different sum.
+    pub accepted: Option<u64>,
+    /// The traffic of the rules that do not fit into the `TrafficSummary`.
+    pub more_rules: Vec<RuleTraffic>,
+    /// The refusals of the rules that do not fit into the `TrafficSummary`.
+    pub more_refusals: Vec<RuleRefusals>,
+    /// The attempts that no listed rule has.
+    pub other_attempts: Vec<OtherAttempts>,
     /// The outcomes that belong to the summary's `rollouts`: in this stage, and before the rollout.
     pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
     /// The URLs of targets that fail a health check, and what the last probe got.
@@ -128,6 +141,17 @@ pub struct RuleOutcomes {
     pub rejected_at: Vec<(u32, u64)>,
     /// Its late requests, if it has `retry.hedge`.
     pub hedges: HedgeCounts,
+}
+
+/// Attempts at one target, whichever rules have made them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OtherAttempts {
+    /// The target.
+    pub url: String,
+    /// How many attempts ended how.
+    pub attempts: Attempts,
+    /// The times until the response head.
+    pub latencies: Latencies,
 }
 
 /// Everything that a node says about its traffic at one time.
@@ -177,7 +201,12 @@ impl Outcomes {
         self[Symptom::Cancelled] + self[Symptom::Abandoned] + self[Symptom::AbandonedLate]
     }
 
-    /// The others.
+    /// The requests that neither a node nor a target has turned away, which leaves out scanners.
+    pub fn accepted(&self) -> u64 {
+        self.requests.saturating_sub(self[Symptom::Refused] + self[Symptom::Rejected])
+    }
+
+    /// The requests with a response head.
     pub fn answered(&self) -> Requests {
         let answered = self.requests.saturating_sub(self.unanswered());
         Requests { answered, failed: self[Symptom::Failed] }
@@ -230,6 +259,20 @@ impl IndexMut<Symptom> for Outcomes {
     }
 }
 
+impl RuleOutcomes {
+    /// A rule without requests.
+    pub fn new(rule: RuleId) -> RuleOutcomes {
+        RuleOutcomes {
+            rule,
+            outcomes: Outcomes::default(),
+            ended: 0,
+            rejected_with: 0,
+            rejected_at: Vec::new(),
+            hedges: HedgeCounts::default(),
+        }
+    }
+}
+
 impl Observed {
     /// Adds others.
     pub fn add(&mut self, more: &Observed) {
@@ -246,5 +289,7 @@ impl Observed {
 
 /// People mostly give up sooner, and long polls mostly last longer.
 pub const LONG_POLL_SECONDS: u64 = 15;
-/// The entries of each list in an `OutcomeSummary`.
+/// The targets in one `RuleTraffic` on the wire.
+pub const MAX_LISTED_TARGETS: usize = 8;
+/// The entries of most lists in an `OutcomeSummary`.
 pub const MAX_LISTED: usize = 48;

@@ -75,11 +75,18 @@ impl Follow {
         let stream = subscriber::run(ticket, url, token, connector, own, to_send, received);
         let task = background::spawn(async move {
             let forward = async {
-                while let Some(subscriber::Received { input, keeps_drain }) = inputs.recv().await {
-                    if messages.send(Message::input(input)).await.is_err()
-                        || keeps_drain && messages.send(Message::KeepDrain).await.is_err()
-                    {
-                        return;
+                while let Some(subscriber::Received { input, keeps_drain, budget }) =
+                    inputs.recv().await
+                {
+                    let all = [
+                        Some(Message::input(input)),
+                        keeps_drain.then_some(Message::KeepDrain),
+                        budget.map(Message::SummaryBudget),
+                    ];
+                    for message in all.into_iter().flatten() {
+                        if messages.send(message).await.is_err() {
+                            return;
+                        }
                     }
                 }
             };

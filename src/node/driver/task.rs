@@ -18,6 +18,7 @@ use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::Report;
 use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks, ReportDetails};
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -57,7 +58,7 @@ pub(crate) struct Driver {
     pub(crate) purges: PurgeEffects,
     pub(crate) problems: Problems,
     /// What the orchestrator asked for; zero before.
-    pub(crate) summary_interval: Duration,
+    pub(crate) summary_budget: SummaryBudget,
     /// What the next report takes along.
     pub(crate) links: Option<Arc<NodeLinks>>,
 }
@@ -176,6 +177,10 @@ impl Driver {
             }
             Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
             Message::Settled(done) => return self.activator.notify_settled(done),
+            Message::SummaryBudget(budget) => {
+                self.summary_budget = budget;
+                return self.publish();
+            }
             Message::KeepDrain | Message::End(..) => return,
         };
         self.process_input(input);
@@ -187,7 +192,7 @@ impl Driver {
             Input::StreamOpened { ticket, welcome } => {
                 answered = Some(*ticket);
                 self.follow.answered(*ticket, welcome.takes_goodbye);
-                self.summary_interval = welcome.summary_interval;
+                self.summary_budget = SummaryBudget::of_interval(welcome.summary_interval);
             }
             Input::FileRead { .. } => self.problems.rules_missing = None,
             _ => {}
@@ -234,7 +239,7 @@ impl Driver {
         let known = view.status.orchestrators.iter().map(|(url, _)| url);
         self.clients.orchestrators.know(known);
         view.rules_missing.clone_from(&self.problems.rules_missing);
-        view.summary_interval = self.summary_interval;
+        view.summary_budget = self.summary_budget;
         self.view.store(Arc::new(view));
     }
 
@@ -297,7 +302,7 @@ impl Driver {
         let encode = || encode_within(&report, MAX_SUMMARY_BYTES);
         self.engine.offer_summary(report.summary.made, encode, self.clock.now());
         let TrafficReport { summary, outcomes } = report;
-        if !self.summary_interval.is_zero() {
+        if !self.summary_budget.interval.is_zero() {
             let details =
                 ReportDetails { outcomes: outcomes.map(Box::new), ..ReportDetails::default() };
             self.follow.send_with(FromNode::Traffic(Box::new(summary)), details);

@@ -18,6 +18,7 @@ use tradewind_engine::config::{EngineConfig, StoredState, Topology};
 use tradewind_engine::port::Input;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::client_purges::PurgeQueue;
@@ -191,7 +192,7 @@ fn new_driver(
             server.clock,
         ),
         problems: Problems::new(options.rules.is_some()),
-        summary_interval: Duration::ZERO,
+        summary_budget: SummaryBudget::of_interval(Duration::ZERO),
         links: None,
     }
 }

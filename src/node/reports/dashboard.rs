@@ -223,7 +223,7 @@ impl FleetPage {
         mut ended: watch::Receiver<bool>,
     ) {
         loop {
-            let interval = self.view.load().summary_interval.max(POLL_INTERVAL);
+            let interval = self.view.load().summary_budget.interval.max(POLL_INTERVAL);
             tokio::select! {
                 () = ticks::sleep(interval * SUMMARIES_PER_LINKS) => {}
                 _ = ended.wait_for(|ended| *ended) => return,

@@ -25,13 +25,17 @@ pub(super) struct ReplicaSummarizer {
 }
 
 impl ReplicaSummarizer {
-    /// `current` has all targets that were read. Those with one address have no replicas.
+    /// `current` has all targets with several addresses.
     pub(super) fn summarize(
         &mut self,
         mut current: BTreeMap<Arc<TargetAddress>, Replicas>,
     ) -> Vec<ReplicaSet> {
         self.number += 1;
-        self.sent.retain(|name, (replicas, _)| current.contains_key(name) && !replicas.is_empty());
+        // A name that has lost its replicas is listed once more.
+        self.sent.retain(|_, (replicas, _)| !replicas.is_empty());
+        for name in self.sent.keys() {
+            current.entry(name.clone()).or_default();
+        }
         current.retain(|name, replicas| !replicas.is_empty() || self.sent.contains_key(name));
         let mut all = Vec::from_iter(current);
         all.sort_by_cached_key(|(name, replicas)| {

@@ -3,48 +3,45 @@
 //! Reads the counters of all rules: two or three cache lines each, so that with very many rules it
 //! is done less often. Invariant: a request is in one summary only, and never in an earlier one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
+use tradewind_control::wire::stream::traffic_proto::move_overflow;
+use tradewind_engine::places::sampler::Sampler;
+use tradewind_engine::traffic::turns::{RuleNews, Turns};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::budget;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, OutcomeSummary, Outcomes, TargetError, TrafficReport,
+    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TrafficReport,
 };
-use tradewind_model::reports::places::ReplicaFault;
 use tradewind_model::reports::refusal::SiteRequests;
-use tradewind_model::reports::traffic::{
-    Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
-};
-use tradewind_model::rule::TargetAddress;
+use tradewind_model::reports::traffic::{Requests, RolloutFigures, RuleTraffic, TrafficSummary};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
-use tradewind_proxy::routes::active::{
-    ActiveRoute, ActiveRule, RouteTargets, RouteTraffic, Upstream,
-};
+use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, RouteTraffic};
 use tradewind_proxy::routes::auth_sources::AuthSources;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::balance::{RuleCells, Standing};
 
 use super::cache_summary;
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
-use super::place_summary::PlaceSummarizer;
 use super::recent_figures::RecentFigures;
 use super::refusal_summary::RefusalSummarizer;
 use super::relay_problems::RelayProblems;
-use super::replica_summary::{ReplicaSummarizer, Replicas};
+use super::replica_summary::ReplicaSummarizer;
 use super::site_figures::{SiteFigures, StageFigures};
+use super::target_summary::{Hidden, TargetReader};
 use crate::activation::Activator;
 use crate::message::Message;
-use crate::reports::outcome_summary::PendingOutcomes;
 use crate::view::View;
 
 /// The parts of a node that summaries are made from.
@@ -64,34 +61,21 @@ pub(crate) struct Summarizer {
     node: SummarySources,
     relay_problems: RelayProblems,
     certificates: OwnCertificates,
-    /// What was read before of the rules in the last summary, or of all if they are few.
-    before: BTreeMap<RuleId, Vec<Reading>>,
+    hidden: Hidden,
     recent: RecentFigures,
     sites: SiteFigures,
     refusals: RefusalSummarizer,
-    pending: PendingOutcomes,
-    places: PlaceSummarizer,
+    turns: Turns,
+    places: Sampler,
     replicas: ReplicaSummarizer,
     /// The rule in a rollout with which the next summary begins: they take turns.
     turn: usize,
     last: Moment,
 }
 
-/// The counters of one target of a rule at a time.
-#[derive(Clone)]
-struct Reading {
-    /// Its index in the rule when it was read.
-    index: usize,
-    target: Arc<TargetAddress>,
-    attempts: Attempts,
-    latencies: Latencies,
-    /// Whether requests for the target ended at the relays of its region.
-    is_hidden: bool,
-}
-
-/// The requests of all rules together, of each rule that had any, and of each site.
+/// The latencies of all rules together, and the requests of each rule that had any, and of each site.
 struct Counted<'r> {
-    total: Outcomes,
+    latencies: Latencies,
     busy: Vec<(Requests, &'r Arc<ActiveRoute>)>,
     sites: Vec<(RuleId, SiteRequests)>,
 }
@@ -105,9 +89,14 @@ pub(crate) async fn run(
 ) {
     // Requests from before the first summary are no news.
     summarizer.summarize();
+    let mut interval = summarizer.interval();
     loop {
+        // All nodes get a longer interval at once, and must not go on to report in the same second.
+        let before = std::mem::replace(&mut interval, summarizer.interval());
+        let pause =
+            if interval > before { rand::random_range(MIN_INTERVAL..=interval) } else { interval };
         tokio::select! {
-            () = ticks::sleep(summarizer.interval()) => {}
+            () = ticks::sleep(pause) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
         let summary = Box::new(summarizer.summarize());
@@ -129,12 +118,12 @@ impl Summarizer {
             node,
             relay_problems,
             certificates,
-            before: BTreeMap::new(),
+            hidden: Hidden::new(),
             recent: RecentFigures::default(),
             sites: SiteFigures::default(),
             refusals: RefusalSummarizer::default(),
-            pending: PendingOutcomes::default(),
-            places: PlaceSummarizer::default(),
+            turns: Turns::default(),
+            places: Sampler::default(),
             replicas: ReplicaSummarizer::default(),
             turn: 0,
             last,
@@ -143,7 +132,7 @@ impl Summarizer {
 
     fn interval(&self) -> Duration {
         let rules = u32::try_from(self.node.routes.load().len()).unwrap_or(u32::MAX);
-        let mut wanted = self.node.view.load().summary_interval.max(MIN_INTERVAL);
+        let mut wanted = self.node.view.load().summary_budget.interval.max(MIN_INTERVAL);
         let staged = self.node.activator.staged();
         if staged.iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
             // A rollout waits for this node.
@@ -157,52 +146,19 @@ impl Summarizer {
         let now = self.node.clock.now();
         let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
-        let is_small = routes.len() <= SMALL;
-        let Counted { total, mut busy, sites } = self.take_counters(&routes, is_small);
-        let refusals = self.refusals.summarize(&self.node.requests, &busy, sites, now);
-        let cookies = cache_summary::cookies(&busy);
-        let cache = cache_summary::summarize(&busy, self.node.cache_store.statistics());
-        busy.sort_by_key(|(new, _)| std::cmp::Reverse((new.failed, new.answered)));
-        if !is_small {
-            busy.truncate(SHOWN);
-        }
-        let mut before = std::mem::take(&mut self.before);
-        let mut latencies = Latencies::default();
-        let (mut rules, mut errors) = (Vec::new(), BTreeMap::new());
-        for (requests, route) in busy {
-            let counters = &route.payload.stats.counters;
-            let readings = readings(route, &self.relay_problems);
-            // A busy rule whose counters were not read before has no news yet but its requests.
-            let earlier = before
-                .remove(&route.id)
-                .unwrap_or_else(|| if is_small { Vec::new() } else { readings.clone() });
-            let targets = targets(&readings, &earlier, route, &mut errors, now);
-            targets.iter().for_each(|target| latencies += &target.latencies);
-            self.before.insert(route.id.clone(), readings);
-            if rules.len() < SHOWN && (requests.answered > 0 || !targets.is_empty()) {
-                let failed_with = if requests.failed > 0 { counters.take_failed_with() } else { 0 };
-                let (rule, version) = (route.id.clone(), route.payload.version);
-                rules.push(RuleTraffic { rule, version, requests, failed_with, targets });
-            }
-        }
-        let window = now.since(std::mem::replace(&mut self.last, now));
-        let (rollouts, distances) = (self.rollouts(&routes, &mut rules), self.distances());
+        let mut outcomes = OutcomeSummary::default();
+        let Counted { latencies, busy, sites } = self.take_counters(&routes, &mut outcomes, now);
+        let refusals =
+            self.refusals.summarize(&self.node.requests, &busy, sites, &mut self.turns, now);
+
         let made = self.node.clock.wall();
-        let staged = rollouts.iter().map(|(figures, outcomes)| (figures.rule.clone(), *outcomes));
-        let outcomes = OutcomeSummary {
-            total,
-            rollouts: staged.collect(),
-            target_errors: errors.into_iter().take(MAX_LISTED).collect(),
-            cookies,
-            ..self.outcomes(&routes, now)
-        };
-        let summary = TrafficSummary {
-            window,
-            total: total.answered(),
+        let mut summary = TrafficSummary {
+            window: now.since(std::mem::replace(&mut self.last, now)),
+            total: outcomes.total.answered(),
             latencies,
-            rules,
-            distances,
-            rollouts: rollouts.into_iter().map(|(figures, _)| figures).collect(),
+            rules: Vec::new(),
+            distances: self.distances(),
+            rollouts: Vec::new(),
             takes_rollouts: true,
             made,
             expiring: self.certificates.expiring(now, made),
@@ -212,115 +168,75 @@ impl Summarizer {
             relay_problems,
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
             file_certificates: Some(self.certificates.files()),
-            cache,
+            cache: cache_summary::summarize(&busy, self.node.cache_store.statistics()),
         };
+        let room = self.node.view.load().summary_budget.rules.min(budget::MAX_RULES);
+        self.turns.fill(room, &mut summary, &mut outcomes, now);
+
+        for (figures, of_stage) in self.rollouts(&routes, &mut summary.rules) {
+            outcomes.rollouts.push((figures.rule.clone(), of_stage));
+            summary.rollouts.push(figures);
+        }
+        outcomes.cookies = cache_summary::cookies(&busy);
+        let take_samples = |id: &RuleId, wanted| {
+            Some(routes.route(id)?.payload.stats.counters.symptoms().take_samples(wanted))
+        };
+        outcomes.places = self.places.summarize(&outcomes.rules, take_samples, now);
+        outcomes.tunnels = self.node.requests.tunnels.take();
+        outcomes.auth_failures = self.node.requests.take_auth_failures();
+        outcomes.connections = self.certificates.connections(&self.node.requests, &routes);
+
+        move_overflow(&mut summary, &mut outcomes);
         TrafficReport { summary, outcomes: Some(outcomes) }
     }
 
-    /// The outcomes of rules and connections, and the health of the targets that were just read.
-    fn outcomes(&mut self, routes: &Routes, now: Moment) -> OutcomeSummary {
-        let rules = self.pending.take();
-        let failing_checks = self.failing_checks(routes);
-        let replicas = self.read_replicas(routes, now);
-        let has_read_all =
-            routes.len() <= SMALL && self.before.values().all(|it| it.len() < TARGETS);
-        OutcomeSummary {
-            places: self.places.summarize(&rules, routes, now),
-            rules,
-            lists_all_checks: has_read_all
-                && !self.before.is_empty()
-                && failing_checks.len() <= FITTING_CHECKS,
-            failing_checks,
-            planned_downtimes: self
-                .urls_where(routes, |all| all.iter().all(|it| it.is_planned_downtime(now))),
-            fallbacks: self.urls_where(routes, |all| {
-                all.iter().any(|it| it.takes_fallback() && !it.is_down())
-            }),
-            replicas: self.replicas.summarize(replicas),
-            tunnels: self.node.requests.tunnels.take(),
-            auth_failures: self.node.requests.take_auth_failures(),
-            connections: self.certificates.connections(&self.node.requests, routes),
-            ..OutcomeSummary::default()
-        }
-    }
-
-    /// A replica is out of use if any rule does not use it.
-    fn read_replicas(
-        &self,
-        routes: &Routes,
+    /// Passes the news of each rule to `turns`, and writes the totals and the health of the targets.
+    fn take_counters<'r>(
+        &mut self,
+        routes: &'r Routes,
+        outcomes: &mut OutcomeSummary,
         now: Moment,
-    ) -> BTreeMap<Arc<TargetAddress>, Replicas> {
-        let mut names: BTreeMap<_, Replicas> = BTreeMap::new();
-        for (id, readings) in &self.before {
-            let Some(route) = routes.route(id) else { continue };
-            let (upstreams, cells) = (&route.payload.upstreams, route.payload.cells());
-            for Reading { index, target, .. } in
-                readings.iter().filter(|it| it.target.literal().is_none())
-            {
-                let replicas = names.entry(target.clone()).or_default();
-                for upstream in &upstreams[upstreams.replicas_of(*index)] {
-                    let Some(address) = upstream.replica() else { continue };
-                    let fault = replicas.entry(address).or_default();
-                    *fault = fault.or_else(|| replica_fault(upstream, &cells, now));
-                }
-            }
-        }
-        names
-    }
+    ) -> Counted<'r> {
+        outcomes.total = self.node.requests.unrouted.take_outcomes();
+        let mut counted =
+            Counted { latencies: Latencies::default(), busy: Vec::new(), sites: Vec::new() };
+        let hidden = std::mem::take(&mut self.hidden);
+        let mut reader = TargetReader::new(&self.relay_problems, &hidden, now);
 
-    /// The requests since the last summary. Of a small list, the idle rules are `busy` too.
-    fn take_counters<'r>(&mut self, routes: &'r Routes, is_small: bool) -> Counted<'r> {
-        let mut total = self.node.requests.unrouted.take_outcomes();
-        let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
-        let mut sites = Vec::new();
         for route in routes.routes() {
             let counters = &route.payload.stats.counters;
-            let (ended, new) = (counters.take_ended(), counters.take_outcomes());
             if !route.forwards() {
-                sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
+                counted
+                    .sites
+                    .extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
             }
-            if new != Outcomes::default() || ended > 0 || is_small {
-                total.add(&new);
-                self.pending.add(route, &new, ended);
-                busy.push((new.answered(), route));
+
+            let ended = counters.take_ended();
+            let new = counters.take_outcomes();
+            let is_busy = new != Outcomes::default() || ended > 0;
+            let targets = reader.read(route, is_busy);
+            if !is_busy && targets.is_empty() {
+                continue;
             }
+
+            outcomes.total.add(&new);
+            counted.busy.push((new.answered(), route));
+            targets.iter().for_each(|(_, target)| counted.latencies += &target.latencies);
+            let failed_with =
+                if new[Symptom::Failed] > 0 { counters.take_failed_with() } else { 0 };
+            let outcomes = rule_outcomes(route, new, ended);
+            self.turns.add(
+                RuleNews { outcomes, version: route.payload.version, failed_with, targets },
+                now,
+            );
         }
-        Counted { total, busy, sites }
-    }
 
-    /// The targets that were just read, each with its replicas.
-    fn read_targets<'a>(
-        &'a self,
-        routes: &'a Routes,
-    ) -> impl Iterator<Item = (&'a TargetAddress, &'a [Upstream])> {
-        let rules =
-            self.before.iter().filter_map(|(id, readings)| Some((routes.route(id)?, readings)));
-        rules.flat_map(|(route, readings)| {
-            let upstreams = &route.payload.upstreams;
-            readings.iter().map(|it| (&*it.target, &upstreams[upstreams.replicas_of(it.index)]))
-        })
-    }
-
-    /// The health checks that fail.
-    fn failing_checks(&self, routes: &Routes) -> Vec<(String, String)> {
-        let down = self
-            .read_targets(routes)
-            .filter(|(_, replicas)| replicas.iter().all(Upstream::is_down));
-        let failing: BTreeMap<_, _> = down
-            .filter_map(|(target, replicas)| Some((target, replicas.first()?.check_failure()?)))
-            .collect();
-        failing
-            .into_iter()
-            .take(MAX_LISTED)
-            .map(|(target, reason)| (target.to_string(), reason))
-            .collect()
-    }
-
-    /// The URLs of the targets with such replicas.
-    fn urls_where(&self, routes: &Routes, is_meant: impl Fn(&[Upstream]) -> bool) -> Vec<String> {
-        let meant = self.read_targets(routes).filter(|(_, replicas)| is_meant(replicas));
-        let meant: BTreeSet<_> = meant.map(|(target, _)| target).collect();
-        meant.into_iter().map(ToString::to_string).collect()
+        let health = reader.health;
+        health.write(outcomes);
+        outcomes.lists_all_checks &= !routes.is_empty();
+        outcomes.replicas = self.replicas.summarize(health.replicas);
+        self.hidden = health.hidden;
+        counted
     }
 
     /// The figures of all rules in a rollout, those with requests first. A summary may have no room for
@@ -379,108 +295,31 @@ impl Summarizer {
     }
 }
 
-fn readings(route: &ActiveRoute, relays: &RelayProblems) -> Vec<Reading> {
-    let ActiveRule { upstreams, stats, .. } = &route.payload;
-    let mut indexes: Vec<usize> = upstreams.by_name().map(|replicas| replicas.start).collect();
-    if indexes.len() > TARGETS && route.rule.pools.is_some() {
-        // The targets of the node's own region have no hint of distance, and get most requests.
-        indexes.sort_by_key(|index| route.target(*index).latency_hint);
-    }
-    let read = |index: usize| {
-        let upstream = &upstreams[index];
-        let target = upstream.known.endpoint.address.clone();
-        let counted = stats.counters.find(&target).map(|at| stats.counters.readings(&at));
-        let (attempts, latencies) = counted.unwrap_or_default();
-        Reading { index, target, attempts, latencies, is_hidden: relays.hides(&upstream.known) }
+/// Completes the new requests of a rule with their hedges and rejections.
+fn rule_outcomes(route: &ActiveRoute, outcomes: Outcomes, ended: u64) -> RuleOutcomes {
+    let counters = &route.payload.stats.counters;
+    let mut rule = RuleOutcomes {
+        outcomes,
+        ended,
+        hedges: counters.take_hedges(),
+        ..RuleOutcomes::new(route.id.clone())
     };
-    indexes.into_iter().take(TARGETS).map(read).collect()
-}
-
-/// The targets with news or in trouble, those in trouble first. Their errors are added to `errors`.
-fn targets(
-    readings: &[Reading],
-    earlier: &[Reading],
-    route: &ActiveRoute,
-    errors: &mut BTreeMap<String, TargetError>,
-    now: Moment,
-) -> Vec<TargetTraffic> {
-    let mut found: Vec<TargetTraffic> = Vec::new();
-    let cells = route.payload.cells();
-    for reading in readings {
-        let same = earlier.iter().find(|earlier| earlier.target == reading.target);
-        let mut attempts =
-            same.map_or(reading.attempts, |same| reading.attempts.since(same.attempts));
-        let latencies =
-            same.map_or(reading.latencies, |same| reading.latencies.since(&same.latencies));
-        // Failures of relays are reported as such, and not as those of the target.
-        let is_hidden = reading.is_hidden || same.is_some_and(|same| same.is_hidden);
-        if is_hidden {
-            attempts.unconnected = 0;
-            attempts.timed_out = 0;
-        }
-        let upstreams = &route.payload.upstreams;
-        let replicas = upstreams[upstreams.replicas_of(reading.index)].iter();
-        let conditions = replicas.clone().map(|it| condition(it, &cells, now));
-        let best = CONDITIONS.into_iter().find(|best| conditions.clone().any(|it| it == *best));
-        let state = best.filter(|_| !is_hidden).unwrap_or(TargetCondition::Used);
-        let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
-        let is_stalled = !fails
-            && !is_hidden
-            && replicas.clone().any(|it| cells.of(&it.known.cell).is_stalled(now));
-        let error = replicas.clone().filter_map(|it| it.error(fails)).min();
-        let error = error.or(is_stalled.then_some(TargetError::Stalled));
-        errors.extend(error.map(|error| (reading.target.to_string(), error)));
-        if attempts.total() > 0 || state != TargetCondition::Used {
-            let place = route.reported_index(reading.index);
-            found.push(TargetTraffic { place, attempts, latencies, state });
-        }
+    if outcomes[Symptom::Rejected] == 0 {
+        return rule;
     }
-    found.sort_by_key(|target| {
-        let is_fine = target.state == TargetCondition::Used;
-        (is_fine, std::cmp::Reverse(target.attempts.total()))
-    });
-    found
+
+    let (status, by_index) = counters.symptoms().take_rejections();
+    let current = by_index.range(..route.payload.upstreams.len());
+    rule.rejected_with = status;
+    rule.rejected_at =
+        current.map(|(index, count)| (route.reported_index(*index), *count)).collect();
+    rule.rejected_at.sort_by_key(|(_, count)| Reverse(*count));
+    rule.rejected_at.truncate(MAX_LISTED);
+    rule
 }
 
-fn condition(upstream: &Upstream, cells: &RuleCells, now: Moment) -> TargetCondition {
-    let cell = cells.of(&upstream.known.cell);
-    match upstream.standing(cells, now) {
-        Standing::Down => TargetCondition::Down,
-        Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
-        _ if cell.is_reported_as_ejected(now) => TargetCondition::Ejected,
-        _ if cell.is_failing() => TargetCondition::Failing,
-        _ => TargetCondition::Used,
-    }
-}
-
-fn replica_fault(upstream: &Upstream, cells: &RuleCells, now: Moment) -> Option<ReplicaFault> {
-    match condition(upstream, cells, now) {
-        TargetCondition::Used | TargetCondition::Failing => None,
-        _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
-        // Its ejection is over, and no request has tried it since.
-        _ if upstream.standing(cells, now) == Standing::HalfOpen => None,
-        TargetCondition::Ejected => Some(ReplicaFault::Ejected),
-        TargetCondition::Down => Some(ReplicaFault::Down),
-    }
-}
-
-/// The best first. A name has the condition of its best replica.
-const CONDITIONS: [TargetCondition; 4] = [
-    TargetCondition::Used,
-    TargetCondition::Failing,
-    TargetCondition::Ejected,
-    TargetCondition::Down,
-];
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Above it, summaries are made less often: reading so many rules takes about 5 ms.
 const RULES_PER_SECOND: u32 = 25_000;
-/// Up to so many rules all of their counters are remembered.
-const SMALL: usize = 1_000;
-/// Rules in a summary; fewer fit into a message.
-const SHOWN: usize = 64;
 /// Rules in a rollout that a summary has room for in any case.
 const TURN: usize = 3;
-/// So many failing health checks fit into a message.
-const FITTING_CHECKS: usize = 3;
-/// Targets of one rule that are looked at.
-const TARGETS: usize = 64;

@@ -19,12 +19,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
-use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_control::wire::stream::follow_proto::{
+    OrchestratorReader, follow_requests, read_budget,
+};
 use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_engine::port::{Input, StreamMessage, Ticket};
 use tradewind_engine::times::TIMES;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::report_details::ReportDetails;
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::{FollowRequest, FollowResponse, follow_response};
 
@@ -42,6 +45,7 @@ pub(crate) struct Received {
     pub(crate) input: Input,
     /// Whether it orders a drain that survives restarts.
     pub(crate) keeps_drain: bool,
+    pub(crate) budget: Option<SummaryBudget>,
 }
 
 /// Runs one stream until it ends; returns why. Sends what the orchestrator says to `inputs`.
@@ -162,11 +166,13 @@ impl Receiver<'_> {
         let mut received = 0;
         loop {
             let mut keeps_drain = false;
+            let mut budget = None;
             let input = match tokio::time::timeout(TIMES.partial_message, messages.next()).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(message)) => {
                     let message = message?;
                     keeps_drain = matches!(message.kind, Some(follow_response::Kind::DrainOrder(order)) if order.keep);
+                    budget = read_budget(&message);
                     let read = reader.push(&message);
                     let read = read
                         .map_err(|error| Status::data_loss(format!("invalid message: {error}")))?;
@@ -177,7 +183,7 @@ impl Receiver<'_> {
                 Err(_) => continue,
             };
             received = self.received.load(Relaxed);
-            if self.inputs.send(Received { input, keeps_drain }).await.is_err() {
+            if self.inputs.send(Received { input, keeps_drain, budget }).await.is_err() {
                 return Ok(());
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tradewind_control::wire::fleet::selection::MAX_LISTED;
 use tradewind_control::wire::stream::traffic_proto;
 use tradewind_engine::fleet::followers::{Followers, Forgetting};
@@ -19,6 +19,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::{ReportDetails, SignedSummary};
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
@@ -41,6 +42,7 @@ use crate::indexes::certificate_records::OlderNodes;
 pub(crate) struct FleetState {
     followers: Mutex<Followers>,
     pub(crate) intake: TrafficIntake,
+    pub(crate) summary_budget: watch::Sender<SummaryBudget>,
     clocks: Mutex<Clocks>,
     summary_order: Mutex<SummaryOrder>,
     pub(crate) fetches: Fetches,
@@ -67,6 +69,7 @@ impl FleetState {
         FleetState {
             followers: Mutex::new(followers),
             intake,
+            summary_budget: watch::Sender::new(SummaryBudget::among(0)),
             clocks: Mutex::default(),
             summary_order: Mutex::default(),
             fetches: Fetches::default(),
@@ -94,6 +97,13 @@ impl FleetState {
     /// A snapshot of the traffic. This waits for the queued summaries, so call it only where blocking is allowed.
     pub(crate) fn traffic(&self) -> Arc<FleetTraffic> {
         self.intake.snapshot()
+    }
+
+    /// Divides the budget of summaries among the connected nodes. Their streams pass on a change.
+    pub(crate) fn update_summary_budget(&self) -> SummaryBudget {
+        let budget = SummaryBudget::among(self.followers().connected());
+        self.summary_budget.send_if_modified(|sent| std::mem::replace(sent, budget) != budget);
+        budget
     }
 
     /// Drops everything about a node, unless it is connected.

@@ -16,8 +16,10 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 
-/// Further summaries are dropped. The largest fleet sends this many in four seconds.
+/// Further summaries are dropped. The largest fleet sends this many in a few seconds.
 const MAX_QUEUED: usize = 8_192;
+/// A summary counts once more for so many rules, which keeps the queue below about 150 MB.
+const RULES_PER_PLACE: usize = 32;
 
 /// The fleet's traffic and its queue. The thread ends when this is dropped.
 pub(crate) struct TrafficIntake {
@@ -77,7 +79,7 @@ impl TrafficIntake {
     }
 
     fn send(&self, update: Update) {
-        self.state.queued.fetch_add(1, Relaxed);
+        self.state.queued.fetch_add(update.places(), Relaxed);
         if self.queue.send(update).is_err() {
             self.state.dropped.fetch_add(1, Relaxed);
         }
@@ -106,6 +108,16 @@ impl TrafficIntake {
     }
 }
 
+impl Update {
+    /// The room that it takes in the queue.
+    fn places(&self) -> usize {
+        let Update::Summary(arrival) = self else { return 1 };
+        let TrafficReport { summary, outcomes } = &arrival.report;
+        1 + (summary.rules.len() + outcomes.as_ref().map_or(0, |it| it.more_rules.len()))
+            / RULES_PER_PLACE
+    }
+}
+
 impl State {
     fn run(&self, updates: &mpsc::Receiver<Update>) {
         let mut traffic = Arc::<FleetTraffic>::default();
@@ -114,7 +126,7 @@ impl State {
         let mut known_drops = 0;
 
         for update in updates {
-            self.queued.fetch_sub(1, Relaxed);
+            self.queued.fetch_sub(update.places(), Relaxed);
             match update {
                 Update::Summary(arrival) => {
                     passed_drops = arrival.dropped_before.max(passed_drops);

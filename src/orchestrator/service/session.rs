@@ -264,7 +264,7 @@ impl Following {
             fenced: is_fenced,
             peers,
             reconnect_spread,
-            summary_interval: summary_interval(shared.fleet.followers().connected()),
+            summary_interval: shared.fleet.update_summary_budget().interval,
             orchestrators: shared.others.members.borrow().clone(),
             key: trusted,
             ..welcome(shared)
@@ -314,13 +314,6 @@ fn welcome(shared: &Shared) -> Welcome {
     }
 }
 
-/// How often a node that connects as one of so many sends a summary of its traffic: every second for
-/// the first thousand, every two for the next. So 16,000 nodes send 3,400 a second.
-fn summary_interval(connected: usize) -> Duration {
-    let thousands = u32::try_from(connected / NODES_PER_SECOND).unwrap_or(u32::MAX - 1);
-    Duration::from_secs(1) * (1 + thousands)
-}
-
 impl Drop for Following {
     /// However the stream ends, even when nobody polls it any more: the node is gone.
     fn drop(&mut self) {
@@ -359,5 +352,3 @@ const OTHER_NAME: &str = "its certificate has another name than it says";
 /// Why a node of another cluster is refused, and what to do.
 const OTHER_CLUSTER: &str =
     "it belongs to another fleet; correct its --orchestrator, or empty its --data directory";
-/// Summaries of traffic that an orchestrator takes in a second without effort.
-const NODES_PER_SECOND: usize = 1_000;

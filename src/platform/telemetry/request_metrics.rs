@@ -165,7 +165,8 @@ impl Rules {
             }
             match now {
                 Series::Own => own.push((id.clone(), rule.clone())),
-                _ => other.change(&rule.counters().sums(), u64::wrapping_add),
+                _ if total == 0 && rule.counters().has_only_usual_counts() => {}
+                _ => rule.counters().add_to(&mut other),
             }
         }
         other.change(&self.apart, u64::wrapping_add);

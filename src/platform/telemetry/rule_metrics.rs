@@ -80,12 +80,20 @@ type Classes = [AtomicU64; CLASSES];
 /// The targets of a rule that have counters, in the order of their addresses.
 #[derive(Debug, Default)]
 struct Targets {
-    list: Vec<(Arc<TargetAddress>, CountedAt)>,
+    list: Vec<CountedTarget>,
     /// Whether the rule has more than `SHOWN_TARGETS`.
     are_many: bool,
     /// Whether the counters beside those of the rule are taken. They belong to its first target and
     /// to no later one: an attempt at the first may still be running when it is removed.
     first_taken: bool,
+}
+
+#[derive(Debug)]
+struct CountedTarget {
+    address: Arc<TargetAddress>,
+    at: CountedAt,
+    /// The counts that summaries have had; none before the first attempt.
+    summarized: Option<Box<(Attempts, Latencies)>>,
 }
 
 /// Where the attempts at a target of a rule are counted: in `RuleCounters`, or on their own.
@@ -190,13 +198,22 @@ impl RuleCounters {
         }
     }
 
-    /// How the attempts at a target ended, and its latencies.
-    pub fn readings(&self, at: &CountedAt) -> (Attempts, Latencies) {
-        let target = self.at(at);
-        let [failed, unconnected, timed_out, _, succeeded] = target.counts();
+    /// The attempts at a target since the last call, with their latencies, if there were any.
+    pub fn take_attempts(&self, address: &TargetAddress) -> Option<(Attempts, Latencies)> {
+        let mut targets = self.targets.locked();
+        let position = targets.position(address).ok()?;
+        let CountedTarget { at, summarized, .. } = &mut targets.list[position];
+
+        let [failed, unconnected, timed_out, _, succeeded] = self.counts(at);
         let attempts = Attempts { succeeded, failed, unconnected, timed_out };
-        let latencies = self.own_exchanges(at).map(|held| held.latencies());
-        (attempts, latencies.unwrap_or_default())
+        if attempts == summarized.as_ref().map_or(Attempts::default(), |it| it.0) {
+            return None;
+        }
+
+        let latencies = self.own_exchanges(at).map(|held| held.latencies()).unwrap_or_default();
+        let before =
+            std::mem::replace(&mut **summarized.get_or_insert_default(), (attempts, latencies));
+        Some((attempts.since(before.0), latencies.since(&before.1)))
     }
 
     pub(super) fn statuses(&self) -> &StatusCounters {
@@ -297,6 +314,11 @@ impl RuleCounters {
         self.others.get_or_init(Box::default)
     }
 
+    /// Whether nothing is counted beyond what `total` shows, and the attempts of open requests.
+    pub(super) fn has_only_usual_counts(&self) -> bool {
+        self.others.get().is_none()
+    }
+
     /// All requests so far.
     pub(super) fn total(&self) -> u64 {
         let others = self.others.get().into_iter();
@@ -309,7 +331,7 @@ impl RuleCounters {
     pub fn set_targets(&self, count: usize, includes: impl Fn(&TargetAddress) -> bool) {
         let mut targets = self.targets.locked();
         targets.are_many = count > SHOWN_TARGETS;
-        for (_, at) in targets.list.extract_if(.., |(address, _)| !includes(address)) {
+        for CountedTarget { at, .. } in targets.list.extract_if(.., |it| !includes(&it.address)) {
             let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
             counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
             if let Some(own) = self.own_exchanges(&at) {
@@ -323,12 +345,12 @@ impl RuleCounters {
     pub fn target(&self, address: &Arc<TargetAddress>, histograms: usize) -> CountedAt {
         let mut targets = self.targets.locked();
         let position = match targets.position(address) {
-            Ok(position) => return targets.list[position].1.clone(),
+            Ok(position) => return targets.list[position].at.clone(),
             Err(position) => position,
         };
         let at = if std::mem::replace(&mut targets.first_taken, true) {
             let mut counters = TargetCounters::default();
-            let taken = || targets.list.iter().filter(|(_, at)| !self.shares_exchanges(at)).count();
+            let taken = || targets.list.iter().filter(|it| !self.shares_exchanges(&it.at)).count();
             if targets.are_many && taken() >= histograms {
                 let shared = self.others().exchanges.get_or_init(Arc::default);
                 counters.exchanges = shared.clone().into();
@@ -338,21 +360,18 @@ impl RuleCounters {
             CountedAt::Rule
         };
         targets.list.reserve_exact(1);
-        targets.list.insert(position, (address.clone(), at.clone()));
+        targets.list.insert(
+            position,
+            CountedTarget { address: address.clone(), at: at.clone(), summarized: None },
+        );
         at
-    }
-
-    /// Where a target is counted, if it has counters.
-    pub fn find(&self, address: &TargetAddress) -> Option<CountedAt> {
-        let targets = self.targets.locked();
-        Some(targets.list[targets.position(address).ok()?].1.clone())
     }
 
     /// Adds the latencies and the responses of the `wanted` targets that have their own histogram.
     pub fn add_figures(&self, figures: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
         let targets = self.targets.locked();
-        let wanted = targets.list.iter().filter(|(address, _)| wanted(address));
-        wanted.filter_map(|(_, at)| self.own_exchanges(at)).for_each(|own| own.add_to(figures));
+        let wanted = targets.list.iter().filter(|it| wanted(&it.address));
+        wanted.filter_map(|it| self.own_exchanges(&it.at)).for_each(|own| own.add_to(figures));
     }
 
     /// The latencies and the traffic of the targets without their own histogram.
@@ -376,14 +395,14 @@ impl RuleCounters {
     /// Each target with how its attempts ended.
     pub(super) fn attempts(&self) -> Vec<(Arc<TargetAddress>, [u64; OUTCOMES.len()])> {
         let targets = self.targets.locked();
-        targets.list.iter().map(|(address, at)| (address.clone(), self.counts(at))).collect()
+        targets.list.iter().map(|it| (it.address.clone(), self.counts(&it.at))).collect()
     }
 
     /// The latencies and the traffic of each target that ever responded; those of all targets
     /// together as `_all` if there are many, or on request.
     pub(super) fn exchanges_by_target(&self, together: bool) -> Vec<(String, Arc<Exchanges>)> {
         let targets = self.targets.locked();
-        let held = targets.list.iter().filter_map(|(address, at)| {
+        let held = targets.list.iter().filter_map(|CountedTarget { address, at, .. }| {
             Some((address.to_string(), self.own_exchanges(at)?.clone()))
         });
         let together = together && targets.first_taken;
@@ -400,42 +419,64 @@ impl RuleCounters {
 
     /// All counts, former targets included.
     pub(super) fn sums(&self) -> Sums {
-        // Holds the lock throughout: a target that is removed meanwhile is counted once.
-        let targets = self.targets.locked();
         let mut sums = Sums::default();
-        if let Some(others) = self.others.get() {
-            let load = |counts: &Classes| counts.each_ref().map(|count| count.load(Relaxed));
-            let load = |rows: &[Classes; METHODS.len()]| rows.each_ref().map(load);
-            let [http3, tls, tcp] = others
-                .rare
-                .each_ref()
-                .map(|it| it.get().map(|rows| load(rows)).unwrap_or_default());
-            let [http1, http2] = others.requests.each_ref().map(load);
-            sums.symptoms = others.symptoms.read().symptoms;
-            sums.statuses = others.statuses.read();
-            sums.hedges = others.hedges.each_ref().map(|count| count.load(Relaxed));
-            sums.requests = [http1, http2, http3, tls, tcp];
-            sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
-        }
-        if let Some(cache) = self.used_cache() {
-            sums.cache = cache.requests().by_result;
-        }
-        sums.requests[0][0] = self.usual.each_ref().map(|count| count.load(Relaxed));
-        sums.requests[0][0][SERVED] = self.served.load(Relaxed);
-        for (_, at) in &targets.list {
-            sums.attempts.iter_mut().zip(self.counts(at)).for_each(|(sum, count)| *sum += count);
-        }
+        self.add_to(&mut sums);
         sums
     }
+
+    /// Adds all counts. Of most rules, this reads only a few.
+    pub(super) fn add_to(&self, sums: &mut Sums) {
+        add_counts(&mut sums.requests[0][0], &self.usual);
+        sums.requests[0][0][SERVED] += self.served.load(Relaxed);
+
+        // The lock is held from here on, so that a target that is removed meanwhile is counted once.
+        let targets = self.targets.locked();
+        for target in &targets.list {
+            add_counts(&mut sums.attempts, &self.at(&target.at).outcomes);
+        }
+        if let Some(others) = self.others.get() {
+            others.add_to(sums);
+        }
+    }
+}
+
+fn add_counts(sums: &mut [u64], counts: &[AtomicU64]) {
+    sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.load(Relaxed));
 }
 
 impl Targets {
     fn position(&self, address: &TargetAddress) -> Result<usize, usize> {
-        self.list.binary_search_by(|(held, _)| (**held).cmp(address))
+        self.list.binary_search_by(|held| (*held.address).cmp(address))
     }
 }
 
 impl Others {
+    fn add_to(&self, sums: &mut Sums) {
+        let rare = self.rare.iter().map(|it| it.get().map(Box::as_ref));
+        for (sums, rows) in sums.requests.iter_mut().zip(self.requests.iter().map(Some).chain(rare))
+        {
+            if let Some(rows) = rows {
+                add_counts(sums.as_flattened_mut(), rows.as_flattened());
+            }
+        }
+        add_counts(&mut sums.attempts, &self.attempts);
+        add_counts(&mut sums.hedges, &self.hedges);
+
+        sums.symptoms
+            .iter_mut()
+            .zip(self.symptoms.read().symptoms)
+            .for_each(|(sum, count)| *sum += count);
+        for (status, count) in self.statuses.read() {
+            *sums.statuses.entry(status).or_default() += count;
+        }
+        if let Some(cache) = self.cache.get() {
+            sums.cache
+                .iter_mut()
+                .zip(cache.requests().by_result)
+                .for_each(|(sum, count)| *sum += count);
+        }
+    }
+
     /// The requests by status, over all protocols and methods.
     fn classes(&self) -> impl Iterator<Item = &Classes> {
         let rare = self.rare.iter().filter_map(OnceLock::get).flat_map(|rows| rows.iter());
@@ -532,8 +573,14 @@ mod tests {
             rule.exchanges(at).responded(std::time::Duration::from_millis(5));
         }
         let count = |latencies: Latencies| latencies.0.iter().sum::<u64>();
-        assert!(all.iter().all(|at| rule.readings(at).0.succeeded == 1));
-        assert_eq!(all.iter().map(|at| count(rule.readings(at).1)).sum::<u64>(), 3);
+        assert!(all.iter().all(|at| rule.counts(at)[AttemptEnd::Success as usize] == 1));
+        assert_eq!(
+            all.iter()
+                .filter_map(|at| rule.own_exchanges(at))
+                .map(|own| count(own.latencies()))
+                .sum::<u64>(),
+            3
+        );
         assert_eq!(count(rule.exchanges_by_target(false)[0].1.latencies()), 20);
         rule.targets(vec![target(99)]);
         assert_eq!(count(rule.exchanges_by_target(true)[0].1.latencies()), 20, "it never falls");

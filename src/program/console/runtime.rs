@@ -7,6 +7,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::Failure;
 
+/// More threads would mostly wait for the table of nodes.
+const MAX_CONTROL_THREADS: usize = 16;
+
 /// All commands run as this type: a runtime's code is compiled again for each type that it runs.
 pub(crate) type Command<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
@@ -20,12 +23,13 @@ pub(crate) fn wait_for(command: impl Future<Output = Result<(), Failure>>) -> Re
         .block_on(command)
 }
 
-/// Runs a command that has control tasks.
+/// Runs a command that has control tasks, with a thread for each core.
 pub(crate) fn run_control(
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let command: Command<'_> = Box::pin(command);
-    control_runtime(2)?.block_on(command)
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    control_runtime(cores.clamp(2, MAX_CONTROL_THREADS))?.block_on(command)
 }
 
 /// A runtime with this number of threads for control tasks; traffic has threads of its own.

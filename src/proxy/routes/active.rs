@@ -483,8 +483,12 @@ impl Upstream {
     pub fn error(&self, fails: bool) -> Option<TargetError> {
         let mut last = self.known.last_error.locked();
         *last = last.filter(|_| fails);
-        let is_lost = self.known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_lost());
-        if is_lost { Some(TargetError::NameGone) } else { *last }
+        if self.has_lost_name() { Some(TargetError::NameGone) } else { *last }
+    }
+
+    /// Whether its name no longer resolves, so that only its last addresses are known.
+    pub fn has_lost_name(&self) -> bool {
+        self.known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_lost())
     }
 
     /// Its address, if its name has several.

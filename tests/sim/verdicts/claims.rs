@@ -54,14 +54,15 @@ fn names_place(world: &World, fault: Fault, problem: &Finding) -> bool {
         Place::Anywhere | Place::Node => problem.node == NodeId::parse("n0"),
         Place::Region => has("only at region fra"),
         Place::Path => has("only for POST /checkout"),
-        Place::Pod => has(&world.pod_url(0)),
+        Place::Pod => has(&world.services[SHOP].pods[0].to_string()),
         Place::Replica => has("only at replica 10.2.0.0 "),
     }
 }
 
 /// The seconds until the first problem named the fault.
-fn find_fault(seed: u64) -> Option<u64> {
+fn find_fault(seed: u64, other_rules: usize) -> Option<u64> {
     let mut world = World::new(seed);
+    world.add_other_rules(other_rules);
     let (fault, place, kind) = draw_fault(seed, world.rng.random_range(1..20));
     let share: f64 = [0.1, 0.15, 0.3, 1.0][seed as usize % 4];
     let share = match (fault, place) {
@@ -102,6 +103,10 @@ fn find_fault(seed: u64) -> Option<u64> {
     if found.is_none() {
         println!("seed {seed}: missed {fault:?} of {share} at {place:?}: {:?}", texts(&mut world));
     }
+    if other_rules > 0 {
+        return found;
+    }
+
     world.run(30, BLOG..3);
     world.fault = None;
     world.run(90, BLOG..3);
@@ -118,7 +123,7 @@ fn find_fault(seed: u64) -> Option<u64> {
 /// A fault that a scanner masks counts as missed.
 fn nine_of_ten_are_found(seeds: Range<u64>) {
     let all = seeds.clone().count();
-    let mut seconds: Vec<u64> = seeds.filter_map(find_fault).collect();
+    let mut seconds: Vec<u64> = seeds.filter_map(|seed| find_fault(seed, 0)).collect();
     seconds.sort_unstable();
     println!(
         "{} of {all} found, half of them within {} s",
@@ -166,4 +171,15 @@ fn of_1000_other_faults_900_are_named_with_kind_and_place() {
 #[ignore = "slow; run in release"]
 fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
     assert!(false_alarms(400) <= 4);
+}
+
+#[test]
+#[ignore = "slow; run in release"]
+fn as_many_faults_are_named_beside_20000_rules_as_beside_20() {
+    let env = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let [few, many] = [20, 20_000].map(|rules| {
+        (env("FROM", 5_000)..env("TO", 5_100)).filter_map(|seed| find_fault(seed, rules)).count()
+    });
+    println!("of 100 faults, {few} are named beside 20 rules, and {many} beside 20,000");
+    assert!(many + 5 >= few);
 }

@@ -58,7 +58,8 @@ pub(super) fn rules(
     });
     // Summaries name the busiest rules only: silence says nothing where others are left out.
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
-    let is_complete = share(named, facts.overview.requests.answered) > 0.98;
+    let is_complete = share(named, facts.overview.requests.answered) > 0.98
+        && !facts.traffic.has_waiting_rules(facts.now);
     let listed = rows.into_iter().map(|(id, (version, rule))| {
         let left = unanswered.rules.get(id).copied();
         let own = sums.get(id).or(left.and(Some(&none)));

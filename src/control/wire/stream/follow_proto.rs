@@ -12,6 +12,7 @@ use tradewind_model::ledger::overrides::{Override, OverrideMark};
 use tradewind_model::limits;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{Hello, Settled, Welcome};
+use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_proto::codecs::AtMost;
 use tradewind_proto::convert::{Codec, Field, decode};
 use tradewind_proto::error::WireError;
@@ -70,7 +71,10 @@ pub fn follow_responses(said: &FromOrchestrator) -> Vec<proto::FollowResponse> {
         }
         FromOrchestrator::Relays(relays) => vec![Kind::Relays(relays.to_wire())],
     };
-    kinds.into_iter().map(|kind| proto::FollowResponse { kind: Some(kind) }).collect()
+    kinds
+        .into_iter()
+        .map(|kind| proto::FollowResponse { kind: Some(kind), summary_budget: None })
+        .collect()
 }
 
 /// What a node says of itself, as bytes for the orchestrator's store.
@@ -91,7 +95,20 @@ pub fn follow_frames(said: &FromOrchestrator) -> Vec<Bytes> {
 
 /// An order to leave service or to return, as bytes of the stream.
 pub fn drain_frame(order: proto::DrainOrder) -> Bytes {
-    grpc_frame(&proto::FollowResponse { kind: Some(follow_response::Kind::DrainOrder(order)) })
+    grpc_frame(&proto::FollowResponse {
+        kind: Some(follow_response::Kind::DrainOrder(order)),
+        summary_budget: None,
+    })
+}
+
+/// A node's budget of summaries, as bytes of the stream.
+pub fn budget_frame(budget: SummaryBudget) -> Bytes {
+    grpc_frame(&proto::FollowResponse { kind: None, summary_budget: Some(budget.to_wire()) })
+}
+
+/// The budget of summaries, if the message is one.
+pub fn read_budget(message: &proto::FollowResponse) -> Option<SummaryBudget> {
+    SummaryBudget::from_wire(message.summary_budget.as_ref()?, "summary_budget").ok()
 }
 
 /// A message as gRPC sends it: not compressed, with its length in front. One encoding serves all
@@ -109,7 +126,7 @@ fn grpc_frame(message: &proto::FollowResponse) -> Bytes {
 pub fn delta_frames(delta: &Delta) -> impl Iterator<Item = Bytes> + '_ {
     delta_to_parts(delta).map(|part| {
         let kind = Some(follow_response::Kind::Part(part));
-        grpc_frame(&proto::FollowResponse { kind })
+        grpc_frame(&proto::FollowResponse { kind, summary_budget: None })
     })
 }
 

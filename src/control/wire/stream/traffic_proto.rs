@@ -9,7 +9,7 @@ use std::mem::take;
 
 use prost::Message;
 use tradewind_model::protocol::report_details::MAX_SUMMARY_BYTES;
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::outcome_counts::{MAX_LISTED, OutcomeSummary, TrafficReport};
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
@@ -113,15 +113,34 @@ pub fn encode(report: &TrafficReport) -> Vec<u8> {
 
 /// A report in at most so many bytes.
 pub fn encode_within(report: &TrafficReport, limit: usize) -> Vec<u8> {
-    let outcomes = report.outcomes.to_wire();
     let plain = message(&report.summary);
-    let mut whole = proto::TrafficSummary { outcomes, ..plain.clone() };
+    let mut whole = proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..plain.clone() };
     while whole.encoded_len() > limit {
-        if whole.rules.pop().is_none() {
+        if !whole.outcomes.as_mut().is_some_and(shorten) && whole.rules.pop().is_none() {
             return plain.encode_to_vec();
         }
     }
     whole.encode_to_vec()
+}
+
+/// Drops a quarter of the lists that only a node with many rules has, and returns whether it had any.
+fn shorten(outcomes: &mut proto::OutcomeSummary) -> bool {
+    let before = outcomes.encoded_len();
+    outcomes.more_rules.truncate(outcomes.more_rules.len() * 3 / 4);
+    outcomes.more_refusals.truncate(outcomes.more_refusals.len() * 3 / 4);
+    outcomes.other_attempts.truncate(outcomes.other_attempts.len() * 3 / 4);
+    outcomes.rules.truncate(MAX_LISTED.max(outcomes.rules.len() * 3 / 4));
+    outcomes.encoded_len() < before
+}
+
+/// Moves the rules for which the message of a summary has no room into its outcomes.
+pub fn move_overflow(summary: &mut TrafficSummary, outcomes: &mut OutcomeSummary) {
+    let fitting = message(summary);
+    outcomes.more_rules = summary.rules.split_off(fitting.rules.len());
+    if let Some(refusals) = &mut summary.refusals {
+        outcomes.more_refusals =
+            refusals.rules.split_off(fitting.refusals.map_or(0, |it| it.rules.len()));
+    }
 }
 
 /// A report from these bytes.

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
-use tradewind_control::wire::stream::follow_proto::follow_frames;
+use tradewind_control::wire::stream::follow_proto::{budget_frame, follow_frames};
 use tradewind_engine::commits::fence::{HeadVerdict, judge_head};
 use tradewind_model::ledger::head::{Position, SignedHead};
 use tradewind_model::protocol::exchange::FromOrchestrator;
@@ -37,6 +37,9 @@ impl Following {
         let mut members = self.shared.others.members.subscribe();
         let mut usage = self.shared.fleet.shared_limits.listen();
         let mut relays = self.shared.fleet.relays.listen();
+        let mut budget = self.shared.fleet.summary_budget.subscribe();
+        budget.mark_changed();
+
         let mut progress = Progress { at: self.head, cursor: None, tick: 0 };
         loop {
             changed.borrow_and_update();
@@ -64,6 +67,10 @@ impl Following {
                 Ok(()) = members.changed() => {
                     let named = members.borrow_and_update().clone();
                     send(out, follow_frames(&FromOrchestrator::Orchestrators(named))).await?;
+                }
+                Ok(()) = budget.changed() => {
+                    let frame = budget_frame(*budget.borrow_and_update());
+                    send(out, [frame]).await?;
                 }
                 Some(frames) = spoken.recv() => send(out, frames).await?,
                 Ok(()) = relays.changed(), if sends_relays => {

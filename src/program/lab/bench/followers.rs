@@ -13,7 +13,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 use tradewind_control::wire::fleet::outline::{self, Outline, Wanted};
-use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_control::wire::stream::follow_proto::{
+    OrchestratorReader, follow_requests, read_budget,
+};
 use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::Ledger;
@@ -25,7 +27,6 @@ use tradewind_model::protocol::follow::{FeedState, Hello, Path, Report};
 use tradewind_model::protocol::report_details::{
     MAX_LINKS, NeighbourLink, NodeLinks, ReportDetails, TargetLink,
 };
-use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
 use tradewind_model::reports::traffic::{
@@ -45,6 +46,8 @@ struct FollowStream {
     said: mpsc::Sender<proto::FollowRequest>,
     messages: Streaming<proto::FollowResponse>,
     reader: OrchestratorReader,
+    /// The last interval of summaries that has come after the welcome.
+    summary_interval: Option<Duration>,
 }
 
 impl FollowStream {
@@ -58,13 +61,22 @@ impl FollowStream {
             said.send(message).await?;
         }
         let messages = client.follow(ReceiverStream::new(words)).await?.into_inner();
-        Ok(FollowStream { said, messages, reader: OrchestratorReader::default() })
+        Ok(FollowStream {
+            said,
+            messages,
+            reader: OrchestratorReader::default(),
+            summary_interval: None,
+        })
     }
 
     /// The next message; none at the end.
     async fn next(&mut self) -> Result<Option<FromOrchestrator>, AnyError> {
         while let Some(message) = self.messages.next().await {
-            if let Some(whole) = self.reader.push(&message?)? {
+            let message = message?;
+            if let Some(budget) = read_budget(&message) {
+                self.summary_interval = Some(budget.interval);
+            }
+            if let Some(whole) = self.reader.push(&message)? {
                 return Ok(Some(whole));
             }
         }
@@ -93,6 +105,7 @@ pub(super) struct Followers {
 pub(super) struct Sizes {
     pub(super) regions: usize,
     pub(super) rules: usize,
+    pub(super) sends_summaries: bool,
 }
 
 impl Followers {
@@ -168,6 +181,7 @@ impl Follower {
         let mut outlines = JoinSet::new();
         outlines.spawn(fetch_outlines(url.to_owned()));
         let mut summaries = 0;
+        let mut seconds = self.number as u64;
         let mut ticks = interval(Duration::from_secs(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut every, mut last) = (Duration::ZERO, Instant::now());
@@ -195,8 +209,9 @@ impl Follower {
                     None => return Ok(()),
                 },
                 _ = ticks.tick(), if self.head.is_some() => {
-                    if !every.is_zero() && last.elapsed() + Duration::from_millis(500) >= every
-                        && let Some(sizes) = self.traffic
+                    seconds += 1;
+                    if seconds.is_multiple_of(stream.summary_interval.unwrap_or(every).as_secs())
+                        && let Some(sizes) = self.traffic.filter(|it| it.sends_summaries)
                     {
                         let window = std::mem::replace(&mut last, Instant::now()).elapsed();
                         let summary = summary(window, region, sizes, &mut self.rng);
@@ -237,12 +252,9 @@ async fn fetch_outlines(url: String) -> Result<(), AnyError> {
 fn outcomes(summary: &TrafficSummary) -> OutcomeSummary {
     let good = |requests: Requests| Outcomes { requests: requests.answered, ..Outcomes::default() };
     let of_rule = |traffic: &RuleTraffic| RuleOutcomes {
-        rule: traffic.rule.clone(),
         outcomes: good(traffic.requests),
         ended: traffic.requests.answered,
-        rejected_with: 0,
-        rejected_at: Vec::new(),
-        hedges: HedgeCounts::default(),
+        ..RuleOutcomes::new(traffic.rule.clone())
     };
     OutcomeSummary {
         total: good(summary.total),

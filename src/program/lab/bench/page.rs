@@ -6,7 +6,7 @@
 //! the document of the page, and while one reader gets it each second. Then the orchestrator is
 //! killed and started again.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use tokio::time::interval;
 use super::followers::{Followers, Sizes, TARGETS, name};
 use super::process::Process;
 use super::push::apply_all;
-use super::statistics::median;
+use super::statistics::quantile;
 use crate::console::client::{Client, Write};
 use crate::console::http::Http;
 use crate::console::output::say;
@@ -24,7 +24,7 @@ use crate::console::runtime::Signals;
 use crate::lab::load::{AnyError, Clients, Requests};
 use crate::lab::ports::free_ports;
 
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct PageArguments {
     /// Simulated nodes
     #[arg(long, default_value_t = 1000)]
@@ -38,14 +38,21 @@ pub(crate) struct PageArguments {
     /// Keep the fleet running until a signal arrives, so that you can open its dashboard
     #[arg(long)]
     keep: bool,
+    /// Let the nodes send no summaries, to compare with a fleet without telemetry
+    #[arg(long)]
+    no_summaries: bool,
+    /// The program that runs the orchestrator, such as an earlier release [default: this one]
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
 }
 
 /// Runs and prints the measurement.
 pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(), AnyError> {
-    let &PageArguments { nodes, regions, rules: count, keep } = arguments;
+    let &PageArguments { nodes, regions, rules: count, keep, no_summaries, .. } = arguments;
+    let program = arguments.program.clone().map_or_else(std::env::current_exe, Ok)?;
     let [grpc, http] = free_ports()?;
     let start = || {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&program);
         command.arg("orchestrator").arg("--data").arg(directory.join("data"));
         command.args(["--grpc-listen", &grpc.to_string(), "--http-listen", &http.to_string()]);
         Process::start("the orchestrator", command, directory)
@@ -57,9 +64,14 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     let client = Client::connect(&url, None).await?;
     let rules: Vec<String> = (0..count).map(|number| rule(number, regions)).collect();
     apply_all(&client, &rules).await?;
+
     let empty = orchestrator.resident_kib();
     let begun = Instant::now();
-    let mut followers = Followers::start(&url, nodes, Some(Sizes { regions, rules: count }));
+    let mut followers = Followers::start(
+        &url,
+        nodes,
+        Some(Sizes { regions, rules: count, sends_summaries: !no_summaries }),
+    );
     say!("nodes      {nodes} in {regions} regions, {count} rules; the dashboard: http://{http}/");
     let [.., last] = followers.wait_for(1, begun).await?;
     say!("all have all rules after {:.1} s", last / 1e3);
@@ -68,21 +80,28 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         Signals::new()?.ended().await;
         return Ok(());
     }
-    let grown = (orchestrator.resident_kib() - empty).max(0.0);
-    say!("memory     {:.0} MB, {:.0} KiB a node", (grown + empty) / 1e3, grown / nodes as f64);
-    let mut answered = Vec::new();
-    for round in 0..WRITES {
-        let rule = format!("id: timed\ndata: {{ respond: {{ body: '{round}' }} }}\n");
-        let begun = Instant::now();
-        client.apply(&Write::all_of(&rule)?, false).await?;
-        answered.push(begun.elapsed().as_secs_f64() * 1e3);
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    say!("a write is answered after {:.1} ms (median of {WRITES})", median(&mut answered));
+
+    let mut most_kib: f64 = 0.0;
     for (what, is_read) in [("without an open dashboard", false), ("with one", true)] {
-        let share = share(&orchestrator, &page, is_read).await;
+        let share = share(&orchestrator, &page, is_read, &mut most_kib).await;
         say!("orchestrator {what:30} {share:5.1} % of a core");
     }
+    say!(
+        "memory     {:.0} MB at most, {:.0} KiB a node",
+        most_kib / 1e3,
+        (most_kib - empty).max(0.0) / nodes as f64
+    );
+
+    let (times, _) =
+        tokio::join!(time_writes(&client), share(&orchestrator, &page, true, &mut most_kib));
+    let times = times?;
+    say!(
+        "a write is answered after {:.1} ms (median of {}), p99 {:.1} ms, beside the dashboard",
+        quantile(&times, 0.5),
+        times.len(),
+        quantile(&times, 0.99)
+    );
+
     orchestrator.kill();
     let begun = Instant::now();
     orchestrator = start()?;
@@ -93,8 +112,23 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     Ok(())
 }
 
-/// What the orchestrator uses of a core, in percent.
-async fn share(orchestrator: &Process, page: &Http, is_read: bool) -> f64 {
+/// The milliseconds that writes take, in ascending order.
+async fn time_writes(client: &Client) -> Result<Vec<f64>, AnyError> {
+    let end = Instant::now() + MEASURED;
+    let mut times = Vec::new();
+    while Instant::now() < end {
+        let rule = format!("id: timed\ndata: {{ respond: {{ body: '{}' }} }}\n", times.len());
+        let begun = Instant::now();
+        client.apply(&Write::all_of(&rule)?, false).await?;
+        times.push(begun.elapsed().as_secs_f64() * 1e3);
+        tokio::time::sleep(WRITE_PAUSE).await;
+    }
+    times.sort_by(f64::total_cmp);
+    Ok(times)
+}
+
+/// What the orchestrator uses of a core, in percent. Raises `most_kib` to its memory.
+async fn share(orchestrator: &Process, page: &Http, is_read: bool, most_kib: &mut f64) -> f64 {
     let (begun, used) = (Instant::now(), orchestrator.cpu_seconds());
     let mut ticks = interval(Duration::from_secs(1));
     while begun.elapsed() < MEASURED {
@@ -103,6 +137,7 @@ async fn share(orchestrator: &Process, page: &Http, is_read: bool) -> f64 {
             // A failure shows as a figure that is too low to be true.
             let _ = page.get("/v1/fleet").await;
         }
+        *most_kib = most_kib.max(orchestrator.resident_kib());
     }
     100.0 * (orchestrator.cpu_seconds() - used) / begun.elapsed().as_secs_f64()
 }
@@ -120,8 +155,8 @@ fn rule(number: usize, regions: usize) -> String {
     format!("---\nid: service-{number}\ndata: {data}\n")
 }
 
-/// Writes that are timed.
-const WRITES: usize = 11;
+/// Each write goes to all nodes, which answer with a report.
+const WRITE_PAUSE: Duration = Duration::from_millis(250);
 /// Until all nodes have sent summaries.
 const SETTLING: Duration = Duration::from_secs(10);
-const MEASURED: Duration = Duration::from_secs(15);
+const MEASURED: Duration = Duration::from_secs(30);

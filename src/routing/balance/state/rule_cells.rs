@@ -19,6 +19,11 @@ pub(crate) struct SharedRuleCells(ArcSwap<Vec<TargetCell>>);
 pub struct RuleCells(Option<Guard<Arc<Vec<TargetCell>>>>);
 
 impl RuleCells {
+    /// Whether the rule sees all of its targets as other rules do.
+    pub fn is_empty(&self) -> bool {
+        self.0.as_ref().is_none_or(|cells| cells.is_empty())
+    }
+
     /// A target as this rule sees it.
     #[inline]
     pub fn of<'a>(&'a self, shared: &'a TargetCell) -> &'a TargetCell {

@@ -13,8 +13,9 @@ use tradewind_model::reports::clients::{ClientSample, ClientSet, SAMPLE_SLOTS};
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
-use tradewind_model::reports::outcome_counts::TargetError;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::outcome_counts::{
+    OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
+};
 use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
@@ -175,6 +176,11 @@ fn a_key_that_an_earlier_release_reports_is_replaced_by_its_digest() {
 fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neighbours() {
     let (rule, counts) = (samples::id("shop"), Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]));
     let outcomes = OutcomeSummary {
+        has_waiting_rules: true,
+        accepted: Some(7),
+        more_rules: Vec::new(),
+        more_refusals: Vec::new(),
+        other_attempts: Vec::new(),
         total: counts,
         unknown_symptoms: &[],
         rollouts: vec![(rule.clone(), [counts, Outcomes::default()])],
@@ -353,4 +359,28 @@ fn a_later_cause_is_skipped_and_a_slot_beyond_the_sample_is_refused() {
     assert_eq!(RefusalSummary::from_wire(&sent, "refusals").unwrap().causes.len(), 1);
     sent.rules[0].limited.push(32 << 16);
     assert!(RefusalSummary::from_wire(&sent, "refusals").is_err());
+}
+
+#[test]
+fn rules_beyond_the_size_of_a_summary_arrive_in_its_outcomes() {
+    let whole = summary(100);
+    let mut summary = whole.clone();
+    let other = OtherAttempts {
+        url: "http://web".to_owned(),
+        attempts: Attempts { succeeded: 4, failed: 3, unconnected: 2, timed_out: 1 },
+        latencies: whole.latencies,
+    };
+    let mut outcomes = OutcomeSummary { other_attempts: vec![other.clone()], ..Default::default() };
+    move_overflow(&mut summary, &mut outcomes);
+    let report = TrafficReport { summary, outcomes: Some(outcomes) };
+
+    let arrived = decode(&encode_within(&report, MAX_SUMMARY_BYTES)).unwrap();
+    let outcomes = arrived.outcomes.unwrap();
+    assert!(!outcomes.more_rules.is_empty());
+    assert_eq!([arrived.summary.rules, outcomes.more_rules].concat(), whole.rules);
+    assert_eq!(outcomes.other_attempts, [other]);
+    assert!(
+        decode(&encode(&report)).unwrap().outcomes.is_some(),
+        "neighbours get the rest of the outcomes"
+    );
 }

@@ -1,0 +1,310 @@
+//! Chooses the rules and targets that the summary of a node lists.
+//!
+//! Rules in trouble come first, and the others take turns. The requests of a rule wait for its turn, so that
+//! its good ones arrive as completely as its bad ones. Its attempts are meanwhile reported for their targets.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::mem::{replace, take};
+use std::sync::Arc;
+
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{
+    MAX_LISTED_TARGETS, OtherAttempts, OutcomeSummary, RuleOutcomes, Symptom,
+};
+use tradewind_model::reports::refusal::RuleRefusals;
+use tradewind_model::reports::traffic::{
+    Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+};
+use tradewind_model::rule::target::TargetAddress;
+
+use super::medians::Median;
+use crate::times::TIMES;
+
+/// A rule keeps its precedence for so many summaries, which show its recovery.
+const TROUBLE_SUMMARIES: u64 = 10;
+/// Failing rules go before others in trouble that have waited for up to so many summaries longer.
+const FAILURE_LEAD: u64 = 5;
+/// Slow responses and other symptoms also occur in healthy traffic. They are trouble from this number on,
+/// if they are one in `ORDINARY_RATIO` requests. Until then, each weighs as much as `SYMPTOM_WEIGHT` requests.
+const MIN_SYMPTOMS: u64 = 3;
+const ORDINARY_RATIO: u64 = 20;
+const SYMPTOM_WEIGHT: u64 = 3;
+/// The attempts at further targets are dropped until some have had their turn. Each takes about 500 bytes.
+const MAX_TARGETS: usize = 20_000;
+
+/// What has not been reported yet.
+#[derive(Default)]
+pub struct Turns {
+    rules: BTreeMap<RuleId, PendingRule>,
+    targets: BTreeMap<Arc<TargetAddress>, Box<PendingTarget>>,
+    /// The requests that rules have accepted since the last summary.
+    accepted: u64,
+    /// The number of the next summary.
+    number: u64,
+}
+
+/// What has happened at one rule since the last summary.
+pub struct RuleNews {
+    /// Its requests.
+    pub outcomes: RuleOutcomes,
+    /// The active version; none for an overlay without a rule.
+    pub version: Option<Version>,
+    /// The status of the last failure; 0 if there was none.
+    pub failed_with: u16,
+    /// The targets that it has used, or that are in trouble.
+    pub targets: Vec<(Arc<TargetAddress>, TargetTraffic)>,
+}
+
+struct PendingRule {
+    /// `targets` and `rejected_at` have only the last interval.
+    news: RuleNews,
+    refusals: Option<Box<RuleRefusals>>,
+    slow: u64,
+    median: Option<Median>,
+    /// The first summary that it has waited for; none if there is nothing to report.
+    since: Option<u64>,
+    /// The first summary in which it no longer has precedence.
+    troubled_until: u64,
+    heard: Moment,
+}
+
+#[derive(Default)]
+struct PendingTarget {
+    attempts: Attempts,
+    latencies: Latencies,
+    since: u64,
+}
+
+impl Turns {
+    /// Adds the news of a rule, once before each summary.
+    pub fn add(&mut self, news: RuleNews, now: Moment) {
+        self.accepted += news.outcomes.outcomes.accepted();
+        self.rule(&news.outcomes.rule, now).add(news, now);
+    }
+
+    /// Adds refusals of a rule, which may no longer exist. Its answered requests are those of `add`.
+    pub fn add_refusals(&mut self, new: &RuleRefusals, now: Moment) {
+        let rule = self.rule(&new.rule, now);
+        let sums =
+            rule.refusals.get_or_insert_with(|| Box::new(RuleRefusals::new(new.rule.clone())));
+        new.causes.iter().for_each(|refusals| refusals.add_to(&mut sums.causes));
+        sums.limited.merge(&new.limited);
+    }
+
+    /// Lists so many rules in a summary, and half as many targets. The most important come first.
+    pub fn fill(
+        &mut self,
+        room: usize,
+        summary: &mut TrafficSummary,
+        outcomes: &mut OutcomeSummary,
+        now: Moment,
+    ) {
+        let number = self.number;
+        let mut waiting: Vec<_> = self.rules.values_mut().filter(|it| it.since.is_some()).collect();
+        let mut further = Vec::new();
+        let mut unlisted = Vec::new();
+        for rule in choose(&mut waiting, room, number) {
+            further.extend(rule.list(summary, outcomes));
+            unlisted.append(&mut rule.take_targets());
+        }
+        summary.rules.extend(further.into_iter().take(room));
+        if let Some(refusals) = &mut summary.refusals {
+            refusals.rules.sort_by_key(|it| Reverse(it.refused()));
+        }
+
+        outcomes.has_waiting_rules = !waiting.is_empty();
+        let listed: u64 = outcomes.rules.iter().map(|it| it.outcomes.accepted()).sum();
+        outcomes.accepted = Some(take(&mut self.accepted)).filter(|accepted| *accepted != listed);
+
+        waiting.into_iter().for_each(|rule| unlisted.append(&mut rule.take_targets()));
+        unlisted.into_iter().for_each(|(address, traffic)| self.add_attempts(address, &traffic));
+        outcomes.other_attempts = self.take_attempts(room / 2);
+
+        self.number += 1;
+        self.rules
+            .retain(|_, it| it.since.is_some() || now.since(it.heard) < TIMES.traffic_retention);
+    }
+
+    fn rule(&mut self, id: &RuleId, now: Moment) -> &mut PendingRule {
+        let rule = self.rules.entry(id.clone()).or_insert_with(|| PendingRule {
+            news: RuleNews {
+                outcomes: RuleOutcomes::new(id.clone()),
+                version: None,
+                failed_with: 0,
+                targets: Vec::new(),
+            },
+            refusals: None,
+            slow: 0,
+            median: None,
+            since: None,
+            troubled_until: 0,
+            heard: now,
+        });
+        rule.since.get_or_insert(self.number);
+        rule.heard = now;
+        rule
+    }
+
+    fn add_attempts(&mut self, address: Arc<TargetAddress>, new: &TargetTraffic) {
+        let has_room = self.targets.len() < MAX_TARGETS || self.targets.contains_key(&address);
+        if new.attempts.total() == 0 || !has_room {
+            return;
+        }
+
+        let first = || Box::new(PendingTarget { since: self.number, ..PendingTarget::default() });
+        let target = self.targets.entry(address).or_insert_with(first);
+        target.attempts.add(new.attempts);
+        target.latencies += &new.latencies;
+    }
+
+    fn take_attempts(&mut self, room: usize) -> Vec<OtherAttempts> {
+        let mut waiting: Vec<_> = self.targets.iter().collect();
+        let mut chosen =
+            take_first(&mut waiting, room - room / 8, |(_, it)| Reverse(it.attempts.total()));
+        chosen.extend(take_first(&mut waiting, room / 8, |(_, it)| it.since));
+
+        let chosen: Vec<_> = chosen.into_iter().map(|(address, _)| address.clone()).collect();
+        let listed = chosen.iter().filter_map(|address| {
+            let PendingTarget { attempts, latencies, .. } = *self.targets.remove(address)?;
+            Some(OtherAttempts { url: address.to_string(), attempts, latencies })
+        });
+        listed.collect()
+    }
+}
+
+impl PendingRule {
+    fn add(&mut self, new: RuleNews, now: Moment) {
+        let mut latencies = Latencies::default();
+        new.targets.iter().for_each(|(_, target)| latencies += &target.latencies);
+        if let Some(last_ms) = latencies.quantile(0.5) {
+            self.slow += self.median.map_or(0, |it| latencies.above(it.noticed_from_ms()));
+            self.median = Some(Median::after(self.median.as_ref(), last_ms, now));
+        }
+
+        let earlier = replace(&mut self.news, new);
+        let sums = &mut self.news.outcomes;
+        sums.outcomes.add(&earlier.outcomes.outcomes);
+        sums.ended += earlier.outcomes.ended;
+        sums.hedges.add(earlier.outcomes.hedges);
+        if sums.rejected_with == 0 {
+            sums.rejected_with = earlier.outcomes.rejected_with;
+        }
+        if self.news.failed_with == 0 {
+            self.news.failed_with = earlier.failed_with;
+        }
+    }
+
+    fn requests(&self) -> u64 {
+        self.news.outcomes.outcomes.requests
+    }
+
+    fn symptoms(&self) -> u64 {
+        let unmatched = self.refusals.as_ref().map_or(0, |it| it.unmatched());
+        self.news.outcomes.outcomes.symptoms.iter().sum::<u64>() + self.slow + unmatched
+    }
+
+    fn fails(&self) -> bool {
+        self.news.outcomes.outcomes[Symptom::Failed] > 0
+            || self.news.targets.iter().any(|(_, it)| it.state != TargetCondition::Used)
+    }
+
+    fn has_trouble(&self) -> bool {
+        self.fails() || self.symptoms() >= MIN_SYMPTOMS.max(self.requests() / ORDINARY_RATIO)
+    }
+
+    /// Moves the news into a summary. Returns further entries if one has no room for the targets in trouble.
+    fn list(
+        &mut self,
+        summary: &mut TrafficSummary,
+        outcomes: &mut OutcomeSummary,
+    ) -> Vec<RuleTraffic> {
+        let id = self.news.outcomes.rule.clone();
+        let sums = replace(&mut self.news.outcomes, RuleOutcomes::new(id.clone()));
+        let mut requests = sums.outcomes.answered();
+        self.since = None;
+        self.slow = 0;
+        if sums != self.news.outcomes {
+            outcomes.rules.push(sums);
+        }
+
+        if let Some(mut refusals) = self.refusals.take() {
+            refusals.answered = requests.answered;
+            refusals.causes.sort_by_key(|it| Reverse(it.requests));
+            summary.refusals.get_or_insert_default().rules.push(*refusals);
+        }
+
+        let all = &mut self.news.targets;
+        all.sort_by_key(|(_, it)| {
+            (it.state == TargetCondition::Used, Reverse(it.attempts.total()))
+        });
+        let troubled = all.partition_point(|(_, it)| it.state != TargetCondition::Used);
+        let targets: Vec<_> = all
+            .drain(..troubled.max(MAX_LISTED_TARGETS).min(all.len()))
+            .map(|(_, it)| it)
+            .collect();
+        if requests.answered == 0 && targets.is_empty() {
+            return Vec::new();
+        }
+
+        let mut entry = |targets: &[TargetTraffic]| RuleTraffic {
+            rule: id.clone(),
+            version: self.news.version,
+            requests: take(&mut requests),
+            failed_with: take(&mut self.news.failed_with),
+            targets: targets.to_vec(),
+        };
+        let mut chunks = targets.chunks(MAX_LISTED_TARGETS);
+        summary.rules.push(entry(chunks.next().unwrap_or_default()));
+        chunks.map(entry).collect()
+    }
+
+    fn take_targets(&mut self) -> Vec<(Arc<TargetAddress>, TargetTraffic)> {
+        self.news.outcomes.rejected_at.clear();
+        take(&mut self.news.targets)
+    }
+}
+
+/// Removes the rules whose turn it is. Trouble gets up to three quarters of the room, and an eighth is for
+/// those that have waited longest. The rest goes to the most requests.
+fn choose<'a>(
+    waiting: &mut Vec<&'a mut PendingRule>,
+    room: usize,
+    number: u64,
+) -> Vec<&'a mut PendingRule> {
+    for rule in waiting.iter_mut().filter(|it| it.has_trouble()) {
+        rule.troubled_until = number + TROUBLE_SUMMARIES;
+    }
+    let mut troubled: Vec<_> = waiting.extract_if(.., |it| number < it.troubled_until).collect();
+    let mut chosen = take_first(&mut troubled, room * 3 / 4, |it| {
+        let delay = if it.fails() { 0 } else { FAILURE_LEAD };
+        (
+            it.since.map(|since| since + delay),
+            Reverse((it.news.outcomes.outcomes[Symptom::Failed], it.symptoms())),
+        )
+    });
+    waiting.append(&mut troubled);
+
+    let for_busiest = room - room / 8 - chosen.len();
+    chosen.extend(take_first(waiting, for_busiest, |it| {
+        (Reverse(it.requests() + SYMPTOM_WEIGHT * it.symptoms()), it.since)
+    }));
+    chosen.extend(take_first(waiting, room / 8, |it| it.since));
+    chosen
+}
+
+/// Removes so many items with the lowest keys, and returns them in order.
+fn take_first<T, K: Copy + Ord>(items: &mut Vec<T>, count: usize, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut keyed: Vec<(K, T)> = items.drain(..).map(|item| (key(&item), item)).collect();
+    if count < keyed.len() {
+        keyed.select_nth_unstable_by_key(count, |(key, _)| *key);
+        items.extend(keyed.drain(count..).map(|(_, item)| item));
+    }
+    keyed.sort_by_key(|(key, _)| *key);
+    keyed.into_iter().map(|(_, item)| item).collect()
+}
+
+#[cfg(test)]
+mod tests;

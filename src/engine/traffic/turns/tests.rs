@@ -1,0 +1,124 @@
+//! What an orchestrator learns from a node that has more rules than a summary lists.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::ids::Version;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{
+    MAX_LISTED_TARGETS, OutcomeSummary, Outcomes, RuleOutcomes, Symptom,
+};
+use tradewind_model::reports::traffic::{Attempts, TargetCondition, TargetTraffic, TrafficSummary};
+use tradewind_model::samples::{forwarding, id, node, s};
+
+use super::*;
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::{Overview, Rules};
+
+const ROOM: usize = 48;
+
+#[derive(Default)]
+struct Fleet {
+    turns: Turns,
+    traffic: FleetTraffic,
+    second: u64,
+}
+
+/// Good requests of this duration. All rules have the same target.
+fn news(rule: &str, requests: u64, ms: u64) -> RuleNews {
+    let mut latencies = Latencies::default();
+    latencies.add(Latencies::bucket(Duration::from_millis(ms)), requests);
+    let attempts = Attempts { succeeded: requests, ..Attempts::default() };
+    let target = TargetTraffic { place: 0, attempts, latencies, state: TargetCondition::Used };
+    RuleNews {
+        outcomes: RuleOutcomes {
+            outcomes: Outcomes::from_counts(&[requests]),
+            ended: requests,
+            ..RuleOutcomes::new(id(rule))
+        },
+        version: Some(Version::FIRST),
+        failed_with: 0,
+        targets: vec![(Arc::new(forwarding(&[1]).targets()[0].address.clone()), target)],
+    }
+}
+
+fn crowd(requests: u64) -> impl Iterator<Item = RuleNews> {
+    (0..500).map(move |number| news(&format!("good-{number}"), requests, 10))
+}
+
+impl Fleet {
+    fn report(&mut self, all: impl IntoIterator<Item = RuleNews>) -> Vec<RuleOutcomes> {
+        let now = s(self.second);
+        self.second += 1;
+        all.into_iter().for_each(|news| self.turns.add(news, now));
+
+        let mut summary = TrafficSummary::default();
+        let mut outcomes = OutcomeSummary::default();
+        self.turns.fill(ROOM, &mut summary, &mut outcomes, now);
+        assert!(
+            outcomes.rules.len() <= ROOM
+                && summary.rules.iter().all(|it| it.targets.len() <= MAX_LISTED_TARGETS)
+        );
+        self.traffic.add_summary(&node(), "", &summary, Some(&outcomes), now);
+        outcomes.rules
+    }
+}
+
+#[test]
+fn a_failing_rule_is_in_each_report_and_the_requests_of_all_others_arrive_in_turn() {
+    let mut fleet = Fleet::default();
+    let mut arrived = BTreeMap::new();
+    for report in 0..30 {
+        let mut quiet = news("quiet", 1, 10);
+        quiet.outcomes.outcomes[Symptom::Failed] = 1;
+        let listed = fleet.report(crowd(2).take(if report < 15 { 500 } else { 0 }).chain([quiet]));
+        assert_eq!(listed[0].rule, id("quiet"));
+        for rule in listed {
+            *arrived.entry(rule.rule).or_insert(0) += rule.outcomes.requests;
+        }
+    }
+    assert_eq!(arrived.into_values().collect::<Vec<_>>(), [30; 501]);
+}
+
+#[test]
+fn a_rule_goes_first_if_it_has_become_slow_but_not_if_it_always_was() {
+    for (usual_ms, is_first) in [(10, true), (3_000, false)] {
+        let mut fleet = Fleet::default();
+        fleet.report(crowd(100).chain([news("quiet", 3, usual_ms)]));
+        let listed = fleet.report(crowd(100).chain([news("quiet", 3, 3_000)]));
+        assert_eq!(listed[0].rule == id("quiet"), is_first);
+    }
+}
+
+#[test]
+fn a_shared_target_has_the_attempts_of_all_its_rules_at_once() {
+    let mut fleet = Fleet::default();
+    fleet.report(crowd(1));
+    let rule = (Version::FIRST, Arc::new(forwarding(&[1])));
+    let rules: Rules = crowd(1).map(|it| (it.outcomes.rule, rule.clone())).collect();
+
+    let overview = Overview::new(&fleet.traffic, &rules, s(1));
+    assert_eq!(overview.rules.len(), ROOM);
+    assert_eq!(Vec::from_iter(overview.targets.values().map(|it| it.attempts.total())), [500]);
+    assert!(fleet.traffic.has_waiting_rules(s(1)));
+}
+
+#[test]
+fn more_dead_targets_than_fit_are_all_known_beside_busy_rules() {
+    let dead = |number| {
+        let mut idle = news(&format!("dead-{number}"), 0, 0);
+        let (address, target) = idle.targets.remove(0);
+        let places = 0..if number == 0 { 21 } else { 1 };
+        idle.targets.extend(places.map(|place| {
+            (address.clone(), TargetTraffic { place, state: TargetCondition::Down, ..target })
+        }));
+        idle
+    };
+
+    let mut fleet = Fleet::default();
+    for second in 0..40 {
+        fleet.report(crowd(100).chain((0..300).map(dead)));
+        assert!(second < 10 || fleet.traffic.refused(s(second)).count() == 320, "{second}");
+    }
+}

@@ -1,0 +1,269 @@
+//! Reads the health and the attempts of targets for one summary.
+//!
+//! A target is seen whether or not its rules have traffic. A list that rules share is searched once.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome_counts::{
+    MAX_LISTED, MAX_LISTED_TARGETS, OutcomeSummary, TargetError,
+};
+use tradewind_model::reports::places::ReplicaFault;
+use tradewind_model::reports::traffic::{TargetCondition, TargetTraffic};
+use tradewind_model::rule::target::TargetAddress;
+use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, Upstream, Upstreams};
+use tradewind_routing::balance::{RuleCells, Standing};
+
+use super::relay_problems::RelayProblems;
+use super::replica_summary::Replicas;
+
+/// The best first. A name has the condition of its best replica.
+const CONDITIONS: [TargetCondition; 4] = [
+    TargetCondition::Used,
+    TargetCondition::Failing,
+    TargetCondition::Ejected,
+    TargetCondition::Down,
+];
+
+/// So many failing health checks fit into a message.
+const FITTING_CHECKS: usize = 3;
+
+/// Of one rule, the attempts of so many targets are read, and as many more are reported if they are in trouble.
+const MAX_TARGETS: usize = 64;
+/// A target in trouble is reported for so many of its idle rules.
+const MAX_IDLE_RULES: usize = 16;
+
+/// The targets whose requests end at the relays of their region.
+pub(super) type Hidden = BTreeSet<Arc<TargetAddress>>;
+
+pub(super) struct TargetReader<'a> {
+    relays: &'a RelayProblems,
+    hidden_before: &'a Hidden,
+    now: Moment,
+    /// The long lists, by their addresses in memory.
+    lists: HashMap<usize, Rc<List>>,
+    /// For how many idle rules each target was reported.
+    idle_rules: BTreeMap<&'a TargetAddress, usize>,
+    pub(super) health: TargetHealth<'a>,
+}
+
+/// What a summary says about targets, apart from their rules.
+#[derive(Default)]
+pub(super) struct TargetHealth<'a> {
+    pub(super) hidden: Hidden,
+    /// A replica is out of use if any rule does not use it.
+    pub(super) replicas: BTreeMap<Arc<TargetAddress>, Replicas>,
+    errors: BTreeMap<&'a TargetAddress, TargetError>,
+    down: BTreeMap<&'a TargetAddress, &'a Upstream>,
+    planned_downtimes: BTreeSet<&'a TargetAddress>,
+    fallbacks: BTreeSet<&'a TargetAddress>,
+}
+
+/// Indexes into a list of targets.
+struct List {
+    troubled: Vec<usize>,
+    closest: OnceCell<Vec<usize>>,
+}
+
+impl<'a> TargetReader<'a> {
+    pub(super) fn new(
+        relays: &'a RelayProblems,
+        hidden_before: &'a Hidden,
+        now: Moment,
+    ) -> TargetReader<'a> {
+        TargetReader {
+            relays,
+            hidden_before,
+            now,
+            lists: HashMap::new(),
+            idle_rules: BTreeMap::new(),
+            health: TargetHealth::default(),
+        }
+    }
+
+    /// The targets of a rule that have had attempts since the last summary, or are in trouble.
+    pub(super) fn read(
+        &mut self,
+        route: &'a ActiveRoute,
+        is_busy: bool,
+    ) -> Vec<(Arc<TargetAddress>, TargetTraffic)> {
+        let upstreams = &route.payload.upstreams;
+        let shared = (upstreams.len() > MAX_LISTED_TARGETS).then(|| self.list(upstreams));
+        let mut indexes =
+            shared.as_ref().map_or_else(|| self.search(upstreams), |list| list.troubled.clone());
+
+        let cells = route.payload.cells();
+        if is_busy || !cells.is_empty() {
+            match &shared {
+                Some(list) => indexes.extend(list.closest.get_or_init(|| closest(route))),
+                None => indexes.extend(closest(route)),
+            }
+            indexes.sort_unstable();
+            indexes.dedup();
+        } else {
+            indexes.retain(|index| {
+                let count =
+                    self.idle_rules.entry(&upstreams[*index].known.endpoint.address).or_default();
+                *count += 1;
+                *count <= MAX_IDLE_RULES
+            });
+        }
+        indexes.into_iter().filter_map(|index| self.read_target(route, index, &cells)).collect()
+    }
+
+    fn list(&mut self, upstreams: &'a Upstreams) -> Rc<List> {
+        let key = upstreams.as_ptr().addr();
+        if !self.lists.contains_key(&key) {
+            let list = List { troubled: self.search(upstreams), closest: OnceCell::new() };
+            self.lists.insert(key, Rc::new(list));
+        }
+        self.lists[&key].clone()
+    }
+
+    /// Notes the health of all targets in a list, and returns the indexes of those in trouble.
+    fn search(&mut self, upstreams: &'a Upstreams) -> Vec<usize> {
+        let cells = RuleCells::default();
+        let mut troubled = Vec::new();
+        for indexes in upstreams.by_name() {
+            let replicas = &upstreams[indexes.clone()];
+            self.health.note(replicas, self.now);
+            self.health.note_replicas(replicas, &cells, self.now);
+            if self.relays.hides(&replicas[0].known) {
+                self.health.hidden.insert(replicas[0].known.endpoint.address.clone());
+            }
+
+            let has_trouble = |it: &Upstream| {
+                condition(it, &cells, self.now) != TargetCondition::Used
+                    || it.known.cell.is_stalled(self.now)
+                    || it.has_lost_name()
+            };
+            if troubled.len() < MAX_TARGETS && replicas.iter().any(has_trouble) {
+                troubled.push(indexes.start);
+            }
+        }
+        troubled
+    }
+
+    fn read_target(
+        &mut self,
+        route: &'a ActiveRoute,
+        index: usize,
+        cells: &RuleCells,
+    ) -> Option<(Arc<TargetAddress>, TargetTraffic)> {
+        let ActiveRule { upstreams, stats, .. } = &route.payload;
+        let replicas = &upstreams[upstreams.replicas_of(index)];
+        let address = &replicas[0].known.endpoint.address;
+        if !cells.is_empty() {
+            self.health.note_replicas(replicas, cells, self.now);
+        }
+
+        let (mut attempts, latencies) = stats.counters.take_attempts(address).unwrap_or_default();
+        let has = |best: &TargetCondition| {
+            replicas.iter().any(|it| condition(it, cells, self.now) == *best)
+        };
+        let mut state = CONDITIONS.into_iter().find(has).unwrap_or_default();
+
+        // Failures of relays are reported as such, and not as those of the target.
+        let is_hidden =
+            self.health.hidden.contains(address) || self.hidden_before.contains(address);
+        if is_hidden {
+            attempts.unconnected = 0;
+            attempts.timed_out = 0;
+            state = TargetCondition::Used;
+        }
+
+        let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
+        if let Some(error) = replicas.iter().filter_map(|it| it.error(fails)).min() {
+            self.health.errors.insert(address, error);
+        } else if !fails
+            && !is_hidden
+            && replicas.iter().any(|it| cells.of(&it.known.cell).is_stalled(self.now))
+        {
+            self.health.errors.entry(address).or_insert(TargetError::Stalled);
+        }
+
+        (attempts.total() > 0 || state != TargetCondition::Used).then(|| {
+            (
+                address.clone(),
+                TargetTraffic { place: route.reported_index(index), attempts, latencies, state },
+            )
+        })
+    }
+}
+
+impl<'a> TargetHealth<'a> {
+    /// Writes the lists of a summary.
+    pub(super) fn write(&self, outcomes: &mut OutcomeSummary) {
+        let checks = self
+            .down
+            .iter()
+            .filter_map(|(address, it)| Some((address.to_string(), it.check_failure()?)));
+        outcomes.failing_checks = checks.take(MAX_LISTED).collect();
+        outcomes.lists_all_checks = outcomes.failing_checks.len() <= FITTING_CHECKS;
+
+        let errors = self.errors.iter().map(|(address, error)| (address.to_string(), *error));
+        outcomes.target_errors = errors.take(MAX_LISTED).collect();
+        outcomes.planned_downtimes =
+            self.planned_downtimes.iter().map(ToString::to_string).collect();
+        outcomes.fallbacks = self.fallbacks.iter().map(ToString::to_string).collect();
+    }
+
+    fn note(&mut self, replicas: &'a [Upstream], now: Moment) {
+        let address = &*replicas[0].known.endpoint.address;
+        if replicas.iter().all(Upstream::is_down) {
+            self.down.insert(address, &replicas[0]);
+        }
+        if replicas.iter().all(|it| it.is_planned_downtime(now)) {
+            self.planned_downtimes.insert(address);
+        }
+        if replicas.iter().any(|it| it.takes_fallback() && !it.is_down()) {
+            self.fallbacks.insert(address);
+        }
+    }
+
+    fn note_replicas(&mut self, replicas: &[Upstream], cells: &RuleCells, now: Moment) {
+        for upstream in replicas {
+            let Some(ip) = upstream.replica() else { continue };
+            let of_name = self.replicas.entry(upstream.known.endpoint.address.clone()).or_default();
+            let fault = of_name.entry(ip).or_default();
+            *fault = fault.or_else(|| replica_fault(upstream, cells, now));
+        }
+    }
+}
+
+/// The indexes of the targets whose attempts are read.
+fn closest(route: &ActiveRoute) -> Vec<usize> {
+    let mut indexes: Vec<usize> =
+        route.payload.upstreams.by_name().map(|replicas| replicas.start).collect();
+    if indexes.len() > MAX_TARGETS && route.rule.pools.is_some() {
+        // The targets of the node's own region have no hint of distance, and get most requests.
+        indexes.sort_by_key(|index| route.target(*index).latency_hint);
+    }
+    indexes.truncate(MAX_TARGETS);
+    indexes
+}
+
+fn condition(upstream: &Upstream, cells: &RuleCells, now: Moment) -> TargetCondition {
+    let cell = cells.of(&upstream.known.cell);
+    match upstream.standing(cells, now) {
+        Standing::Down => TargetCondition::Down,
+        Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
+        _ if cell.is_reported_as_ejected(now) => TargetCondition::Ejected,
+        _ if cell.is_failing() => TargetCondition::Failing,
+        _ => TargetCondition::Used,
+    }
+}
+
+fn replica_fault(upstream: &Upstream, cells: &RuleCells, now: Moment) -> Option<ReplicaFault> {
+    match condition(upstream, cells, now) {
+        TargetCondition::Used | TargetCondition::Failing => None,
+        _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
+        // Its ejection is over, and no request has tried it since.
+        _ if upstream.standing(cells, now) == Standing::HalfOpen => None,
+        TargetCondition::Ejected => Some(ReplicaFault::Ejected),
+        TargetCondition::Down => Some(ReplicaFault::Down),
+    }
+}

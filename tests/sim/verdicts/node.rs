@@ -1,0 +1,150 @@
+//! The counters of a simulated node. Its summaries are made with the product's turns and sampling.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::Arc;
+
+use tradewind_engine::places::sampler::Sampler;
+use tradewind_engine::traffic::turns::{RuleNews, Turns};
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::budget::SummaryBudget;
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::connections::Connections;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::places::RequestSample;
+use tradewind_model::reports::refusal::{
+    RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
+};
+use tradewind_model::reports::traffic::{Attempts, TargetTraffic, TrafficSummary};
+use tradewind_model::rule::target::TargetAddress;
+
+pub(super) const PODS: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Node {
+    pub(super) connections: Connections,
+    pub(super) shed: u64,
+    pub(super) malformed: u64,
+    /// By the numbers of the rules.
+    counted: BTreeMap<usize, Box<Counted>>,
+    /// The requests of this second, of the rules that are being sampled.
+    pub(super) samples: BTreeMap<RuleId, Vec<RequestSample>>,
+    sampler: Sampler,
+    turns: Turns,
+}
+
+/// What one node has counted of one rule in one second.
+#[derive(Default)]
+pub(super) struct Counted {
+    pub(super) outcomes: Outcomes,
+    pub(super) refused_clients: ClientSet,
+    pub(super) attempts: [Attempts; PODS],
+    pub(super) rejected: [u64; PODS],
+    /// Responses that have begun, and those of earlier seconds that have ended.
+    pub(super) begun: u64,
+    pub(super) finished: u64,
+    pub(super) latencies: [Latencies; PODS],
+}
+
+/// A rule with the addresses of its targets.
+pub(super) struct Service {
+    pub(super) id: RuleId,
+    pub(super) pods: [Arc<TargetAddress>; PODS],
+}
+
+impl Node {
+    pub(super) fn counted(&mut self, rule: usize) -> &mut Counted {
+        self.counted.entry(rule).or_default()
+    }
+
+    pub(super) fn summarize(
+        &mut self,
+        services: &[Service],
+        budget: SummaryBudget,
+        now: Moment,
+    ) -> (TrafficSummary, OutcomeSummary) {
+        let shed = take(&mut self.shed);
+        let malformed = take(&mut self.malformed);
+        let own = [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)];
+        let own = own.map(|(cause, count)| refusals(cause, None, count, ClientSet::default()));
+        let mut outcomes = OutcomeSummary {
+            total: Outcomes::from_counts(&[shed + malformed, shed, 0, malformed]),
+            connections: take(&mut self.connections),
+            ..OutcomeSummary::default()
+        };
+
+        for (rule, counted) in take(&mut self.counted) {
+            let service = &services[rule];
+            outcomes.total.add(&counted.outcomes);
+            self.turns.add(counted.news(service), now);
+            let causes = refusals(
+                RefusalCause::Access,
+                Some(service.id.clone()),
+                counted.outcomes[Symptom::Refused],
+                counted.refused_clients,
+            );
+            if !causes.is_empty() {
+                self.turns.add_refusals(
+                    &RuleRefusals { causes, ..RuleRefusals::new(service.id.clone()) },
+                    now,
+                );
+            }
+        }
+
+        let mut summary = TrafficSummary {
+            window: budget.interval,
+            total: outcomes.total.answered(),
+            refusals: Some(RefusalSummary { causes: own.concat(), ..RefusalSummary::default() }),
+            ..TrafficSummary::default()
+        };
+        self.turns.fill(budget.rules, &mut summary, &mut outcomes, now);
+        let take_samples = |id: &RuleId, wanted| {
+            if wanted == 0 {
+                self.samples.remove(id)
+            } else {
+                Some(take(self.samples.entry(id.clone()).or_default()))
+            }
+        };
+        outcomes.places = self.sampler.summarize(&outcomes.rules, take_samples, now);
+        (summary, outcomes)
+    }
+}
+
+impl Counted {
+    fn news(&self, service: &Service) -> RuleNews {
+        let target = |pod: usize| {
+            let traffic = TargetTraffic {
+                place: pod as u32,
+                attempts: self.attempts[pod],
+                latencies: self.latencies[pod],
+                state: Default::default(),
+            };
+            (service.pods[pod].clone(), traffic)
+        };
+        RuleNews {
+            outcomes: RuleOutcomes {
+                outcomes: self.outcomes,
+                ended: self.outcomes.requests + self.finished - self.begun,
+                rejected_with: 404,
+                rejected_at: (0..).zip(self.rejected).collect(),
+                ..RuleOutcomes::new(service.id.clone())
+            },
+            version: Some(Version::FIRST),
+            failed_with: 500,
+            targets: (0..PODS).filter(|pod| self.attempts[*pod].total() > 0).map(target).collect(),
+        }
+    }
+}
+
+/// The list of refusals for one reason, which is empty without any.
+fn refusals(
+    cause: RefusalCause,
+    by: Option<RuleId>,
+    requests: u64,
+    clients: ClientSet,
+) -> Vec<Refusals> {
+    let reason = RefusalReason { cause, by };
+    Vec::from_iter((requests > 0).then_some(Refusals { reason, requests, clients }))
+}
