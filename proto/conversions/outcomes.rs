@@ -39,6 +39,8 @@ message!(
         total,
         rules = Fitting(RULE_BYTES),
         has_waiting_rules,
+        lacks_cpu,
+        cut_off_relays = SendFirst(MAX_LISTED),
         accepted,
         more_rules = Fitting(RULE_BYTES),
         more_refusals = Fitting(REFUSAL_BYTES),
@@ -77,6 +79,7 @@ message!(OtherAttempts {
     attempts: Attempts { succeeded, failed, unconnected, timed_out },
     latencies,
 });
+message!((String, String) as proto::CutOffRelay { 0: node, 1: region });
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
 message!(RulePlaces { rule, places = SkipInvalid });
 message!(Place as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });

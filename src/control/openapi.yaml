@@ -1933,6 +1933,9 @@ components:
           type:
           - number
           - "null"
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         p50Ms:
           type:
           - number
@@ -2119,6 +2122,11 @@ components:
           type: integer
         traffic:
           $ref: "#/components/schemas/Figures"
+        trafficTone:
+          description: "`good`, `idle` if hardly any request is served, or `warn` if rules refuse most of them."
+          type:
+          - string
+          - "null"
         version:
           minimum: 0
           type: integer
@@ -2198,6 +2206,9 @@ components:
       properties:
         failedShare:
           type: number
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         latencyMs:
           type:
           - number
@@ -2677,6 +2688,9 @@ components:
           type:
           - number
           - "null"
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         fedBy:
           type:
           - string
@@ -2916,6 +2930,9 @@ components:
           type:
           - number
           - "null"
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         node:
           type:
           - string
@@ -3106,6 +3123,10 @@ components:
         affected:
           description: The requests a second that go wrong because of it.
           type: number
+        causes:
+          items:
+            type: string
+          type: array
         command:
           type:
           - string
@@ -3115,10 +3136,19 @@ components:
           type:
           - integer
           - "null"
+        evidence:
+          items:
+            type: string
+          type: array
         firstSeen:
           minimum: 0
           type:
           - integer
+          - "null"
+        host:
+          description: The host, if only its requests go wrong.
+          type:
+          - string
           - "null"
         id:
           description: "`KIND:SUBJECT`, which stays the same while it lasts."
@@ -3144,16 +3174,30 @@ components:
           items:
             type: string
           type: array
+        partOf:
+          description: The id of the problem that includes this one.
+          type:
+          - string
+          - "null"
         path:
           description: Such as `POST /checkout`, if only these requests go wrong.
           type:
           - string
           - "null"
+        places:
+          items:
+            type: string
+          type: array
         recurrences:
           description: How often it has come back since `firstSeen`.
           minimum: 0
           type: integer
         region:
+          type:
+          - string
+          - "null"
+        resolution:
+          description: "Why it has ended: `recovered`, `no_traffic`, or `no_error` if it goes on without harm."
           type:
           - string
           - "null"
@@ -3188,12 +3232,32 @@ components:
           type:
           - integer
           - "null"
+        subject:
+          description: Whom it concerns, unless `title` names that.
+          type:
+          - string
+          - "null"
         target:
           type:
           - string
           - "null"
         text:
           type: string
+        title:
+          description: What is wrong, in a few words.
+          type:
+          - string
+          - "null"
+        urgency:
+          description: "`high` wakes somebody, `low` can wait, and `muted` is never posted."
+          type:
+          - string
+          - "null"
+        what:
+          description: The beginning of `text`. The places, the evidence and the causes are the rest.
+          type:
+          - string
+          - "null"
       required:
       - severity
       - kind
@@ -3382,6 +3446,9 @@ components:
           type:
           - number
           - "null"
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         links:
           additionalProperties:
             minimum: 0
@@ -3434,6 +3501,9 @@ components:
       properties:
         failedShare:
           type: number
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         from:
           type: string
         requestsPerSecond:
@@ -4190,6 +4260,9 @@ components:
           type:
           - number
           - "null"
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         filters:
           description: >-
             All filters in the order in which requests pass them, if this rule alone was
@@ -5346,6 +5419,11 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleNodeSelector"
           description: The nodes at which the rule is in force; absent means all.
+        notify:
+          description: >-
+            With false, the failures of this rule and its targets are never posted, and
+            raise no alert. That suits staging and previews.
+          type: boolean
         pool:
           allOf:
           - $ref: "#/components/schemas/RulePool"
@@ -5855,6 +5933,9 @@ components:
           type:
           - number
           - "null"
+        failing:
+          description: Whether more than a handful of requests have failed, and at least 1 %.
+          type: boolean
         fault:
           description: What `check` says about it, and since when.
           type:

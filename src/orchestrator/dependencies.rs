@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
@@ -67,8 +68,8 @@ impl Dependencies {
             let text = format!("the member {member} of etcd does not answer");
             let next = "start it again, or replace it before another one fails: \
                         docs/operate/high-availability.md#replace-a-member-of-etcd";
-            Finding::new(Severity::Error, "etcd_member_gone", text, next)
-                .about([member])
+            Finding::new(Severity::Error, ProblemKind::EtcdMemberGone, text, next)
+                .about(member)
                 .with_since(*since)
         };
         self.state().silent.iter().map(problem).collect()
@@ -145,7 +146,7 @@ mod tests {
         let members = dependencies.members();
         assert_eq!(members, [(there.to_string(), true), (gone.to_string(), false)]);
         let problems = dependencies.silent_members();
-        assert_eq!(problems[0].text, format!("the member {gone} of etcd does not answer"));
+        assert_eq!(problems[0].text(), format!("the member {gone} of etcd does not answer"));
         assert!(dependencies.free_bytes().is_some_and(|free| free > 0));
         silent.listen(1).unwrap();
         dependencies.look(now).await;

@@ -162,7 +162,7 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
     sites.add_to(&mut document, &rules, selection);
     document.purges = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
     document.rollouts = Some(shared.records.rollouts.documents());
-    document.problems = listed(shared, problems);
+    document.problems = listed(shared, &problems, None);
     document.groups = Some(groups.into_iter().map(GroupRow::from).collect());
     let maintenance = shared.records.hosts_in_maintenance().into_iter().take(MAX_LISTED);
     document.maintenance = Some(maintenance.map(|(host, _)| host).collect());

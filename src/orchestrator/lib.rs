@@ -44,7 +44,7 @@ mod view;
 pub mod etcd;
 mod fleet;
 mod indexes;
-mod on_call;
+pub mod on_call;
 pub(crate) mod store;
 
 pub use acme_settings::AcmeSettings;

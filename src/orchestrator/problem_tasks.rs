@@ -11,7 +11,7 @@ use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_model::lock::Locked;
 
 use super::fleet::others::Others;
-use super::problems::{all_problems, describe};
+use super::problems::{describe, problems_in};
 use super::shared::Shared;
 
 /// Between these limits, the interval is this many times as long as the last evaluation took.
@@ -45,12 +45,13 @@ async fn evaluate(shared: &Arc<Shared>) {
         let begun = Instant::now();
         let shared = shared.clone();
         let evaluation = move || {
-            let baselines = shared.fleet.traffic().baselines(shared.clock.now());
-            *shared.on_call.baselines.locked() = baselines;
-            let (found, now) = (all_problems(&shared), shared.clock.wall().0);
+            let traffic = shared.fleet.traffic();
+            *shared.on_call.baselines.locked() = traffic.baselines(shared.clock.now());
+            let found = problems_in(&shared, &traffic);
+            let now = shared.clock.wall().0;
             shared
                 .on_call
-                .record(&found, |it| describe(it, shared.clock), now)
+                .record(&found, &traffic, |it| describe(it, shared.clock), now)
                 .iter()
                 .for_each(log);
         };

@@ -1,7 +1,6 @@
 //! What needs attention in the fleet: one list for `status`, `check`, the API and the dashboard.
 //!
-//! Collects what others know; each part stands with its data. The worst come first, and the list is
-//! bounded.
+//! Collects what others know; each part stands with its data. Only what is shown is grouped and limited.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,9 +13,11 @@ use tradewind_engine::commits::filed::Filed;
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_engine::fleet::node_problems::with_revocations;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next, worst_first};
+use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_engine::problems::assessment::presentation::{lines, rank};
+use tradewind_engine::problems::assessment::{Circumstances, assess};
 use tradewind_engine::problems::auth_problems::auth_problems;
-use tradewind_engine::problems::causes::merge_effects;
 use tradewind_engine::problems::credentials::{
     former_key_problem, old_token_problems, peer_auth_problem,
 };
@@ -44,6 +45,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_platform::identity::token_record::TokenState;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::pools::Pools;
 
 use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;
@@ -56,23 +58,59 @@ use crate::store::conflicts::Conflict;
 
 /// Everything that needs attention now, the worst first.
 pub(crate) fn all_problems(shared: &Shared) -> Vec<Finding> {
+    problems_in(shared, &shared.fleet.traffic())
+}
+
+/// Everything that needs attention with this traffic, the worst first.
+pub(crate) fn problems_in(shared: &Shared, traffic: &FleetTraffic) -> Vec<Finding> {
     let now = shared.clock.now();
     let view = shared.records.view();
-    let traffic = shared.fleet.traffic();
     let rules = shared.fleet.listed_rules(
-        &traffic,
+        traffic,
         &view.ledger,
         &shared.records.pools.of(&view.ledger),
         now,
     );
-    problems_of(shared, &traffic, &rules, now)
+    problems_of(shared, traffic, &rules, now)
 }
 
-/// The first `PROBLEMS` of them as people see them, with their past and their silences.
-pub(crate) fn listed(shared: &Shared, found: Vec<Finding>) -> Vec<ProblemEntry> {
-    let found = limited(found);
-    let mut problems: Vec<_> = found.iter().map(|it| describe(it, shared.clock)).collect();
-    shared.on_call.annotate(&mut problems, &found, shared.clock.wall().0);
+/// Findings as people see them: grouped, with their past and their silences, and the worst first. With a
+/// rule, only its problems are listed.
+pub(crate) fn listed(
+    shared: &Shared,
+    found: &[Finding],
+    rule: Option<&RuleId>,
+) -> Vec<ProblemEntry> {
+    let lines = lines(found.iter().filter(|it| rule.is_none_or(|id| it.rules().contains(id))));
+    let described =
+        shared.on_call.annotated(&lines, |it| describe(it, shared.clock), shared.clock.wall().0);
+    let mut all: Vec<_> = lines.iter().map(|line| &line.shown).zip(described).collect();
+
+    // No warning takes the place of an error, on which the exit code of `check` depends.
+    all.sort_by_key(|(shown, problem)| (shown.severity, rank(shown, problem.silence.is_some())));
+    let more = if all.len() > PROBLEMS { all.drain(PROBLEMS - 1..).count() } else { 0 };
+    all.sort_by_key(|(shown, problem)| rank(shown, problem.silence.is_some()));
+
+    let mut problems: Vec<_> = all.into_iter().map(|(_, problem)| problem).collect();
+    if let Some(id) = rule {
+        // A problem lists only its first thousand rules.
+        problems
+            .iter_mut()
+            .filter(|it| !it.concerns_rule(id.as_str()))
+            .for_each(|it| it.rules.push(id.to_string()));
+    }
+    if more > 0 {
+        let next = Next::run("tradewind check --since 1m");
+        problems.push(describe(
+            &Finding::new(
+                Severity::Notice,
+                ProblemKind::More,
+                format!("{more} more problems"),
+                next,
+            ),
+            shared.clock,
+        ));
+    }
     problems
 }
 
@@ -96,7 +134,8 @@ pub(crate) fn problems_of(
     let store_works = trouble.is_none();
     problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
     let full_disk = shared.dependencies.full_disk().map(full_disk);
-    problems.extend(full_disk.map(|it| it.about(shared.others.own_url.get())));
+    problems
+        .extend(full_disk.map(|it| it.about(shared.others.own_url.get().map_or("", |url| url))));
     problems.extend(shared.others.colleagues().findings(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
     {
@@ -150,9 +189,18 @@ pub(crate) fn problems_of(
     problems.extend(of_setup(shared, traffic, &view.ledger, now));
     let mut found = of_clients(shared, traffic, overview, rules, now);
     found.extend(problems);
-    merge_effects(&mut found);
-    worst_first(&mut found);
+    assess_all(shared, traffic, &mut found, now);
     found
+}
+
+fn assess_all(shared: &Shared, traffic: &FleetTraffic, found: &mut [Finding], now: Moment) {
+    let view = shared.records.view();
+    let of_rules = found.iter().filter(|it| it.kind.is_failure_of_rules());
+    let ids: BTreeSet<&RuleId> = of_rules.flat_map(Finding::rules).collect();
+    let rules = &shared.fleet.chosen_rules(Vec::from_iter(ids), &view.ledger, &Pools::default());
+    let maintenance =
+        &shared.records.hosts_in_maintenance().into_iter().map(|(host, _)| host).collect();
+    assess(found, &Circumstances { traffic, rules, maintenance, now });
 }
 
 /// The region and the links of a node that is connected.
@@ -204,17 +252,6 @@ fn of_setup(shared: &Shared, traffic: &FleetTraffic, ledger: &Ledger, now: Momen
     found
 }
 
-/// Replaces the problems beyond the limit with their number.
-fn limited(mut problems: Vec<Finding>) -> Vec<Finding> {
-    let more = problems.len().saturating_sub(PROBLEMS);
-    if more > 0 {
-        problems.truncate(PROBLEMS - 1);
-        let (text, next) = (format!("{} more problems", more + 1), Next::run("tradewind status"));
-        problems.push(Finding::new(Severity::Notice, "more", text, next));
-    }
-    problems
-}
-
 /// The tokens that were made with a revoked one, between a restore and the merge that followed it.
 pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
     let view = shared.records.view();
@@ -233,8 +270,8 @@ pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
             let flag = if token.is_of_group() { "--force --group " } else { "" };
             let next = Next::run(format!("tradewind revoke {flag}{holder}"));
             findings.push(
-                Finding::new(Severity::Error, "token_of_revoked_issuer", text, next)
-                    .about([holder]),
+                Finding::new(Severity::Error, ProblemKind::TokenOfRevokedIssuer, text, next)
+                    .about(holder),
             );
         }
     }
@@ -329,12 +366,12 @@ fn fenced(fence: &Fence) -> Finding {
         _ => Next::run("tradewind orchestrator recover --dry-run"),
     };
     let text = format!("the orchestrator takes no writes: {fence}");
-    Finding::new(Severity::Error, "fenced", text, next)
+    Finding::new(Severity::Error, ProblemKind::Fenced, text, next)
 }
 
 fn full_disk(why: String) -> Finding {
     let next = "make room: without it, writes are refused here".to_owned();
-    Finding::new(Severity::Error, "disk_full", format!("this orchestrator: {why}"), next)
+    Finding::new(Severity::Error, ProblemKind::DiskFull, format!("this orchestrator: {why}"), next)
 }
 
 fn store_trouble(dependencies: &Dependencies, why: String) -> Finding {
@@ -346,7 +383,7 @@ fn store_trouble(dependencies: &Dependencies, why: String) -> Finding {
     };
     let text = format!("writes are refused until the store works again: {why}{members}");
     let next = "correct the disk or etcd; nodes keep their rules meanwhile".to_owned();
-    Finding::new(Severity::Error, "store_unavailable", text, next)
+    Finding::new(Severity::Error, ProblemKind::StoreUnavailable, text, next)
 }
 
 /// Calls without the cluster's token: their senders are not known by name.
@@ -358,7 +395,7 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     } else {
         "if it is a node of this fleet, give it the cluster token: --token-file FILE"
     };
-    Finding::new(Severity::Notice, "call_refused", text, next.to_owned())
+    Finding::new(Severity::Notice, ProblemKind::CallRefused, text, next.to_owned())
 }
 
 /// Regions that are drained, not ready or deserted, and `ready` rules that do less than they seem to.
@@ -400,11 +437,11 @@ fn maintenance(records: &Records) -> Vec<Finding> {
     let hosts = records.hosts_in_maintenance();
     let more = hosts.len().saturating_sub(NAMED);
     let next = || Next::run("tradewind maintenance list");
-    let notice = |text| Finding::new(Severity::Notice, "maintenance", text, next());
+    let notice = |text| Finding::new(Severity::Notice, ProblemKind::Maintenance, text, next());
     let named = hosts.into_iter().take(NAMED).map(|(host, since)| {
         let host = if host == "*" { "'*'" } else { &host };
         notice(format!("{host} is in maintenance"))
-            .about([host])
+            .about(host)
             .with_since(records.clock.moment_at(since))
     });
     let rest = (more > 0).then(|| notice(format!("{more} more hosts are in maintenance")));
@@ -415,7 +452,7 @@ fn maintenance(records: &Records) -> Vec<Finding> {
 fn archived(records: &Records) -> Vec<Finding> {
     // The archive is small, and a store that fails says so elsewhere.
     let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
-    let notice = |text, next| Finding::new(Severity::Notice, "archived", text, next);
+    let notice = |text, next| Finding::new(Severity::Notice, ProblemKind::Archived, text, next);
     let view = records.view();
     let mut notices: Vec<Finding> = versions
         .iter()

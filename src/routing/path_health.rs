@@ -95,6 +95,8 @@ pub struct PathHealth {
 struct Entry {
     avoided_until: Moment,
     is_logged: bool,
+    /// Whether there is more against the path than a request without an answer.
+    is_confirmed: bool,
 }
 
 impl PathHealth {
@@ -122,6 +124,16 @@ impl PathHealth {
         }
     }
 
+    /// Whether the last request or health check on this path has failed to reach the target, lately.
+    pub fn fails(&self, path: Path, now: Moment) -> bool {
+        self.failed.iter().any(|((subject, failed), entry)| {
+            *failed == path
+                && !matches!(subject, Subject::Rule(_))
+                && entry.is_confirmed
+                && now.since(entry.avoided_until) < TRIAL_INTERVAL / 2
+        })
+    }
+
     /// The paths that are avoided for a subject.
     pub fn avoided(&self, subject: Subject, now: Moment) -> Vec<Path> {
         let mut avoided = Vec::new();
@@ -147,10 +159,17 @@ impl PathHealth {
 
         match self.failed.get_mut(&(subject, path)) {
             Some(_) if evidence == Evidence::NoAnswer => {}
-            Some(entry) => entry.avoided_until = avoided_until,
+            Some(entry) => *entry = Entry { avoided_until, is_confirmed: true, ..*entry },
             None => {
                 self.make_room();
-                self.failed.insert((subject, path), Entry { avoided_until, is_logged: false });
+                self.failed.insert(
+                    (subject, path),
+                    Entry {
+                        avoided_until,
+                        is_logged: false,
+                        is_confirmed: evidence != Evidence::NoAnswer,
+                    },
+                );
             }
         }
     }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+
 /// Folders with the output of builds and tools, at any depth.
 const GENERATED: [&str; 3] = ["target", "dist", "__pycache__"];
 
@@ -61,33 +63,11 @@ fn the_page_of_problems_lists_exactly_the_kinds_that_the_program_has() {
     let page = fs::read_to_string(root().join("docs/reference/problems.md")).unwrap();
     let first_cells = page.lines().filter_map(|row| row.strip_prefix("| `")?.split('|').next());
     let listed: BTreeSet<&str> = first_cells.flat_map(|cell| cell.split('`').step_by(2)).collect();
-    let (mut words, mut kinds) = (BTreeSet::new(), BTreeSet::new());
-    for file in files(&root().join("src")) {
-        let text = fs::read_to_string(&file).unwrap_or_default();
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-        let is_test = file.iter().any(|part| part == "tests" || part == "tests.rs");
-        let pieces: Vec<&str> = code.split('"').filter(|_| !is_test).collect();
-        for pair in pieces.windows(2) {
-            let (before, word) = (pair[0].trim_end(), pair[1]);
-            if word.is_empty() || !word.bytes().all(|it| it.is_ascii_lowercase() || it == b'_') {
-                continue;
-            }
-            words.insert(word.to_owned());
-            // A kind follows its severity, or is chosen in a file that makes problems.
-            let follows_severity = ["Error,", "Warning,", "Notice,", "severity,"]
-                .iter()
-                .any(|it| before.ends_with(it));
-            if code.contains("Finding::new") && (follows_severity || word.contains('_')) {
-                kinds.insert(word.to_owned());
-            }
-        }
+    let kinds = BTreeSet::from(ProblemKind::ALL.map(ProblemKind::as_str));
+    assert_eq!(listed, kinds);
+    for released in include_str!("../data/released/problem-kinds.txt").lines() {
+        assert!(kinds.contains(released), "scripts may look for {released}");
     }
-    // A state of a node that is no problem.
-    kinds.remove("shut_down");
-    let missing: Vec<_> = kinds.iter().filter(|kind| !listed.contains(kind.as_str())).collect();
-    let unknown: Vec<_> = listed.iter().filter(|kind| !words.contains(**kind)).collect();
-    assert!(kinds.len() > 80, "the kinds were not found");
-    assert!(missing.is_empty() && unknown.is_empty(), "missing {missing:?}, unknown {unknown:?}");
 }
 
 #[test]

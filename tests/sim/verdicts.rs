@@ -4,6 +4,7 @@
 
 mod claims;
 mod node;
+mod paging;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,7 +14,10 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, worst_first};
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_engine::problems::assessment::presentation::{shown, worst_first};
+use tradewind_engine::problems::assessment::{Circumstances, assess};
 use tradewind_engine::problems::lost_visitors::lost_visitors;
 use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::traffic_problems::traffic_problems;
@@ -147,6 +151,11 @@ struct World {
     commits: [Vec<u64>; 4],
     rules: Rules,
     traffic: FleetTraffic,
+    /// The visitors whom the fault has hit.
+    victims: u64,
+    /// The second in which the first node has died.
+    node_died: Option<u64>,
+    maintenance: BTreeSet<String>,
 }
 
 /// The independent arrivals in a time in which `mean` are expected.
@@ -207,6 +216,9 @@ impl World {
             commits: [vec![0], vec![0], vec![0], Vec::new()],
             rules: Rules::new(),
             traffic: FleetTraffic::default(),
+            victims: 0,
+            node_died: None,
+            maintenance: BTreeSet::new(),
             rng,
         };
         RULES.into_iter().for_each(|name| world.add_rule(name, forwarding(&[1; PODS])));
@@ -341,6 +353,7 @@ impl World {
             _ => self.rng.random_bool(*share),
         });
         (self.is_hit, self.entrance) = (fault.is_some(), Some(node));
+        self.victims += u64::from(self.is_hit);
         match fault.map(|(fault, _)| fault) {
             None | Some(Fault::ClosedPort) => self.request(SHOP, None),
             Some(Fault::Hang(patience)) => {
@@ -352,8 +365,8 @@ impl World {
             }
             Some(Fault::Lockout) => self.request(SHOP, Some(Symptom::Refused)),
             Some(Fault::NotFound) => self.request(SHOP, Some(Symptom::Rejected)),
-            Some(Fault::DeadPod) => self.count(SHOP, 0, 0, Some(Symptom::Failed)),
-            Some(Fault::RejectingPod) => self.count(SHOP, 0, 0, Some(Symptom::Rejected)),
+            Some(Fault::DeadPod) => self.at_first_pod(Symptom::Failed),
+            Some(Fault::RejectingPod) => self.at_first_pod(Symptom::Rejected),
             Some(Fault::Stall(patience)) => self.stream(SHOP, patience),
             Some(Fault::Takeover) => self.request(PROMO, Some(Symptom::Rejected)),
             Some(Fault::RedirectLoop) => {
@@ -366,6 +379,11 @@ impl World {
             Some(of_node) => assert!(self.nodes[0].suffers(of_node)),
         }
         (self.is_hit, self.entrance) = (false, None);
+    }
+
+    fn at_first_pod(&mut self, symptom: Symptom) {
+        let client = self.client();
+        self.count(SHOP, 0, client, Some(symptom));
     }
 
     fn end_after(&mut self, seconds: u64, rule: usize, symptom: Option<Symptom>) {
@@ -389,6 +407,9 @@ impl World {
             [("GET", "/"), ("GET", "/items/17"), ("GET", "/static/app.js"), ("POST", "/cart")];
         let (method, path) = match self.place {
             Place::Path if self.is_hit => ("POST", "/checkout"),
+            _ if self.scanners.iter().any(|it| it.client == client) && client.is_multiple_of(2) => {
+                ("GET", "/wp-login.php")
+            }
             _ => paths[self.rng.random_range(0..paths.len())],
         };
         let replica = match self.place {
@@ -445,9 +466,9 @@ impl World {
             return;
         }
         let pod = if self.is_hit && self.place == Place::Replica { 0 } else { pod };
-        if self.nodes[node].samples.contains_key(&self.services[rule].id) {
+        if self.nodes[node].wants_sample(&self.services[rule].id) {
             let sample = self.sample(rule, pod, client, symptom.filter(|it| *it != Symptom::Slow));
-            self.nodes[node].samples.get_mut(&self.services[rule].id).unwrap().push(sample);
+            self.nodes[node].samples.get_mut(&self.services[rule].id).unwrap().1.push(sample);
         }
 
         let is_local = rule == BLOG && self.since(|it| matches!(it, Event::Redirect)).is_some();
@@ -489,7 +510,9 @@ impl World {
 
     fn report(&mut self) {
         let budget = SummaryBudget::among(self.nodes.len());
-        for (number, node) in self.nodes.iter_mut().enumerate() {
+        for (number, node) in
+            self.nodes.iter_mut().enumerate().skip(usize::from(self.node_died.is_some()))
+        {
             let (summary, outcomes) = node.summarize(&self.services, budget, s(self.second));
             let name = NodeId::parse(&format!("n{number}")).unwrap();
             self.traffic.add_summary(
@@ -534,14 +557,35 @@ impl World {
     }
 
     /// The errors and warnings, in the order of `check`.
-    fn problems(&mut self) -> Vec<Finding> {
+    fn problems(&self) -> Vec<Finding> {
+        let mut lines = shown(&self.findings());
+        lines.retain(|it| it.part_of.is_none());
+        worst_first(&mut lines);
+        lines
+    }
+
+    fn findings(&self) -> Vec<Finding> {
         let (now, versions) = (s(self.second), self.versions());
         let overview = Overview::for_problems(&self.traffic, &self.rules, now);
         let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
         found.extend(refusal_problems(&self.traffic, &versions, now));
         found.extend(lost_visitors(&self.traffic, &BTreeSet::new(), now));
+        if let Some(second) = self.node_died {
+            let gone =
+                Finding::new(Severity::Error, ProblemKind::NodeGone, "n0 is gone".to_owned(), "");
+            found.push(gone.with_node(NodeId::parse("n0")).with_since(s(second)));
+        }
+
         found.retain(|it| it.severity != Severity::Notice);
-        worst_first(&mut found);
+        assess(
+            &mut found,
+            &Circumstances {
+                traffic: &self.traffic,
+                rules: &self.rules,
+                maintenance: &self.maintenance,
+                now,
+            },
+        );
         found
     }
 

@@ -35,6 +35,15 @@ words! {
         Rule = "rule",
         Node = "node",
     }
+
+    /// Why a problem is over.
+    pub enum Resolution {
+        Recovered = "recovered",
+        /// No request has shown whether the fault is gone.
+        NoTraffic = "no_traffic",
+        /// It goes on, but is no error any more.
+        NoError = "no_error",
+    }
 }
 
 message!(Paging { silences, notifications });

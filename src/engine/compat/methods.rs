@@ -47,7 +47,9 @@ impl RelayRegions<'_> {
     pub fn suspect_lost_relays(&self, overview: &Overview, problems: &mut [Problem]) {
         let mut findings: Vec<_> = problems.iter().map(Problem::to_finding).collect();
         self.correct_blame(overview, &mut findings);
-        problems.clone_from_slice(&Problem::list(findings));
+        for (problem, found) in problems.iter_mut().zip(findings) {
+            *problem = Problem { kind: problem.kind, ..Problem::of(found) };
+        }
     }
 }
 

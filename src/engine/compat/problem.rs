@@ -6,6 +6,8 @@ use tradewind_model::moment::Moment;
 use super::next_command::next_command;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
+use crate::fleet::problem_kind::ProblemKind;
+use crate::problems::assessment::presentation::shown;
 
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,14 +52,14 @@ impl Problem {
     }
 
     pub(super) fn of(found: Finding) -> Problem {
-        let Finding {
-            severity, kind, node, region, rule, target, revision, since, text, next, ..
-        } = found;
+        let text = found.text();
+        let kind = found.kind.as_str();
+        let Finding { severity, node, region, rule, target, revision, since, next, .. } = found;
         Problem { severity, kind, node, region, rule, target, revision, since, text, next }
     }
 
     pub(super) fn list(findings: Vec<Finding>) -> Vec<Problem> {
-        findings.into_iter().map(Problem::of).collect()
+        shown(&findings).into_iter().map(Problem::of).collect()
     }
 
     pub(super) fn to_finding(&self) -> Finding {
@@ -70,7 +72,12 @@ impl Problem {
             target,
             revision,
             since,
-            ..Finding::new(severity, kind, text, next)
+            ..Finding::new(
+                severity,
+                ProblemKind::parse(kind).unwrap_or(ProblemKind::More),
+                text,
+                next,
+            )
         }
     }
 }

@@ -20,6 +20,7 @@ use super::rollout::{decide, judge, slower, worse};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::rollout::comparison::Verdict;
 use crate::rollout::decision::{Decision, Situation};
 use crate::rollout::figures::{Groups, RolloutTraffic};
@@ -29,7 +30,8 @@ use crate::traffic::overview::{Overview, Rules};
 #[test]
 fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
     let next = Next::advise("if that is not intended", "tradewind rollback 7 --yes");
-    let found = Finding::new(Severity::Error, "rule_fails", "shop fails".to_owned(), next);
+    let found =
+        Finding::new(Severity::Error, ProblemKind::RuleFails, "shop fails".to_owned(), next);
     let found = found.with_node(node()).with_region("fra".to_owned()).with_rule(id("shop"));
     let found = Finding {
         target: Some("http://10.0.0.1".to_owned()),

@@ -2,6 +2,7 @@
 //!
 //! Its deficit takes the place of the score. What is usual is only learned without a deficit.
 
+use super::harm::Harm;
 use super::{BASELINE_SECONDS, Detector, Incident, MAX_RISE_SECONDS, Tally};
 
 impl Detector {
@@ -20,6 +21,8 @@ impl Detector {
             lost,
             rate: usual * lost,
             is_resumed: false,
+            is_additional: false,
+            harm: Harm::default(),
         })
     }
 

@@ -5,12 +5,15 @@
 //! learned only outside of runs, so an incident of hours does not become normal. Scanners and long polls
 //! add bad requests, whereas a fault turns good ones into bad ones: that decides how certain a rise is.
 
+pub(crate) mod harm;
 mod loss;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+
+use crate::detector::harm::Harm;
 
 /// What a share is held against.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +44,8 @@ pub(crate) struct Detector {
     first: u64,
     baseline_until: u64,
     run: Option<Box<Run>>,
+    /// The incidents just before this run. A server that crashes again and again harms as their sum.
+    earlier: Option<Box<Harm>>,
     /// The last second with requests. They are judged when it is over, because nodes differ.
     second: u64,
     pending: Tally,
@@ -63,6 +68,9 @@ pub(crate) struct Incident {
     pub(crate) rate: f64,
     /// Whether it began before this process did.
     pub(crate) is_resumed: bool,
+    pub(crate) harm: Harm,
+    /// Whether the bad requests are too many to be those of the usual visitors.
+    pub(crate) is_additional: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -122,6 +130,7 @@ impl Detector {
             first: 0,
             baseline_until: 0,
             run: None,
+            earlier: None,
             second: 0,
             pending: none,
         }
@@ -157,7 +166,8 @@ impl Detector {
         if second > self.second {
             judged.judge_pending();
         }
-        let (run, usual) = (judged.run.filter(|it| it.verdict != Verdict::Harmless)?, judged.usual);
+        let run = judged.run.filter(|it| it.verdict != Verdict::Harmless)?;
+        let usual = judged.usual;
         let silence = (MIN_SILENCE + 2 * run.longest_gap).min(MAX_SILENCE);
         (second <= run.last_bad + silence).then(|| Incident {
             since: run.since,
@@ -169,6 +179,10 @@ impl Detector {
             lost: 1.0 - run.recent.good_rate() / usual.good_rate(),
             rate: run.recent.bad / run.recent.seconds,
             is_resumed: judged.is_resumed,
+            is_additional: usual.good > 0.0
+                && run.all.bad / (run.last_bad + 1 - run.since) as f64
+                    > usual.good_rate() * RETRY_FACTOR,
+            harm: run.harm(judged.earlier.as_deref()),
         })
     }
 
@@ -306,6 +320,10 @@ impl Detector {
     /// A burst that has ended by itself is not usual, unless it may be the baseline of these clients.
     fn end_run(&mut self) {
         let Some(run) = self.run.take() else { return };
+        if run.verdict != Verdict::Harmless {
+            self.earlier = Some(Box::new(run.harm(self.earlier.as_deref())));
+        }
+
         let can_become_baseline = matches!(self.norm, Norm::Baseline { .. });
         let is_ordinary =
             run.verdict == Verdict::Harmless && (!run.is_alarming || can_become_baseline);
@@ -390,6 +408,20 @@ impl Run {
         }
     }
 
+    fn harm(&self, earlier: Option<&Harm>) -> Harm {
+        let earlier = earlier
+            .filter(|it| second(it.last) + MAX_SILENCE >= self.since)
+            .copied()
+            .unwrap_or_default();
+        Harm {
+            requests: earlier.requests + self.all.bad,
+            active_seconds: earlier.active_seconds + self.active,
+            duration: earlier.duration + Duration::from_secs(self.last_bad - self.since),
+            last: moment(self.last_bad),
+            is_of_one_client: false,
+        }
+    }
+
     /// The higher the share was, the fewer good requests show its end.
     fn has_recovered(&self) -> bool {
         let share = self.all.bad / (self.all.good + self.all.bad + RECENT_BAD);
@@ -447,7 +479,7 @@ impl Tally {
 
 impl Incident {
     pub(crate) fn began(&self) -> Moment {
-        Moment::START + Duration::from_secs(self.since)
+        moment(self.since)
     }
 
     /// The bad requests a second of several incidents, and their share as in `40 % of the` or `all`.
@@ -505,6 +537,11 @@ impl Incident {
 /// The whole seconds since the start.
 pub(crate) fn second(moment: Moment) -> u64 {
     moment.since(Moment::START).as_secs()
+}
+
+/// The beginning of a second.
+pub(crate) fn moment(second: u64) -> Moment {
+    Moment::START + Duration::from_secs(second)
 }
 
 /// The share that is "nearly all".

@@ -5,4 +5,5 @@ pub(crate) mod next_step;
 pub mod node_problems;
 pub mod node_state;
 pub mod problem;
+pub mod problem_kind;
 pub mod propagation;

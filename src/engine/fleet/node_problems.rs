@@ -1,6 +1,6 @@
 //! What is wrong with nodes.
 //!
-//! The same problem at several nodes is one entry. Cost: O(nodes), and text only where something is wrong.
+//! The same problem at several nodes is shown as one. Cost: O(nodes), and text only where something is wrong.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use super::node_state::{
     Condition, NodeState, Observation, Severity, conditions, correct, next_step, reason,
 };
 use super::problem::{Finding, Next, named};
+use super::problem_kind::ProblemKind;
 
 /// Nodes that share a problem.
 struct Shared<'a> {
@@ -74,25 +75,27 @@ pub fn with_revocations(
             }
         }
     }
+
     for (kind, what) in [
-        ("node_gone", "have lost their streams"),
-        ("node_silent", "have stopped sending reports"),
-        ("node_behind", "do not have the newest rules"),
+        (ProblemKind::NodeGone, "have lost their streams"),
+        (ProblemKind::NodeSilent, "have stopped sending reports"),
+        (ProblemKind::NodeBehind, "do not have the newest rules"),
         (FED, "get their rules from neighbours instead of their streams"),
     ] {
         if problems.iter().filter(|it| it.kind == kind).count() >= MANY {
             let same: Vec<Finding> = problems.extract_if(.., |it| it.kind == kind).collect();
-            problems.push(of_many(&same, what));
+            problems.extend(Finding::each(&same, |some| of_many(some, what)));
         }
     }
-    problems.extend(alike.into_iter().map(|((state, _), shared)| {
-        let text = format!("{}: {}", names(&shared.nodes), shared.why);
-        shared.problem(state, text)
-    }));
+    for ((state, _), shared) in alike {
+        problems.extend(Finding::each(&shared.nodes, |nodes| {
+            shared.problem(state, nodes, format!("{}: {}", names(nodes), shared.why))
+        }));
+    }
     problems.extend(rejected.into_iter().map(|((id, version), shared)| {
         let (at, why) = (names(&shared.nodes), &shared.why);
         let text = format!("rule {id} v{} is rejected at {at}: {why}", version.get());
-        shared.problem(NodeState::Rejecting, text).with_rule(id.clone())
+        shared.problem(NodeState::Rejecting, &shared.nodes, text).with_rule(id.clone())
     }));
     problems
 }
@@ -101,11 +104,15 @@ fn revoked(follower: &Follower) -> Finding {
     let text = "it was revoked, and serves its last rules if it still runs".to_owned();
     let forget = format!("tradewind forget {}", follower.hello.node);
     let next = Next::advise("let it join again with a new token, or stop it and", forget);
-    of_one(follower, Finding::new(Severity::Notice, "node_revoked", text, next))
+    of_one(follower, Finding::new(Severity::Notice, ProblemKind::NodeRevoked, text, next))
 }
 
 /// Nodes rarely fail together without a common cause.
 fn of_many(same: &[Finding], what: &str) -> Finding {
+    if let [only] = same {
+        return only.clone();
+    }
+
     let (severity, kind, region) = (same[0].severity, same[0].kind, &same[0].region);
     let region = region.clone().filter(|_| same.iter().all(|it| it.region == *region));
     let in_region = region.as_ref().map_or(String::new(), |region| format!(" in {region}"));
@@ -135,7 +142,7 @@ fn note_rejected<'a>(
     severity: Severity,
 ) {
     let (since, format) = (follower.since.rejecting, follower.hello.rule_format);
-    for one in follower.rejected().iter().take(REJECTED) {
+    for one in follower.rejected() {
         let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| Shared {
             nodes: Vec::new(),
             severity,
@@ -149,15 +156,15 @@ fn note_rejected<'a>(
 }
 
 fn of_one(follower: &Follower, mut found: Finding) -> Finding {
-    found.text = format!("{}: {}", follower.hello.node, found.text);
+    found.what = format!("{}: {}", follower.hello.node, found.what);
     found.with_node(follower.hello.node.clone()).with_region(region_of(follower))
 }
 
 impl Shared<'_> {
-    fn problem(&self, state: NodeState, text: String) -> Finding {
-        let only = Some(&self.nodes).filter(|nodes| nodes.len() == 1).map(|nodes| nodes[0]);
+    fn problem(&self, state: NodeState, nodes: &[&Follower], text: String) -> Finding {
+        let only = Some(nodes).filter(|nodes| nodes.len() == 1).map(|nodes| nodes[0]);
         Finding::new(self.severity, kind(state), text, self.next.clone())
-            .with_nodes(self.nodes.iter().map(|follower| &follower.hello.node))
+            .with_nodes(nodes.iter().map(|follower| &follower.hello.node))
             .with_region(only.and_then(region_of))
             .with_since(self.since)
     }
@@ -176,21 +183,21 @@ fn earlier(one: Option<Moment>, other: Option<Moment>) -> Option<Moment> {
     one.into_iter().chain(other).min()
 }
 
-fn kind(state: NodeState) -> &'static str {
+fn kind(state: NodeState) -> ProblemKind {
     match state {
-        NodeState::Gone => "node_gone",
-        NodeState::Silent => "node_silent",
-        NodeState::Behind => "node_behind",
-        NodeState::Rejecting => "rule_rejected",
-        other => other.as_str(),
+        NodeState::Gone => ProblemKind::NodeGone,
+        NodeState::Silent => ProblemKind::NodeSilent,
+        NodeState::Behind => ProblemKind::NodeBehind,
+        NodeState::Rejecting => ProblemKind::RuleRejected,
+        NodeState::NoNeighbours => ProblemKind::NoNeighbours,
+        // The other states are no problems.
+        _ => ProblemKind::Alarm,
     }
 }
 
-const FED: &str = "node_fed_by_neighbour";
+const FED: ProblemKind = ProblemKind::NodeFedByNeighbour;
 /// From this many nodes on, those in the same state are one problem.
 const MANY: usize = 3;
-/// Rejected rules of one node that become problems of their own.
-const REJECTED: usize = 20;
 
 #[cfg(test)]
 #[path = "../tests/problems.rs"]

@@ -1,22 +1,53 @@
 //! The form in which everything is reported that needs attention in a fleet.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::places::Dimension;
+use tradewind_model::words;
 
 pub use super::next_step::Next;
 use super::node_state::Severity;
+use super::problem_kind::ProblemKind;
+pub use crate::detector::harm::Harm;
 use crate::places::locator::Location;
 
-/// Something that needs attention.
+words! {
+    /// Whether a problem wakes somebody, the most urgent first.
+    pub enum Urgency {
+        /// Visitors are harmed, or will be.
+        High = "high",
+        /// It can wait for working hours.
+        Low = "low",
+        /// All of its rules have `notify: false`.
+        Muted = "muted",
+    }
+}
+
+/// What a clause adds to a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Where it is.
+    Place,
+    /// What shows it, or what else is known.
+    Evidence,
+    /// Why it has probably happened.
+    Cause,
+    /// The commit that has probably caused it. This clause continues the sentence before it.
+    Commit,
+    /// Another problem that follows from it.
+    Effect,
+}
+
+/// Something that needs attention. Its kind and its subject are its identity.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Finding {
     /// How much it matters.
     pub severity: Severity,
-    /// A stable word, such as `node_gone`.
-    pub kind: &'static str,
+    /// What kind of problem it is.
+    pub kind: ProblemKind,
     /// The node, where it is about one.
     pub node: Option<NodeId>,
     /// The region, where it is about one.
@@ -29,8 +60,10 @@ pub struct Finding {
     pub revision: Option<Revision>,
     /// Since when, where that is known.
     pub since: Option<Moment>,
-    /// Subject, cause and evidence, for people.
-    pub text: String,
+    /// The subject and what is wrong with it, for people.
+    pub what: String,
+    /// The place, the evidence and the cause, in the order in which people read them.
+    pub clauses: Vec<(Role, String)>,
     /// What to do about it, for people; may be empty.
     pub next: String,
     /// The command of the next step, ready for a shell.
@@ -41,11 +74,25 @@ pub struct Finding {
     pub share: Option<f64>,
     /// Such as `POST /checkout`, if only these requests go wrong.
     pub path: Option<String>,
+    /// The host, if only its requests go wrong.
+    pub host: Option<String>,
+    /// Its bad requests, if it is known through those.
+    pub harm: Option<Harm>,
+    /// Whether it wakes somebody. `assess` decides that.
+    pub urgency: Urgency,
+    /// Whether its urgency already includes the wait for a problem to last.
+    pub has_lasted: bool,
+    /// The id of the problem that includes this one.
+    pub part_of: Option<String>,
+    /// The line that people see for this finding and the others with the same cause.
+    pub group: Option<Arc<Finding>>,
+    /// Whether it leaves a rule without any target.
+    pub(crate) is_of_last_target: bool,
     /// All rules and nodes that it is about, where `rule` and `node` cannot name them.
     pub(crate) rules: Vec<RuleId>,
     pub(crate) nodes: Vec<NodeId>,
-    /// Empty if they follow from the other fields.
-    pub(crate) subjects: Vec<String>,
+    /// None if it follows from the other fields.
+    pub(crate) subject: Option<String>,
     /// The region whose relays its requests cannot reach.
     pub(crate) cut_off: Option<String>,
 }
@@ -54,8 +101,8 @@ impl Finding {
     /// One that is about nothing in particular, and affects no request.
     pub fn new(
         severity: Severity,
-        kind: &'static str,
-        text: String,
+        kind: ProblemKind,
+        what: String,
         next: impl Into<Next>,
     ) -> Finding {
         let Next { text: next, command } = next.into();
@@ -68,7 +115,15 @@ impl Finding {
             target: None,
             revision: None,
             since: None,
-            text,
+            what,
+            clauses: Vec::new(),
+            host: None,
+            harm: None,
+            urgency: if severity == Severity::Error { Urgency::High } else { Urgency::Low },
+            has_lasted: false,
+            part_of: None,
+            group: None,
+            is_of_last_target: false,
             next,
             command,
             affected: 0.0,
@@ -76,16 +131,42 @@ impl Finding {
             path: None,
             rules: Vec::new(),
             nodes: Vec::new(),
-            subjects: Vec::new(),
+            subject: None,
             cut_off: None,
         }
+    }
+
+    /// The findings of several subjects with the same cause, which are shown as one. `word` describes any
+    /// part of them.
+    pub fn each<T>(alike: &[T], word: impl Fn(&[T]) -> Finding) -> Vec<Finding> {
+        let group = (alike.len() > 1).then(|| Arc::new(word(alike)));
+        alike.chunks(1).map(|one| Finding { group: group.clone(), ..word(one) }).collect()
+    }
+
+    /// All that is known, as one sentence.
+    pub fn text(&self) -> String {
+        let mut text = self.what.clone();
+        for (role, clause) in &self.clauses {
+            text.extend([if *role == Role::Commit { " " } else { "; " }, clause]);
+        }
+        text
+    }
+
+    /// Adds clauses with this role.
+    pub fn with(
+        mut self,
+        role: Role,
+        clauses: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Finding {
+        self.clauses.extend(clauses.into_iter().map(|clause| (role, clause.into())));
+        self
     }
 
     /// Text and next step on one line.
     pub fn line(&self) -> String {
         match self.next.as_str() {
-            "" => self.text.clone(),
-            next => format!("{}; next: {next}", self.text),
+            "" => self.text(),
+            next => format!("{}; next: {next}", self.text()),
         }
     }
 
@@ -99,26 +180,31 @@ impl Finding {
         self.nodes.iter().chain(&self.node).collect()
     }
 
-    /// What tells it from other problems of its kind: its own subjects, or else its rules, its nodes or its
-    /// region. There is at least one, which is empty for a problem of the whole fleet.
-    pub fn subjects(&self) -> Vec<String> {
-        let rules = self.rules().into_iter().map(ToString::to_string).collect();
-        let nodes = self.nodes().into_iter().map(ToString::to_string).collect();
-        let named = [self.subjects.clone(), rules, nodes].into_iter().find(|it| !it.is_empty());
-        named.unwrap_or_else(|| vec![self.region.clone().unwrap_or_default()])
+    /// What tells it from other problems of its kind: its own subject, or else its rule, its node or its
+    /// region. It is empty for a problem of the whole fleet.
+    pub fn subject(&self) -> &str {
+        let rule = self.rule.iter().chain(&self.rules).map(RuleId::as_str);
+        let node = self.node.iter().chain(&self.nodes).map(NodeId::as_str);
+        let mut names = self.subject.as_deref().into_iter().chain(rule).chain(node);
+        names.next().or(self.region.as_deref()).unwrap_or_default()
     }
 
-    /// Sets its subjects, which must stay the same for as long as it lasts.
-    pub fn about(mut self, subjects: impl IntoIterator<Item = impl ToString>) -> Finding {
-        let subjects: BTreeSet<String> = subjects.into_iter().map(|it| it.to_string()).collect();
-        self.subjects = subjects.into_iter().collect();
+    /// `KIND:SUBJECT`.
+    pub fn id(&self) -> String {
+        problem_id(self.kind.as_str(), self.subject())
+    }
+
+    /// Sets its subject, which must stay the same for as long as it lasts.
+    pub fn about(mut self, subject: impl ToString) -> Finding {
+        self.subject = Some(subject.to_string());
         self
     }
 
-    /// Sets the node, the region or the path that alone is affected.
+    /// Sets the node, the region, the host or the path that alone is affected.
     pub(crate) fn located(mut self, location: &Location<'_>) -> Finding {
         self.share = location.share.or(self.share);
         self.path = location.value(Dimension::Path).map(str::to_owned);
+        self.host = location.value(Dimension::Host).map(str::to_owned);
         self.with_node(location.value(Dimension::Node).and_then(NodeId::parse))
             .with_region(location.value(Dimension::Region).map(str::to_owned))
     }
@@ -161,12 +247,9 @@ impl Finding {
     }
 }
 
-/// Sorts what clients feel before the rest, and both by severity and by the requests affected.
-pub fn worst_first(findings: &mut [Finding]) {
-    let rank = |it: &Finding| (it.affected == 0.0, it.severity);
-    findings.sort_by(|one, other| {
-        rank(one).cmp(&rank(other)).then(other.affected.total_cmp(&one.affected))
-    });
+/// The identity of a problem.
+pub fn problem_id(kind: &str, subject: &str) -> String {
+    if subject.is_empty() { kind.to_owned() } else { format!("{kind}:{subject}") }
 }
 
 /// `fra1`, or `9 nodes (fra1, fra2, fra3 and 6 more)`.

@@ -4,14 +4,17 @@
 //! noticeable part of them. So memory does not grow with the number of nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place};
+use tradewind_model::reports::places::{Dimension, Place, SoleClient};
+use tradewind_model::rule::target::TargetAddress;
 
 use super::contrast::Counts;
 use super::samples::REPEAT_SECONDS;
-use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, RECENT_BAD};
+use crate::detector::harm::Harm;
+use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, RECENT_BAD, moment};
 
 /// What remains of the counts after a second, with many bad requests and with few.
 const FAST_DECAY: f64 = 0.8;
@@ -33,8 +36,10 @@ pub(crate) struct Locator {
     splits: BTreeMap<Symptom, Split>,
     /// What each node has found, and the second in which it said so.
     witnesses: BTreeMap<NodeId, (u64, Vec<Place>)>,
-    /// Since when nodes name a path at which most requests fail.
+    /// Since when nodes name a path or host at which most requests fail.
     path_fails_since: Option<u64>,
+    /// Since when nodes name a broken path, by its symptom.
+    broken_since: BTreeMap<Symptom, u64>,
 }
 
 /// What is known about the requests with one symptom.
@@ -66,6 +71,9 @@ struct Part {
     since: u64,
     last: u64,
     good_in_a_row: f64,
+    /// All bad requests since `since`, and the number of seconds that had any.
+    bad: f64,
+    active_seconds: u32,
 }
 
 impl Locator {
@@ -83,7 +91,7 @@ impl Locator {
         }
         let Some(split) = self.splits.get_mut(&symptom) else { return };
         split.count(origin, Counts { requests: requests.max(bad) as f64, bad: bad as f64 }, second);
-        if split.all.counts.bad < MIN_BAD {
+        if split.all.counts.bad < MIN_BAD && self.broken_path(symptom, second).is_none() {
             self.splits.remove(&symptom);
         }
     }
@@ -96,6 +104,26 @@ impl Locator {
         }
         self.path_fails_since =
             self.has_failing_path(second).then(|| self.path_fails_since.unwrap_or(second));
+        let broken = self.places(second).filter(|it| it.dimension == Dimension::BrokenPath);
+        self.broken_since = broken
+            .map(|it| (it.symptom, *self.broken_since.get(&it.symptom).unwrap_or(&second)))
+            .collect();
+    }
+
+    /// A path that used to work, and now has this symptom for all of its callers at some node.
+    pub(crate) fn broken_path(&self, symptom: Symptom, second: u64) -> Option<&str> {
+        self.reported(symptom, second)
+            .find(|it| it.dimension == Dimension::BrokenPath)
+            .map(|it| &*it.value)
+    }
+
+    /// The incident of a broken path, however few requests it has. Only failures are certainly a fault.
+    pub(crate) fn path_incident(&self, symptom: Symptom, second: u64) -> Option<Incident> {
+        let since = *self.broken_since.get(&symptom)?;
+        self.broken_path(symptom, second)?;
+        let all = &self.splits.get(&symptom)?.all;
+        (all.last >= since + MIN_SILENCE / 2)
+            .then(|| all.incident(since, all.counts.share(), symptom == Symptom::Failed))
     }
 
     pub(crate) fn locate(&self, symptom: Symptom, second: u64) -> Location<'_> {
@@ -108,8 +136,19 @@ impl Locator {
         let agreed =
             votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
         let mut location = Location { values: agreed.collect(), share: None };
-        // A path may only be requested at one node, which is not to blame then.
-        if location.value(Dimension::Path).is_none()
+
+        // Nodes may differ in whether they have had other clients meanwhile.
+        let sole_clients: Vec<_> =
+            self.reported(symptom, second).filter(|it| it.dimension == Dimension::Client).collect();
+        location.values.remove(&Dimension::Client);
+        if sole_clients.len() == voters
+            && let Some(first) = sole_clients.iter().min_by_key(|it| SoleClient::parse(&it.value))
+        {
+            location.values.insert(Dimension::Client, &first.value);
+        }
+
+        // A path or host may only be requested at one node, which is not to blame then.
+        if location.requests().is_none()
             && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
         {
             location.values.insert(dimension, name);
@@ -134,22 +173,13 @@ impl Locator {
         let is_going_on = second <= part.last + MIN_SILENCE + (MISSED_FAILURES / rate) as u64;
         let has_lasted = part.last >= since + MIN_SILENCE
             && (origin.is_none() || part.counts.bad >= MIN_BASELINE);
-        (is_going_on && has_lasted).then_some(Incident {
-            since,
-            found: since + MIN_SILENCE,
-            last: part.last,
-            is_certain: !is_of_one_client && (origin.is_some() || share >= ERROR_SHARE),
-            share,
-            share_before: 0.0,
-            lost: share,
-            is_resumed: false,
-            rate,
-        })
+        let is_certain = !is_of_one_client && (origin.is_some() || share >= ERROR_SHARE);
+        (is_going_on && has_lasted).then(|| part.incident(since, share, is_certain))
     }
 
     fn has_failing_path(&self, second: u64) -> bool {
         self.reported(Symptom::Failed, second)
-            .any(|it| it.dimension == Dimension::Path && it.is_mostly_bad)
+            .any(|it| matches!(it.dimension, Dimension::Path | Dimension::Host) && it.is_mostly_bad)
     }
 
     fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &Place> {
@@ -182,20 +212,33 @@ impl<'a> Location<'a> {
         self.first_of([Dimension::Replica, Dimension::Target])
     }
 
-    /// Clauses that each begin with a semicolon. They leave out a server that the text `beside` them names.
-    pub(crate) fn text(&self, beside: &str) -> String {
+    /// The path or else the host, if only its requests have the symptom.
+    pub(crate) fn requests(&self) -> Option<&'a str> {
+        self.value(Dimension::Path).or(self.value(Dimension::Host))
+    }
+
+    pub(crate) fn sole_client(&self) -> Option<SoleClient> {
+        SoleClient::parse(self.value(Dimension::Client)?)
+    }
+
+    /// The place in words, without a target that is `named` elsewhere.
+    pub(crate) fn clauses(&self, named: &[&TargetAddress]) -> Vec<String> {
         let is_named = self.value(Dimension::Replica).is_none()
-            && self.value(Dimension::Target).is_some_and(|url| beside.contains(url));
+            && self
+                .value(Dimension::Target)
+                .is_some_and(|url| named.iter().any(|it| it.to_string() == url));
         let places = [
+            self.value(Dimension::Host).map(|host| format!("for host {host}")),
             self.value(Dimension::Path).map(|path| format!("for {path}")),
             self.origin().map(|origin| format!("at {origin}")),
             if is_named { None } else { self.server().map(|server| format!("at {server}")) },
         ];
         let places: Vec<String> = places.into_iter().flatten().collect();
-        let mut text =
-            if places.is_empty() { String::new() } else { format!("; only {}", places.join(", ")) };
-        text.extend(self.value(Dimension::Network).map(|it| format!("; most come from {it}")));
-        text
+
+        let only = (!places.is_empty()).then(|| format!("only {}", places.join(", ")));
+        only.into_iter()
+            .chain(self.value(Dimension::Network).map(|it| format!("most come from {it}")))
+            .collect()
     }
 
     fn first_of(&self, dimensions: [Dimension; 2]) -> Option<String> {
@@ -253,11 +296,36 @@ impl Split {
 }
 
 impl Part {
+    fn incident(&self, since: u64, share: f64, is_certain: bool) -> Incident {
+        let harm = Harm {
+            requests: self.bad,
+            active_seconds: self.active_seconds,
+            duration: Duration::from_secs(self.last.saturating_sub(since)),
+            last: moment(self.last),
+            is_of_one_client: false,
+        };
+        Incident {
+            since,
+            found: since + MIN_SILENCE,
+            last: self.last,
+            is_certain,
+            share,
+            share_before: 0.0,
+            lost: share,
+            is_resumed: false,
+            rate: self.counts.bad / self.seconds,
+            harm,
+            is_additional: false,
+        }
+    }
+
     fn count(&mut self, new: Counts, second: u64) {
         self.counts = self.counts.plus(new);
         self.seconds = self.seconds.max(1.0);
         self.good_in_a_row += new.requests;
         if new.bad > 0.0 {
+            self.bad += new.bad;
+            self.active_seconds += u32::from(self.last < second);
             self.last = second;
             self.good_in_a_row = 0.0;
         }

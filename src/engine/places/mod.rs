@@ -5,6 +5,7 @@
 
 mod contrast;
 pub(crate) mod locator;
+mod paths;
 pub mod sampler;
 pub mod samples;
 

@@ -25,15 +25,32 @@ const ORDINARY_RATIO: u64 = 20;
 /// For how long a rule is sampled after that.
 const SAMPLING_TIME: Duration = Duration::from_secs(60);
 
+/// The other rules share so many samples, from which the node learns which of their paths work.
+const LEARNING_SAMPLES: usize = 800;
+const MIN_LEARNING_SAMPLES: usize = 3;
+const MAX_LEARNING_SAMPLES: usize = 50;
+const MAX_LEARNED_RULES: usize = 1_000;
+/// The paths of a rule are forgotten after this time without a request.
+const RETENTION: Duration = Duration::from_secs(6 * 3_600);
+
 /// The rules that a node samples.
 #[derive(Default)]
-pub struct Sampler(BTreeMap<RuleId, Candidate>);
+pub struct Sampler {
+    candidates: BTreeMap<RuleId, Candidate>,
+    sampled: BTreeMap<RuleId, Sampled>,
+}
+
+#[derive(Default)]
+struct Sampled {
+    samples: RuleSamples,
+    last_request: Moment,
+}
 
 /// A rule that has had bad requests lately.
 #[derive(Default)]
 struct Candidate {
-    /// None while other rules take precedence.
-    samples: Option<RuleSamples>,
+    /// False while other rules take precedence.
+    is_examined: bool,
     requests: f64,
     symptoms: [f64; Symptom::ALL.len()],
     until: Option<Moment>,
@@ -49,9 +66,36 @@ impl Sampler {
         now: Moment,
     ) -> Vec<RulePlaces> {
         outcomes.iter().for_each(|rule| self.count(rule, now));
+        self.choose_examined(now);
+
+        let share = (LEARNING_SAMPLES / outcomes.len().max(1))
+            .clamp(MIN_LEARNING_SAMPLES, MAX_LEARNING_SAMPLES) as u16;
+        let mut surplus = self.sampled.len().saturating_sub(MAX_LEARNED_RULES + 2 * MAX_RULES);
+        let mut reported = Vec::new();
+        self.sampled.retain(|rule, Sampled { samples, last_request }| {
+            let places = if self.candidates.get(rule).is_some_and(|it| it.is_examined) {
+                let Some(new) = take_samples(rule, SAMPLES_PER_SUMMARY) else { return false };
+                samples.update(new, now)
+            } else if *last_request == now {
+                samples.learn(&take_samples(rule, share).unwrap_or_default(), now)
+            } else if surplus > 0 || now.since(*last_request) > RETENTION {
+                surplus = surplus.saturating_sub(1);
+                take_samples(rule, 0);
+                return false;
+            } else {
+                samples.learn(&[], now)
+            };
+            reported.extend(places.map(|places| RulePlaces { rule: rule.clone(), places }));
+            true
+        });
+        reported
+    }
+
+    fn choose_examined(&mut self, now: Moment) {
+        self.candidates.retain(|_, candidate| candidate.until >= Some(now));
 
         // The bits of numbers that are not negative have the order of those numbers.
-        let mut all = Vec::from_iter(&mut self.0);
+        let mut all = Vec::from_iter(&mut self.candidates);
         all.sort_by_cached_key(|(_, it)| Reverse(it.harm().to_bits()));
         if let Some(rest) = all.get_mut(MAX_RULES..) {
             rest.sort_by_cached_key(|(_, it)| {
@@ -59,31 +103,27 @@ impl Sampler {
             });
         }
 
-        let mut reported = Vec::new();
         for (rank, (rule, candidate)) in all.into_iter().enumerate() {
             candidate.requests *= DECAY;
             candidate.symptoms = candidate.symptoms.map(|count| count * DECAY);
-            if rank >= 2 * MAX_RULES || candidate.until < Some(now) {
-                if candidate.samples.take().is_some() {
-                    take_samples(rule, 0);
-                }
-            } else if let Some(new) = take_samples(rule, SAMPLES_PER_SUMMARY)
-                && let Some(places) = candidate.samples.get_or_insert_default().update(new, now)
-            {
-                reported.push(RulePlaces { rule: rule.clone(), places });
+            candidate.is_examined = rank < 2 * MAX_RULES;
+            if candidate.is_examined {
+                self.sampled.entry(rule.clone()).or_default().last_request = now;
             }
         }
-        self.0.retain(|_, candidate| candidate.until >= Some(now));
-        reported
     }
 
     fn count(&mut self, RuleOutcomes { rule, outcomes, .. }: &RuleOutcomes, now: Moment) {
-        let is_frequent = |count: &u64| count * ORDINARY_RATIO >= outcomes.requests.max(1);
-        if outcomes[Symptom::Failed] > 0 || outcomes.symptoms.iter().any(is_frequent) {
-            self.0.entry(rule.clone()).or_default().until = Some(now + SAMPLING_TIME);
+        if self.sampled.len() < MAX_LEARNED_RULES || self.sampled.contains_key(rule) {
+            self.sampled.entry(rule.clone()).or_default().last_request = now;
         }
 
-        if let Some(candidate) = self.0.get_mut(rule) {
+        let is_frequent = |count: &u64| count * ORDINARY_RATIO >= outcomes.requests.max(1);
+        if outcomes[Symptom::Failed] > 0 || outcomes.symptoms.iter().any(is_frequent) {
+            self.candidates.entry(rule.clone()).or_default().until = Some(now + SAMPLING_TIME);
+        }
+
+        if let Some(candidate) = self.candidates.get_mut(rule) {
             candidate.requests += outcomes.requests as f64;
             candidate
                 .symptoms
@@ -107,7 +147,7 @@ impl Candidate {
             weight * (count - 1.0)
         });
         // A rule that gives way loses its samples.
-        let lead = if self.samples.is_some() { 2.0 } else { 1.0 };
+        let lead = if self.is_examined { 2.0 } else { 1.0 };
         lead * weighted.fold(0.0, f64::max)
     }
 }

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use tradewind_model::moment::Moment;
+use tradewind_model::network::is_private;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place, RequestSample};
+use tradewind_model::reports::places::{Dimension, Place, RequestSample, SoleClient};
 
 use super::contrast::Counts;
+use super::paths::Paths;
 use crate::detector::second;
 
 const MAX_SAMPLES: usize = 600;
@@ -30,6 +32,7 @@ const COMMON_PART: f64 = 0.6;
 pub struct RuleSamples {
     /// The oldest first, each with its second.
     samples: VecDeque<(u64, RequestSample)>,
+    paths: Paths,
     reported: Vec<Place>,
     reported_at: u64,
 }
@@ -41,26 +44,47 @@ struct Window<'a> {
     bad: usize,
     /// How many of the bad ones are from the last seconds.
     recent: usize,
+    sole_client: Option<SoleClient>,
 }
 
 impl RuleSamples {
+    /// Learns the paths of a rule whose bad requests are not being examined. Returns the places if they have to be reported.
+    pub(super) fn learn(&mut self, new: &[RequestSample], now: Moment) -> Option<Vec<Place>> {
+        self.samples = VecDeque::new();
+        new.iter().for_each(|sample| self.paths.count(sample, second(now)));
+        if new.is_empty() && self.reported.is_empty() {
+            return None;
+        }
+        self.report(Vec::new(), second(now))
+    }
+
     /// Adds the requests since the last summary, and returns the places if they have to be reported.
     pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<Place>> {
         let second = second(now);
-        let is_due = !self.reported.is_empty() && second >= self.reported_at + REPEAT_SECONDS;
+        new.iter().for_each(|sample| self.paths.count(sample, second));
         let has_news = new.iter().any(|it| it.symptom.is_some() || !self.reported.is_empty());
         self.samples.extend(new.into_iter().map(|sample| (second, sample)));
         self.samples.drain(..self.samples.len().saturating_sub(MAX_SAMPLES));
-        if !has_news && !is_due {
+        if !has_news && !self.is_due(second) {
             return None;
         }
+
         let windows = Symptom::ALL.into_iter().filter_map(|symptom| self.window(symptom, second));
         let places: Vec<Place> = windows
             .flat_map(|window| {
                 window.places(self.reported.iter().any(|it| it.symptom == window.symptom))
             })
             .collect();
-        if places == self.reported && !is_due {
+        self.report(places, second)
+    }
+
+    fn is_due(&self, second: u64) -> bool {
+        !self.reported.is_empty() && second >= self.reported_at + REPEAT_SECONDS
+    }
+
+    fn report(&mut self, mut places: Vec<Place>, second: u64) -> Option<Vec<Place>> {
+        places.extend(self.paths.broken(second));
+        if places == self.reported && !self.is_due(second) {
             return None;
         }
         self.reported.clone_from(&places);
@@ -84,7 +108,32 @@ impl RuleSamples {
             samples: self.samples.range(first..).map(|(_, it)| it).collect(),
             bad: bad.len(),
             recent,
+            sole_client: self.sole_client(symptom, &bad),
         })
+    }
+
+    /// Whether one client has nearly all of the bad requests with these indexes, as a bot does.
+    fn sole_client(&self, symptom: Symptom, bad: &[(usize, u64)]) -> Option<SoleClient> {
+        let mut clients: Vec<IpAddr> =
+            bad.iter().map(|(index, _)| self.samples[*index].1.client).collect();
+        clients.sort_unstable();
+        let client = clients[clients.len() / 2];
+        if (clients.iter().filter(|it| **it == client).count() as f64)
+            < clients.len() as f64 * COMMON_PART
+        {
+            return None;
+        }
+
+        let all = self.samples.iter().map(|(_, sample)| sample);
+        let since_then = all.skip_while(|it| it.client != client || it.symptom != Some(symptom));
+        let others = since_then.filter(|it| it.client != client);
+        let served = others.clone().filter(|it| it.symptom.is_none()).count();
+        let failed = others.filter(|it| it.symptom == Some(symptom)).count();
+        match served {
+            _ if failed as f64 > served as f64 * MIN_SHARE => None,
+            0 => (!is_private(client)).then_some(SoleClient::Alone),
+            _ => Some(SoleClient::AmongOthers),
+        }
     }
 }
 
@@ -95,14 +144,23 @@ impl Window<'_> {
         if !is_frequent && self.symptom != Symptom::Failed {
             return Vec::new();
         }
-        let dimensions = [Dimension::Path, Dimension::Replica, Dimension::Target];
+        let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
         let mut places: Vec<Place> =
             dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
         if places.is_empty() && !is_frequent {
             return places;
         }
-        let is_of_clients =
-            matches!(self.symptom, Symptom::Refused | Symptom::Rejected) || self.has_one_client();
+
+        if let Some(sole) = self.sole_client {
+            places.push(Place {
+                symptom: self.symptom,
+                dimension: Dimension::Client,
+                value: sole.as_str().to_owned(),
+                is_mostly_bad: false,
+            });
+        }
+        let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected)
+            || self.sole_client == Some(SoleClient::AmongOthers);
         for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {
             let Some((value, count)) = self.commonest(dimension) else { continue };
             if dimension != Dimension::Network
@@ -117,13 +175,6 @@ impl Window<'_> {
             }
         }
         places
-    }
-
-    /// Whether one client among others has all bad requests, as a bot does.
-    fn has_one_client(&self) -> bool {
-        let first = self.samples[0].client;
-        let others = self.samples.iter().filter(|it| it.client != first);
-        others.clone().count() * 2 > self.samples.len() && others.clone().all(|it| !self.is_bad(it))
     }
 
     fn is_bad(&self, sample: &RequestSample) -> bool {
@@ -172,7 +223,7 @@ impl Window<'_> {
 
 /// The values that a request has in a dimension, the widest first.
 fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
-    let RequestSample { path, client, target, replica, filter, status, .. } = sample;
+    let RequestSample { path, host, client, target, replica, filter, status, .. } = sample;
     match dimension {
         Dimension::Path => {
             let prefixes = path.match_indices([' ', '/']).map(|(at, _)| &path[..at]);
@@ -196,6 +247,9 @@ fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
                 .map(|bits| format!("{}/{bits}", it & Ipv6Addr::from_bits(!0 << (128 - bits))))
                 .into(),
         },
-        Dimension::Node | Dimension::Region => Vec::new(),
+        Dimension::Host => vec![host.clone()],
+        Dimension::Node | Dimension::Region | Dimension::Client | Dimension::BrokenPath => {
+            Vec::new()
+        }
     }
 }

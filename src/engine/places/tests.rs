@@ -59,7 +59,7 @@ impl Fleet {
             }
         }
         (
-            self.locator.locate(Symptom::Failed, self.second).text(""),
+            self.locator.locate(Symptom::Failed, self.second).clauses(&[]).concat(),
             self.locator.local_failures(self.second).is_some(),
         )
     }
@@ -70,7 +70,7 @@ fn a_small_place_that_fails_is_named_until_it_recovers() {
     let check = |nodes, fails, place: &str| {
         let mut fleet = Fleet::of(nodes);
         assert!(!fleet.run(5, fails).1, "it has to last");
-        assert_eq!(fleet.run(10, fails), (format!("; only {place}"), true));
+        assert_eq!(fleet.run(10, fails), (format!("only {place}"), true));
         assert_eq!(fleet.run(5, |_, _| false), (String::new(), false));
     };
     check(40, |node, _| node == 7, "at node n7");
@@ -90,7 +90,7 @@ fn failures_without_healthy_peers_have_no_place() {
 fn an_unchanged_place_is_reported_twice_a_minute() {
     let mut fleet = Fleet::of(1);
     let (text, _) = fleet.run(120, |_, number| number % 4 == 2);
-    assert_eq!((text.as_str(), fleet.reports), ("; only at replica 10.0.0.2 of http://web", 4));
+    assert_eq!((text.as_str(), fleet.reports), ("only at replica 10.0.0.2 of http://web", 4));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// One fault of one source, and the nodes that report it.
@@ -78,13 +79,13 @@ impl Reported<'_> {
 
     fn to_problem(&self) -> Finding {
         let (severity, kind) = if self.problem.fault.blocks_requests() {
-            (Severity::Error, "auth_unavailable")
+            (Severity::Error, ProblemKind::AuthUnavailable)
         } else {
-            (Severity::Warning, "auth_degraded")
+            (Severity::Warning, ProblemKind::AuthDegraded)
         };
         let text = format!("{}: {}", self.node_names(), self.problem);
         Finding::new(severity, kind, text, self.next_step())
-            .about([&self.problem.source])
+            .about(&self.problem.source)
             .with_nodes(self.nodes.iter().copied())
             .with_rule(self.problem.rule.clone())
             .with_rules(self.rules.iter().copied())
@@ -123,8 +124,8 @@ mod tests {
         report("a", &reported);
         let problems = report("b", &reported[..1]);
         let [missing, stale] = &problems[..] else { panic!("{problems:?}") };
-        assert!(missing.text.starts_with("2 nodes (a, b): rule shop: "), "{}", missing.text);
-        assert!(missing.text.ends_with("(staff: the cause)"), "{}", missing.text);
+        assert!(missing.text().starts_with("2 nodes (a, b): rule shop: "), "{}", missing.text());
+        assert!(missing.text().ends_with("(staff: the cause)"), "{}", missing.text());
         assert_eq!((missing.severity, &missing.node), (Severity::Error, &None));
         assert_eq!((stale.severity, stale.node.is_some()), (Severity::Warning, true));
         report("a", &[]);

@@ -8,6 +8,7 @@ use tradewind_model::moment::WallTime;
 
 use super::expiry::{expires, expiry_problem};
 use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// For how long before and after its end a CA is reported. A filter may keep one beside its successor.
 const NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
@@ -34,10 +35,10 @@ pub fn authority_problems<'a>(
         let text = format!("the CA {subject} for client certificates of {names} {state}");
         let next =
             "add its successor to clientCertificate.ca, and remove it once no client uses it";
-        expiry_problem("client_ca_expires", text, next, is_over)
+        expiry_problem(ProblemKind::ClientCaExpires, text, next, is_over)
             .with_rule(rules[0].clone())
             .with_rules(rules)
-            .about([subject])
+            .about(subject)
     };
     found.into_iter().map(problem).collect()
 }

@@ -12,6 +12,7 @@ use tradewind_model::moment::{Moment, WallTime};
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// The last readings, by who said them.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +85,7 @@ impl Clocks {
             (false, _) => format!("the clocks of {others} differ by up to {by}"),
         };
         let next = "let a time server set the clocks: chronyc tracking, or timedatectl".to_owned();
-        Some(Finding::new(Severity::Warning, "clock", text, next))
+        Some(Finding::new(Severity::Warning, ProblemKind::Clock, text, next))
     }
 
     fn current(&self, now: Moment) -> impl Iterator<Item = (&str, i64)> {
@@ -126,7 +127,7 @@ mod tests {
 
     fn text(ahead: &[(&str, i64)]) -> Option<String> {
         let (clocks, now) = clocks(ahead);
-        clocks.finding(now).map(|problem| problem.text)
+        clocks.finding(now).map(|problem| problem.text())
     }
 
     #[test]

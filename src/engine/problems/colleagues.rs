@@ -10,6 +10,7 @@ use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// What is known of them, by URL.
 #[derive(Clone, Debug, Default)]
@@ -68,13 +69,15 @@ impl Colleagues {
             if let Some(since) = held.silent_since(now) {
                 let text = format!("the orchestrator {url} does not answer");
                 let next = "start it again, or look at its machine and its network".to_owned();
-                let gone = Finding::new(Severity::Error, "orchestrator_gone", text, next);
-                return Some(gone.about([url]).with_since(since));
+                let gone = Finding::new(Severity::Error, ProblemKind::OrchestratorGone, text, next);
+                return Some(gone.about(url).with_since(since));
             }
             let text = format!("the orchestrator {url}: {}", held.trouble);
             let next = Next::run(format!("tradewind check --orchestrator {url}"));
-            let troubled =
-                || Finding::new(Severity::Error, "orchestrator_trouble", text, next).about([url]);
+            let troubled = || {
+                Finding::new(Severity::Error, ProblemKind::OrchestratorTrouble, text, next)
+                    .about(url)
+            };
             (!held.trouble.is_empty()).then(troubled)
         };
         self.known.iter().filter_map(problem).collect()
@@ -113,12 +116,12 @@ mod tests {
         colleagues.named([].into_iter(), at(70));
         let problems = colleagues.findings(at(3_600));
         assert_eq!(problems.len(), 1, "{problems:?}");
-        assert_eq!(problems[0].text, "the orchestrator http://a:1 does not answer");
+        assert_eq!(problems[0].text(), "the orchestrator http://a:1 does not answer");
         assert_eq!((problems[0].since, colleagues.silent(at(3_600))), (Some(at(60)), 1));
         colleagues.named(urls[..1].iter(), at(4_000));
         colleagues.heard(&urls[0], "its disk is full");
         let problems = colleagues.findings(at(4_001));
-        assert_eq!(problems[0].text, "the orchestrator http://a:1: its disk is full");
+        assert_eq!(problems[0].text(), "the orchestrator http://a:1: its disk is full");
         colleagues.heard(&urls[0], "");
         assert!(colleagues.findings(at(4_002)).is_empty());
     }

@@ -3,6 +3,7 @@
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// Credentials that a former cluster key has certified, by who uses them.
 pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
@@ -12,7 +13,8 @@ pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
         named(&holders, "holders")
     );
     let next = Next::run("tradewind keys");
-    (!holders.is_empty()).then(|| Finding::new(Severity::Notice, "former_key", text, next))
+    (!holders.is_empty())
+        .then(|| Finding::new(Severity::Notice, ProblemKind::FormerKey, text, next))
 }
 
 /// Tokens of releases that did not sign what their holders write at nodes.
@@ -24,7 +26,7 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
              orchestrator can be reached carry the name of the node, and it is not limited to hosts"
         );
         let next = Next::run(format!("tradewind token {name} --role {role}"));
-        Finding::new(Severity::Notice, "old_token", text, next).about([name])
+        Finding::new(Severity::Notice, ProblemKind::OldToken, text, next).about(name)
     };
     holders.iter().map(problem).collect()
 }
@@ -38,7 +40,7 @@ pub fn peer_auth_problem(nodes: &Followers) -> Option<Finding> {
     }
     let text = "all nodes accept signatures in place of the cluster token".to_owned();
     let next = "restart them with --peer-auth signed".to_owned();
-    Some(Finding::new(Severity::Notice, "peer_auth", text, next))
+    Some(Finding::new(Severity::Notice, ProblemKind::PeerAuth, text, next))
 }
 
 #[cfg(test)]
@@ -68,7 +70,7 @@ mod tests {
         assert_eq!(former_key_problem(&[]), None);
         let holders = ["node ams1", "writer anna"].map(str::to_owned);
         let problem = former_key_problem(&holders).unwrap();
-        assert!(problem.text.contains("(node ams1, writer anna)"), "{}", problem.text);
+        assert!(problem.text().contains("(node ams1, writer anna)"), "{}", problem.text());
         assert_eq!(old_token_problems(&holders[1..])[0].next, "tradewind token anna --role writer");
     }
 }

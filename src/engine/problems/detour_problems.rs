@@ -6,6 +6,7 @@ use tradewind_model::protocol::report_details::{DetourLink, NodeLinks};
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
+use crate::fleet::problem_kind::ProblemKind;
 
 /// The detours by the regions that they lead from and to. `nodes` has the region and the last links of
 /// each running node.
@@ -38,7 +39,9 @@ pub fn add_detours<'a>(
         let times = format!("{} ms{}", rtt.as_millis(), direct.unwrap_or_default());
         let how = if *is_only_path { "only" } else { "faster" };
         let (severity, next) = if *is_only_path {
-            problems.retain(|it| it.kind != "relay_degraded" || it.region.as_deref() != Some(to));
+            problems.retain(|it| {
+                it.kind != ProblemKind::RelayDegraded || it.region.as_deref() != Some(to)
+            });
             let next = format!(
                 "check the network from {from} to {to}, and the firewalls before the --relay-listen \
                  ports there; requests return by themselves"
@@ -49,7 +52,8 @@ pub fn add_detours<'a>(
             (Severity::Notice, next)
         };
         let text = format!("{from} reaches {to} {how} through {through} ({times})");
-        let found = Finding::new(severity, "detour", text, next).about([format!("{from}/{to}")]);
+        let found =
+            Finding::new(severity, ProblemKind::Detour, text, next).about(format!("{from}/{to}"));
         problems.push(found.with_region(to.to_owned()));
     }
 }
@@ -69,11 +73,15 @@ mod tests {
             NodeLinks { detours, ..NodeLinks::default() }
         });
         let found = |nodes: &[&NodeLinks]| {
-            let degraded =
-                Finding::new(Severity::Warning, "relay_degraded", "degraded".to_owned(), "");
+            let degraded = Finding::new(
+                Severity::Warning,
+                ProblemKind::RelayDegraded,
+                "degraded".to_owned(),
+                "",
+            );
             let mut problems = vec![degraded.with_region("sin".to_owned())];
             add_detours(&mut problems, nodes.iter().map(|links| ("fra", *links)));
-            Vec::from_iter(problems.into_iter().map(|it| (it.severity, it.text)))
+            Vec::from_iter(problems.into_iter().map(|it| (it.severity, it.text())))
         };
         let text = "fra reaches sin only through iad (310 ms)";
         assert_eq!(found(&[&faster, &only, &faster]), [(Severity::Warning, text.to_owned())]);

@@ -10,6 +10,7 @@ use tradewind_model::reports::expiry::Expiry;
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// The certificates that nodes report.
 pub fn certificate_problems<'a>(
@@ -27,7 +28,8 @@ pub fn certificate_problems<'a>(
     let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
         let next = "renew the file: nodes take it by themselves, or their logs say what is wrong";
         let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
-        expiry_problem("certificate_expires", text, next.to_owned(), at <= now).about([what])
+        expiry_problem(ProblemKind::CertificateExpires, text, next.to_owned(), at <= now)
+            .about(what)
     };
     found.into_iter().map(problem).collect()
 }
@@ -38,13 +40,13 @@ pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
         let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));
         let next = Next::run(format!("tradewind token {name} --role {role}"));
         let text = format!("the token of {name} {}", expires(*at, now));
-        expiry_problem("token_expires", text, next, *at <= now).about([holder])
+        expiry_problem(ProblemKind::TokenExpires, text, next, *at <= now).about(holder)
     };
     tokens.iter().map(problem).collect()
 }
 
 pub(super) fn expiry_problem(
-    kind: &'static str,
+    kind: ProblemKind,
     text: String,
     next: impl Into<Next>,
     is_over: bool,
@@ -72,12 +74,12 @@ mod tests {
         let held = [of("shop.pem", 105), of("old.pem", 97)];
         let reported = nodes.iter().zip([&held[..], &held[..1], &[]]);
         let problems = certificate_problems(reported, now);
-        let texts: Vec<&str> = problems.iter().map(|one| &*one.text).collect();
+        let texts: Vec<String> = problems.iter().map(Finding::text).collect();
         let soon = "shop.pem expires in 5 days at 2 nodes (a, b)";
         assert_eq!(texts, ["old.pem expired 3 days ago at a", soon]);
         assert_eq!(problems[0].severity, Severity::Error);
         let tokens = token_problems(&[of("writer anna", 102)], now);
-        assert_eq!(tokens[0].text, "the token of anna expires in 2 days");
+        assert_eq!(tokens[0].text(), "the token of anna expires in 2 days");
         assert_eq!(tokens[0].next, "tradewind token anna --role writer");
     }
 }

@@ -9,6 +9,7 @@ use tradewind_model::text::plural::plural;
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
 /// whether this orchestrator orders certificates.
@@ -30,7 +31,7 @@ pub fn certificate_problems<'a>(
             Some(certificate) => late(state, certificate, now),
         });
     }
-    problems.extend(ca_unavailable(&waiting_for_ca, now));
+    problems.extend(Finding::each(&waiting_for_ca, |some| ca_unavailable(some, now)));
     if replaced > 0 {
         let text = format!(
             "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
@@ -38,7 +39,12 @@ pub fn certificate_problems<'a>(
             plural(replaced, "certificate")
         );
         let next = Next::run("tradewind certificate list");
-        problems.push(Finding::new(Severity::Notice, "certificates_replaced", text, next));
+        problems.push(Finding::new(
+            Severity::Notice,
+            ProblemKind::CertificatesReplaced,
+            text,
+            next,
+        ));
     }
     problems
 }
@@ -61,14 +67,14 @@ pub fn of_other_ca<'a>(
         severity = Severity::Error;
     }
     let next = Next::run("tradewind certificate list");
-    Some(Finding::new(severity, "certificates_of_former_ca", text, next))
+    Some(Finding::new(severity, ProblemKind::CertificatesOfFormerCa, text, next))
 }
 
 /// The account cannot be moved to another CA, or cannot get a new key.
 pub fn account_failure(why: &str) -> Finding {
     let text = format!("the ACME account cannot be updated: {why}");
     let next = "check the CA and the --acme flags; the orchestrator tries again".to_owned();
-    Finding::new(Severity::Warning, "acme_account", text, next)
+    Finding::new(Severity::Warning, ProblemKind::AcmeAccount, text, next)
 }
 
 /// Another orchestrator has moved the fleet from this one's CA to another.
@@ -78,7 +84,7 @@ pub fn superseded(own: &str, of_fleet: &str) -> Finding {
          fleet to {of_fleet}"
     );
     let next = "start all orchestrators with the same --acme".to_owned();
-    Finding::new(Severity::Warning, "acme_differs", text, next)
+    Finding::new(Severity::Warning, ProblemKind::AcmeDiffers, text, next)
 }
 
 /// Hosts of rules for which `--acme-rules` orders nothing, each with its cause. That may be intended, as
@@ -88,7 +94,7 @@ pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
     let hosts: Vec<&str> = causes.iter().map(|(host, _)| *host).collect();
     let text = format!("--acme-rules orders no certificate for {}: {why}", named(&hosts, "hosts"));
     let next = "tradewind certificate list; after a correction, tradewind certificate add NAME";
-    Some(Finding::new(Severity::Notice, "certificates_skipped", text, next.to_owned()))
+    Some(Finding::new(Severity::Notice, ProblemKind::CertificatesSkipped, text, next.to_owned()))
 }
 
 /// Nodes of earlier releases, which neither answer for the fleet's names nor serve their certificates.
@@ -98,21 +104,23 @@ pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
     let text =
         format!("an earlier release runs at {at}: it does not serve the fleet's certificates");
     let next = "update the program there".to_owned();
-    Some(Finding::new(Severity::Warning, "certificates_not_served", text, next))
+    Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
 
-/// One problem for all names that have no certificate because the CA is down.
-fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Option<Finding> {
-    let first = waiting.iter().min_by_key(|state| state.retry)?;
+/// The problem of names that have no certificate because the CA is down.
+fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Finding {
+    let first = waiting.iter().min_by_key(|state| state.retry).unwrap_or(&waiting[0]);
     let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
     let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
-    Some(Finding::new(Severity::Error, "certificate_missing", text, again(first, now)).about(names))
+    Finding::new(Severity::Error, ProblemKind::CertificateMissing, text, again(first, now))
+        .about(names[0])
 }
 
 fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> {
     let name = &state.name;
-    let problem =
-        |text, next| Finding::new(Severity::Error, "certificate_missing", text, next).about([name]);
+    let problem = |text, next| {
+        Finding::new(Severity::Error, ProblemKind::CertificateMissing, text, next).about(name)
+    };
     if !state.failure.is_empty() {
         let text = format!("there is no certificate for {name}: {}", state.failure);
         return Some(problem(text, again(state, now)));
@@ -131,8 +139,13 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
         return (state.revoke && !state.failure.is_empty()).then(|| {
             let why = &state.failure;
             let text = format!("the key for {name} may be exposed, and is not replaced: {why}");
-            Finding::new(Severity::Warning, "certificate_not_renewed", text, again(state, now))
-                .about([name])
+            Finding::new(
+                Severity::Warning,
+                ProblemKind::CertificateNotRenewed,
+                text,
+                again(state, now),
+            )
+            .about(name)
         });
     }
     let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
@@ -144,7 +157,10 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
     };
     let text = format!("the certificate for {name} {when}: {why}");
     let severity = if is_over { Severity::Error } else { Severity::Warning };
-    Some(Finding::new(severity, "certificate_not_renewed", text, again(state, now)).about([name]))
+    Some(
+        Finding::new(severity, ProblemKind::CertificateNotRenewed, text, again(state, now))
+            .about(name),
+    )
 }
 
 /// What to do after the cause was corrected.

@@ -19,6 +19,7 @@ use super::relay_regions::names;
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::{NodeState, Observation, Severity, node_state, span};
 use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
 /// orchestrator, takes less.
@@ -116,7 +117,7 @@ pub fn group_problems(
         let found =
             [group.loss(now, wall), group.ending_token(wall), group.revoked_token(&written)];
         let region = Some(group.region.to_owned()).filter(|region| !region.is_empty());
-        let located = |problem: Finding| problem.about([&group.name]).with_region(region.clone());
+        let located = |problem: Finding| problem.about(&group.name).with_region(region.clone());
         problems.extend(found.into_iter().flatten().map(located));
     }
     problems
@@ -151,8 +152,8 @@ impl Group<'_> {
         );
         let region = Some(self.region.to_owned()).filter(|region| !region.is_empty());
         let problem =
-            Finding::new(Severity::Error, "token_key_retired", text, self.replace_token());
-        Some(problem.about([&self.name]).with_region(region))
+            Finding::new(Severity::Error, ProblemKind::TokenKeyRetired, text, self.replace_token());
+        Some(problem.about(&self.name).with_region(region))
     }
 
     /// The token in use that expires first.
@@ -178,14 +179,14 @@ impl Group<'_> {
                 let advice = "they may still serve, and reconnect without a restart if you ";
                 next = self.replace_token().within(advice, &forget.text);
             }
-            Finding::new(Severity::Error, "group_lost", text, next)
+            Finding::new(Severity::Error, ProblemKind::GroupLost, text, next)
         } else {
             let text = format!(
                 "group {name} has lost {} without a goodbye; lost nodes are forgotten after {}",
                 names(&self.lost),
                 span(LOST_RETENTION)
             );
-            Finding::new(Severity::Notice, "group_nodes_lost", text, String::new())
+            Finding::new(Severity::Notice, ProblemKind::GroupNodesLost, text, String::new())
         };
         Some(problem.with_since(since))
     }
@@ -204,7 +205,7 @@ impl Group<'_> {
         if nodes.iter().any(|node| node.stream.is_none()) {
             text.push_str("; they still serve, and reconnect without a restart once they have one");
         }
-        Some(expiry_problem("token_expires", text, self.replace_token(), at <= now))
+        Some(expiry_problem(ProblemKind::TokenExpires, text, self.replace_token(), at <= now))
     }
 
     fn revoked_token(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> Option<Finding> {
@@ -219,7 +220,7 @@ impl Group<'_> {
             self.name,
             names(&nodes)
         );
-        Some(Finding::new(Severity::Warning, "token_revoked", text, self.replace_token()))
+        Some(Finding::new(Severity::Warning, ProblemKind::TokenRevoked, text, self.replace_token()))
     }
 
     fn replace_token(&self) -> Next {

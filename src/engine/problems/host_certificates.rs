@@ -8,7 +8,8 @@ use tradewind_model::reports::connections::TlsHost;
 
 use crate::detector::{Incident, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_row::NodeRow;
 
@@ -31,7 +32,7 @@ pub fn host_problems(
     is_ordered: impl Fn(&str) -> bool,
     now: Moment,
 ) -> Vec<Finding> {
-    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut groups: BTreeMap<_, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
     for (node, NodeRow { watch, .. }) in traffic.node_rows(now) {
         for (host, handshakes) in &watch.hosts {
             let incident = handshakes.incident(second(now)).filter(|it| it.is_lasting(NEARLY_ALL));
@@ -43,10 +44,12 @@ pub fn host_problems(
                 (false, None) => (Severity::Notice, "it only works over plain HTTP"),
             };
             let group = groups.entry((host.has_certificate, severity)).or_default();
-            group.push((host, node, effect, incident));
+            group.entry(&host.name).or_default().push((host, node, effect, incident));
         }
     }
-    let finding = |((has_certificate, severity), mut group): (_, Vec<_>)| {
+
+    let finding = |has_certificate, severity, by_host: &[Vec<_>]| {
+        let mut group: Vec<_> = by_host.concat();
         group.sort_by_key(
             |(host, _, _, incident): &(&TlsHost, &NodeId, &str, Option<Incident>)| {
                 (incident.is_none(), host.name.clone())
@@ -62,25 +65,34 @@ pub fn host_problems(
             let advice =
                 "check that it is valid and trusted, and that it has its intermediate certificates";
             (
-                "certificate_rejected",
+                ProblemKind::CertificateRejected,
                 "clients reject the certificate",
                 Next::advise(advice, "tradewind certificate list"),
             )
         } else {
-            ("host_without_certificate", "there is no certificate", ordering.next_step(name))
+            (
+                ProblemKind::HostWithoutCertificate,
+                "there is no certificate",
+                ordering.next_step(name),
+            )
         };
-        let text =
-            format!("{what} for {hosts} at {nodes}; {name} is a host of {rule}, and {effect}");
+        let text = format!("{what} for {hosts} at {nodes}");
         let affected =
             group.iter().filter_map(|(.., incident)| Some(incident.as_ref()?.rate)).sum();
         let found = Finding { affected, ..Finding::new(severity, kind, text, next) };
         found
-            .about(group.iter().map(|(host, ..)| &host.name))
+            .with(Role::Evidence, [format!("{name} is a host of {rule}, and {effect}")])
+            .about(name)
             .with_rules(group.iter().map(|(host, ..)| &host.rule))
             .with_rule(rule.clone())
             .with_since(incident.map(|it| it.began()))
     };
-    groups.into_iter().map(finding).collect()
+    let all = groups.into_iter().flat_map(|((has_certificate, severity), by_host)| {
+        Finding::each(&Vec::from_iter(by_host.into_values()), |some| {
+            finding(has_certificate, severity, some)
+        })
+    });
+    all.collect()
 }
 
 impl Ordering {

@@ -9,10 +9,8 @@ use tradewind_model::rule::{Rule, Target};
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::overview::{Overview, Rules};
-
-/// Problems that are listed.
-const MAX_LISTED: usize = 20;
 
 /// The problems of the rules with traffic.
 pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
@@ -20,7 +18,7 @@ pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
     let problems = with_traffic.flat_map(|(id, (_, rule))| {
         [without_target(id, rule, overview), on_standby(id, rule, overview)]
     });
-    problems.flatten().take(MAX_LISTED).collect()
+    problems.flatten().collect()
 }
 
 /// The targets of a rule that have had requests lately from nodes for which they are standbys.
@@ -60,7 +58,7 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> 
          targets with a lower priority number are available{leaving}"
     );
     let next = "check those targets; `tradewind explain URL` shows their state".to_owned();
-    let problem = Finding::new(Severity::Warning, "standby_in_use", text, next);
+    let problem = Finding::new(Severity::Warning, ProblemKind::StandbyInUse, text, next);
     Some(problem.with_rule(id.clone()))
 }
 
@@ -84,7 +82,7 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
         format!("{id}: the nodes in {} answer 503, because {why}", named(&regions, "regions"));
     let next =
         Next::advise("allow them a region with a target", format!("tradewind rule get {id}"));
-    let problem = Finding::new(Severity::Warning, "no_allowed_target", text, next);
+    let problem = Finding::new(Severity::Warning, ProblemKind::NoAllowedTarget, text, next);
     Some(problem.with_rule(id.clone()))
 }
 

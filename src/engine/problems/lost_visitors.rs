@@ -7,9 +7,11 @@ use tradewind_model::moment::Moment;
 
 use crate::detector::{Incident, MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_row::NodeRow;
+use crate::traffic::timelines::{ChartOutcome, Subject};
 use crate::traffic::window::STEP;
 
 /// The part of its requests that a node has lost. Health checks and open connections remain.
@@ -20,6 +22,12 @@ const MISSING_SHARE: f64 = 0.5;
 const DRIFT: f64 = 0.1;
 /// The steps before and after the loss whose requests are compared.
 const COMPARED_STEPS: usize = 6;
+/// The growth that may hide the death of a node, whose time is known exactly.
+const SUDDEN_DRIFT: f64 = 0.02;
+/// A node had no visitors if it served none in so many steps.
+const VISITED_STEPS: u32 = 90;
+/// The fleet's figures from before an earlier death are gone. Whoever had to be woken has been by then.
+const MOVED_SECONDS: u64 = 3_000;
 
 /// The nodes that get no visitors on purpose. `is_drained` also gets the region of a node.
 pub fn drained_nodes(
@@ -65,10 +73,10 @@ pub fn lost_visitors(
 
     regions.retain(|_, lost| visited.iter().any(|(_, last)| *last > lost[0].1.found));
     let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
-    let problem = |(region, lost): (&str, Vec<(&NodeId, Incident)>)| {
+    let problem = |region: &str, lost: &[(&NodeId, Incident)]| {
         let loss = lost[0].1;
         let rate: f64 = lost.iter().map(|(_, loss)| loss.rate).sum();
-        let decrease = fleet_decrease(traffic, loss.since, now);
+        let decrease = fleet_decrease(traffic, loss.since, DRIFT, now);
         let has_moved = decrease.is_some_and(|it| it < missing * MISSING_SHARE);
         let mut subject =
             named(&Vec::from_iter(lost.iter().map(|(node, _)| node.as_str())), "nodes");
@@ -80,24 +88,49 @@ pub fn lost_visitors(
         } else {
             "other nodes keep theirs"
         };
-        let text =
-            format!("{subject}: visitors with {rate:.1} requests/s no longer arrive; {others}");
+        let text = format!("{subject}: visitors with {rate:.1} requests/s no longer arrive");
         let next = Next::advise(
             "check the firewall before the client ports, the load balancer and DNS",
             "tradewind top",
         );
         let is_certain = loss.is_certain && decrease.is_some() && !has_moved;
         let severity = if is_certain { Severity::Warning } else { Severity::Notice };
-        let mut found = Finding::new(severity, "visitors_lost", text, next);
+        let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
+            .with(Role::Evidence, [others]);
         found.affected = if is_certain { rate } else { 0.0 };
         found.region = (!region.is_empty()).then(|| region.to_owned());
         found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
     };
-    regions.into_iter().map(problem).collect()
+    regions
+        .iter()
+        .flat_map(|(region, lost)| Finding::each(lost, |some| problem(region, some)))
+        .collect()
+}
+
+/// Whether a node that has died in this second had visitors who do not seem to have moved to others.
+pub(super) fn may_have_stranded_visitors(
+    traffic: &FleetTraffic,
+    node: &NodeId,
+    died: u64,
+    now: Moment,
+) -> bool {
+    let subject = Subject::Node(node.clone());
+    let rate_in = |steps| {
+        let interval = traffic.series(&subject, (died / STEP.as_secs()) as u32 + 1, steps, 1)[0]?;
+        Some(f64::from(interval.rate(ChartOutcome::Served) + interval.rate(ChartOutcome::Failed)))
+    };
+    let Some(lately) = rate_in(VISITED_STEPS) else { return true };
+    if lately == 0.0 || second(now) > died + MOVED_SECONDS {
+        return false;
+    }
+
+    let rate = rate_in(COMPARED_STEPS as u32).unwrap_or(lately);
+    fleet_decrease(traffic, died, SUDDEN_DRIFT, now)
+        .is_none_or(|decrease| decrease >= rate * MISSING_SHARE)
 }
 
 /// By how many requests a second the traffic of the whole fleet may have fallen in this second.
-fn fleet_decrease(traffic: &FleetTraffic, since: u64, now: Moment) -> Option<f64> {
+fn fleet_decrease(traffic: &FleetTraffic, since: u64, drift: f64, now: Moment) -> Option<f64> {
     let requests: Vec<u64> =
         traffic.hour(now).iter().map(|step| step.map_or(0, |it| it.requests.answered)).collect();
     let steps_ago = second(now) / STEP.as_secs() - since / STEP.as_secs();
@@ -108,7 +141,7 @@ fn fleet_decrease(traffic: &FleetTraffic, since: u64, now: Moment) -> Option<f64
     let rate = |steps: &[u64]| {
         Some(steps.iter().sum::<u64>().checked_div(steps.len() as u64)? as f64 / STEP.as_secs_f64())
     };
-    Some(rate(before)? * (1.0 + DRIFT) - rate(after)?)
+    Some(rate(before)? * (1.0 + drift) - rate(after)?)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! What needs attention in a fleet, by subject: the findings of `check` and the dashboard.
 
+pub mod assessment;
 pub mod auth_problems;
-pub mod causes;
 pub mod certificate_states;
 pub mod client_authorities;
 pub mod clocks;
@@ -24,7 +24,9 @@ pub mod relay_states;
 pub mod relay_warnings;
 pub mod releases;
 pub mod rule_problems;
+mod starved_nodes;
 pub mod sync_sources;
+mod target_findings;
 pub mod target_problems;
 pub mod traffic_problems;
 pub mod uploads;

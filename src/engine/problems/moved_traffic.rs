@@ -4,12 +4,14 @@
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::outline::Outline;
 
 use super::rule_problems::Facts;
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::protection::host_index::HostIndex;
 use crate::refusals::changes::{Change, reroutings};
 
@@ -31,7 +33,9 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
     let Facts { traffic, now, .. } = *facts;
     let watch = traffic.watch(to)?;
     let (symptom, incident) = watch.prevailing(second(now))?;
-    let hosts = &facts.rules.get(to)?.1.hosts;
+    let rule = &facts.rules.get(to)?.1;
+    let hosts = &rule.hosts;
+
     let judge = |change: Change<'a>, from: &'a RuleId| {
         let (former, changed) = (traffic.watch(from).filter(|_| from != to)?, change.second(now)?);
         let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
@@ -46,17 +50,22 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
             && matches!(symptom, Symptom::Rejected | Symptom::Failed | Symptom::Abandoned)
             && incident.share >= NEARLY_ALL
             && former.last_served >= Some(changed.saturating_sub(second(now) - changed));
+        // A rule that has served its visitors after the commit fails for another reason.
+        let has_begun_with_it = incident.since <= watch.first.max(changed) + MIN_SILENCE
+            || watch.last_served <= Some(changed);
+        let ports = &RuleExtensions::of(rule).ports;
+        let shares_port = facts
+            .rules
+            .get(from)
+            .map(|(_, it)| &RuleExtensions::of(it).ports)
+            .is_none_or(|other| other == ports || other.iter().any(|it| ports.contains(it)));
         let incident = Incident { is_certain, since: incident.since.max(changed), ..incident };
         // A rule that has had requests before may have scanners or long polls of its own.
         let is_unused = watch.first >= changed
             || symptom == Symptom::Rejected && watch.last_served <= Some(changed);
         let has_moved = former.first < changed && is_unused && (is_certain || is_suspected);
-        (has_moved && overlap(before.or(current)?, hosts)).then_some(Takeover {
-            from,
-            change,
-            symptom,
-            incident,
-        })
+        (has_moved && has_begun_with_it && shares_port && overlap(before.or(current)?, hosts))
+            .then_some(Takeover { from, change, symptom, incident })
     };
     let found = reroutings(facts.versions).flat_map(|change| {
         let others =
@@ -66,8 +75,8 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
     found.min_by_key(|it| (!it.incident.is_certain, it.change.after.age))
 }
 
-/// One notice for the rules that had steady traffic and now have next to none, apart from those `explained`.
-pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding> {
+/// Notices for the rules that had steady traffic and now have next to none, apart from those `explained`.
+pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Vec<Finding> {
     let second = second(facts.now);
     let rules = facts.traffic.watches().filter_map(|(id, watch)| {
         let traffic_drop = watch.traffic_drop.incident(second).filter(|it| it.is_certain)?;
@@ -80,18 +89,21 @@ pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding>
             && !explained.contains(&id))
         .then_some((id, traffic_drop))
     });
-    let rules: Vec<(&RuleId, Incident)> = rules.collect();
+    Finding::each(&Vec::from_iter(rules), stopped)
+}
+
+fn stopped(rules: &[(&RuleId, Incident)]) -> Finding {
     let (first, traffic_drop) =
-        rules.iter().max_by(|one, other| one.1.rate.total_cmp(&other.1.rate))?;
+        rules.iter().max_by(|one, other| one.1.rate.total_cmp(&other.1.rate)).unwrap_or(&rules[0]);
     let names: Vec<&str> = rules.iter().map(|(id, _)| id.as_str()).collect();
     let rate: f64 = rules.iter().map(|(_, traffic_drop)| traffic_drop.rate).sum();
     let text =
         format!("{}: the traffic of {rate:.1} requests/s has stopped", named(&names, "rules"));
     let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
     let next = Next::advise(advice, "tradewind rule history");
-    let found = Finding::new(Severity::Notice, "traffic_stopped", text, next);
+    let found = Finding::new(Severity::Notice, ProblemKind::TrafficStopped, text, next);
     let found = found.with_rules(rules.iter().map(|(id, _)| *id));
-    Some(found.with_rule((*first).clone()).with_since(traffic_drop.began()))
+    found.with_rule((*first).clone()).with_since(traffic_drop.began())
 }
 
 /// Whether two rules have a host in common.

@@ -16,6 +16,7 @@ use crate::detector::{RECENT_BAD, second};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
@@ -113,8 +114,8 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
     let in_region = if region.is_empty() { String::new() } else { format!("region {region}: ") };
     let text = format!("{in_region}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
     Some(
-        Finding::new(severity, "not_ready", text, next)
-            .about([region])
+        Finding::new(severity, ProblemKind::NotReady, text, next)
+            .about(region)
             .with_nodes(nodes.iter().map(|(node, _)| *node))
             .with_region(Some(region.to_owned()).filter(|region| !region.is_empty()))
             .with_rule(concerned.clone()),
@@ -153,7 +154,7 @@ pub fn drain_notices(
         let text = format!("region {region} is drained{by}{why}: {arriving}");
         let age = Duration::from_millis(wall.0.saturating_sub(since.0));
         let next = Next::run(format!("tradewind undrain --region {region}"));
-        Finding::new(Severity::Notice, "region_drained", text, next)
+        Finding::new(Severity::Notice, ProblemKind::RegionDrained, text, next)
             .with_region(region.clone())
             .with_since(Some(now - age).filter(|since| *since > Moment::START))
     };
@@ -192,7 +193,7 @@ pub fn drain_problems(
                  ready rules: other rules answer the health checks there, so clients may keep coming"
             );
             let next = "update these nodes, or remove their addresses from DNS by hand";
-            add(Severity::Error, "drain_ignored", text, next);
+            add(Severity::Error, ProblemKind::DrainIgnored, text, next);
         }
         let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
         if let Some(lacking) = names(nodes().filter(lacks_rule)) {
@@ -202,7 +203,7 @@ pub fn drain_problems(
             );
             let next = "write a ready rule, and point the health checks of DNS or BGP at it: \
                         docs/reference/rules.md#ready";
-            add(Severity::Warning, "drain_without_effect", text, next);
+            add(Severity::Warning, ProblemKind::DrainWithoutEffect, text, next);
         }
     }
     let is_drained = |node: &Hello| drains.iter().any(|drained| drained.is(&node.region));
@@ -211,7 +212,7 @@ pub fn drain_problems(
     {
         let text = "all regions are drained, so no node is ready for clients".to_owned();
         let next = Next::run(format!("tradewind undrain --region {}", node.region));
-        problems.push(Finding::new(Severity::Warning, "all_regions_drained", text, next));
+        problems.push(Finding::new(Severity::Warning, ProblemKind::AllRegionsDrained, text, next));
     }
     problems
 }
@@ -238,10 +239,10 @@ pub fn ignored_rule_problems(
         };
         let text = format!("rule {} ignores rule {id} in its ready.rules: {id} {why}", ready.id);
         let next = format!("{remedy}, or remove {id} from ready.rules");
-        let problem = Finding::new(Severity::Warning, "ready_rule_ignored", text, next);
+        let problem = Finding::new(Severity::Warning, ProblemKind::ReadyRuleIgnored, text, next);
         Some(problem.with_rule(ready.id.clone()))
     });
-    problems.take(MAX_WARNINGS).collect()
+    problems.collect()
 }
 
 /// Warnings about `ready` rules whose checks an `access` filter keeps refusing.
@@ -271,10 +272,10 @@ pub fn refused_check_problems(
             "allow the addresses of your health checkers in {noun} {by}, or exempt their path with \
              the filter's `when`"
         );
-        let problem = Finding::new(Severity::Warning, "ready_checks_refused", text, next);
+        let problem = Finding::new(Severity::Warning, ProblemKind::ReadyChecksRefused, text, next);
         Some(problem.with_rule(rule.clone()))
     });
-    problems.take(MAX_WARNINGS).collect()
+    problems.collect()
 }
 
 /// The nodes that have not shut down.
@@ -292,8 +293,6 @@ fn names<'a>(nodes: impl Iterator<Item = &'a Hello>) -> Option<String> {
     (!names.is_empty()).then(|| named(&names, "nodes"))
 }
 
-/// Warnings of one kind; the list of all problems holds 100.
-const MAX_WARNINGS: usize = 20;
 /// A health checker keeps asking. Refusals in fewer different seconds are those of a stray client.
 const MIN_REFUSED_SECONDS: u32 = 3;
 

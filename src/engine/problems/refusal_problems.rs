@@ -17,9 +17,10 @@ use tradewind_model::reports::places::Dimension;
 use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
-use crate::detector::{MIN_ACTIVE_SECONDS, MIN_BASELINE, NEARLY_ALL, RECENT_BAD, second};
+use crate::detector::{Incident, MIN_ACTIVE_SECONDS, MIN_BASELINE, NEARLY_ALL, RECENT_BAD, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::refusals::changes::{BLAME_PERIOD, Versions, relevant_changes};
 use crate::refusals::history::{Ongoing, RuleHistory};
 use crate::refusals::rise::{
@@ -38,8 +39,6 @@ pub const ERROR_PERIOD: Duration = Duration::from_secs(1_800);
 const SHARE_MIN: f64 = 0.2;
 /// Fewer clients beyond a rate limit are not "most clients", even if there are no others.
 const LIMITED_CLIENTS_MIN: usize = 4;
-/// Problems that are reported.
-const PROBLEMS_MAX: usize = 20;
 
 /// The refusals of one rule's requests that need attention.
 struct Judged<'a> {
@@ -48,6 +47,7 @@ struct Judged<'a> {
     subject: &'a RuleId,
     cause: RefusalCause,
     ongoing: Ongoing,
+    incident: Option<Incident>,
     verdict: Verdict<'a>,
 }
 
@@ -91,14 +91,15 @@ pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment
         .filter_map(|(rule, history, reason)| judge(rule, history, reason, versions, now))
         .collect();
     findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
-    let mut groups: BTreeMap<(&RuleId, &str, Option<Revision>), Vec<usize>> = BTreeMap::new();
+    let mut groups: BTreeMap<(&RuleId, ProblemKind, Option<Revision>), Vec<usize>> =
+        BTreeMap::new();
     for (index, finding) in findings.iter().enumerate() {
         let key = (finding.subject, finding.kind(), finding.revision());
         groups.entry(key).or_default().push(index);
     }
     let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
     groups.sort();
-    let problems = groups.iter().take(PROBLEMS_MAX).map(|indexes| {
+    let problems = groups.iter().map(|indexes| {
         let group: Vec<&Judged<'_>> = indexes.iter().map(|index| &findings[*index]).collect();
         problem(&group, traffic, now)
     });
@@ -170,7 +171,7 @@ fn judge<'a>(
         (None, Some(Verdict::NearlyAll)) => loss.unwrap_or(Verdict::NearlyAll),
         (rise, without_commit) => rise.or(without_commit).or(loss)?,
     };
-    Some(Judged { rule, subject, cause, ongoing, verdict })
+    Some(Judged { rule, subject, cause, ongoing, incident, verdict })
 }
 
 /// Counts clients and not requests, because one abusive client can send most of the requests.
@@ -187,18 +188,24 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     let first = group[0];
     let Judged { subject, cause, .. } = *first;
     let (share, requests) = refused_requests(group);
+    let mut clauses = Vec::new();
     let (mut text, next) = match &first.verdict {
         Verdict::Rise(rise) => {
-            let mut text = rise_text(subject, cause, &requests, rise);
+            let text = rise_text(subject, cause, &requests, rise, &mut clauses);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
-                text.push_str(&format!("; all clients are counted as {address}"));
+                clauses.push((Role::Cause, format!("all clients are counted as {address}")));
             }
             (text, rise.change.undo_step())
         }
-        Verdict::CredentialsRefused(_) => credentials_texts(subject, &requests, traffic, now),
-        Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
-            limit_texts(first, &requests, shared_address(subject, cause, traffic, now))
+        Verdict::CredentialsRefused(_) => {
+            credentials_texts(subject, &requests, traffic, now, &mut clauses)
         }
+        Verdict::MostClientsLimited | Verdict::OnlyClientLimited => limit_texts(
+            first,
+            &requests,
+            shared_address(subject, cause, traffic, now),
+            &mut clauses,
+        ),
         Verdict::NearlyAll | Verdict::Loss(_) if cause == RefusalCause::NoRule => (
             format!("no rule matches {requests} any more"),
             Next::advise("if that is not intended", format!("tradewind rule history {subject}")),
@@ -217,16 +224,18 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     if let Some((filter, status)) =
         location.value(Dimension::Filter).zip(location.value(Dimension::Status))
     {
-        text.push_str(&format!("; {filter} answers {status}"));
+        clauses.push((Role::Evidence, format!("{filter} answers {status}")));
     }
-    text.push_str(&location.text(""));
+
     let since = match first.verdict {
         Verdict::Rise(Rise { onset, .. })
         | Verdict::CredentialsRefused(onset)
         | Verdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
         _ => None,
     };
-    let mut found = Finding::new(first.severity(), first.kind(), text, next);
+    let mut found = Finding { clauses, ..Finding::new(first.severity(), first.kind(), text, next) }
+        .with(Role::Place, location.clauses(&[]));
+    found.harm = first.incident.map(|it| it.harm);
     found.share = Some(share);
     (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
     // The others are probably intended.
@@ -236,7 +245,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         found.affected =
             group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
     }
-    found.located(&location).about([subject]).with_rules(group.iter().map(|it| it.rule))
+    found.located(&location).about(subject).with_rules(group.iter().map(|it| it.rule))
 }
 
 /// Their share, and a text such as `40 % of the requests for shop` or `all of its requests`.
@@ -257,7 +266,13 @@ fn refused_requests(group: &[&Judged<'_>]) -> (f64, String) {
     (share, text)
 }
 
-fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<'_>) -> String {
+fn rise_text(
+    subject: &RuleId,
+    cause: RefusalCause,
+    requests: &str,
+    rise: &Rise<'_>,
+    clauses: &mut Vec<(Role, String)>,
+) -> String {
     let (since, outline) = (rise.change.since_text(), &rise.change.after.outline);
     if rise.change.is_of_auth_service {
         let (service, why) = (rise.change.id, cause_text(cause));
@@ -270,12 +285,15 @@ fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<
         return format!("{requests} get 404 (no rule matches) {since}, which {what}");
     };
     let noun = outline.noun();
-    let mut text = format!("{noun} {subject} refuses {requests} {since}: {}", cause_text(cause));
+    let text = format!("{noun} {subject} refuses {requests} {since}: {}", cause_text(cause));
     if let Some(share) = rise.share_before {
-        text.push_str(&format!("; {:.0} % were refused before", share * 100.0));
+        clauses.push((Role::Evidence, format!("{:.0} % were refused before", share * 100.0)));
     }
     if outline.is_site && outline.hosts.is_empty() {
-        text.push_str("; the site has no match.hosts, so it applies to every host");
+        clauses.push((
+            Role::Cause,
+            "the site has no match.hosts, so it applies to every host".to_owned(),
+        ));
     }
     text
 }
@@ -287,13 +305,15 @@ fn credentials_texts(
     requests: &str,
     traffic: &FleetTraffic,
     now: Moment,
+    clauses: &mut Vec<(Role, String)>,
 ) -> (String, Next) {
     let text =
         format!("{subject} refuses {requests}: it no longer accepts the clients' credentials");
     let mut faults = auth_problems(traffic, now).into_iter();
     match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
         Some(fault) => {
-            (format!("{text}; the probable cause is at {}", fault.text), fault.next.into())
+            clauses.push((Role::Cause, format!("the probable cause is at {}", fault.what)));
+(text, fault.next.into())
         }
         None => (
             text,
@@ -307,7 +327,12 @@ fn credentials_texts(
 }
 
 /// The text and the next step for a rate limit that no commit is blamed for.
-fn limit_texts(finding: &Judged<'_>, requests: &str, address: Option<IpAddr>) -> (String, Next) {
+fn limit_texts(
+    finding: &Judged<'_>,
+    requests: &str,
+    address: Option<IpAddr>,
+    clauses: &mut Vec<(Role, String)>,
+) -> (String, Next) {
     let subject = finding.subject;
     let whom = match finding.verdict {
         Verdict::MostClientsLimited => "most clients",
@@ -315,15 +340,13 @@ fn limit_texts(finding: &Judged<'_>, requests: &str, address: Option<IpAddr>) ->
     };
     let text = format!("the rate limit of {subject} refuses {whom}, and {requests}");
     let raise = "raise `rate` in its rateLimit and apply it again";
-    let (text, advice) = match address {
-        Some(address) => (
-            format!("{text}; all clients are counted as {address}"),
-            format!(
-                "if {address} is a load balancer, start the nodes with `--trusted-proxies \
+    clauses.extend(address.map(|it| (Role::Cause, format!("all clients are counted as {it}"))));
+    let advice = match address {
+        Some(address) => format!(
+            "if {address} is a load balancer, start the nodes with `--trusted-proxies \
                  {address}` or `--proxy-protocol {address}`; otherwise {raise}"
-            ),
         ),
-        None => (text, raise.to_owned()),
+        None => raise.to_owned(),
     };
     (text, Next::advise(&advice, format!("tradewind get {subject}")))
 }
@@ -361,17 +384,26 @@ impl Judged<'_> {
                 Severity::Error
             }
             Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
+            Verdict::Loss(_) if self.is_outage() => Severity::Error,
             Verdict::Rise(_) | Verdict::OnlyClientLimited | Verdict::Loss(_) => Severity::Warning,
             Verdict::NearlyAll => Severity::Notice,
         }
     }
 
-    fn kind(&self) -> &'static str {
+    /// Whether many clients have suddenly lost nearly all of their good responses.
+    fn is_outage(&self) -> bool {
+        are_real_clients(&self.ongoing)
+            && self.incident.is_some_and(|it| it.is_collapse() && it.lost >= NEARLY_ALL)
+    }
+
+    fn kind(&self) -> ProblemKind {
         match self.verdict {
-            Verdict::Rise(_) | Verdict::Loss(_) => "refusals_rose",
-            Verdict::CredentialsRefused(_) => "credentials_refused",
-            Verdict::MostClientsLimited | Verdict::OnlyClientLimited => "limit_refuses_most",
-            Verdict::NearlyAll => "mostly_refused",
+            Verdict::Rise(_) | Verdict::Loss(_) => ProblemKind::RefusalsRose,
+            Verdict::CredentialsRefused(_) => ProblemKind::CredentialsRefused,
+            Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
+                ProblemKind::LimitRefusesMost
+            }
+            Verdict::NearlyAll => ProblemKind::MostlyRefused,
         }
     }
 

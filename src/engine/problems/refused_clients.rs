@@ -8,6 +8,7 @@ use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// Those with the most requests beyond a limit, at all nodes together.
@@ -30,7 +31,7 @@ pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
         let text = format!("the limit {limit} of {rule} {does} {client}: {rate:.0} requests/s");
         Finding {
             rule: Some(rule.clone()),
-            ..Finding::new(Severity::Notice, "rate_limited", text, String::new())
+            ..Finding::new(Severity::Notice, ProblemKind::RateLimited, text, String::new())
         }
     };
     found.into_iter().map(problem).collect()
@@ -67,7 +68,7 @@ mod tests {
             traffic.add_summary(&NodeId::parse(node).unwrap(), "", &summary, None, now);
         }
         let texts: Vec<String> =
-            refused_clients(&traffic, now).into_iter().map(|it| it.text).collect();
+            refused_clients(&traffic, now).into_iter().map(|it| it.text()).collect();
         assert_eq!(
             texts,
             [

@@ -13,7 +13,8 @@ use tradewind_model::rule::{Rule, TargetAddress};
 
 use super::relay_regions::{Diagnosis, RelayRegions};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
@@ -29,7 +30,25 @@ pub fn relay_problems(
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
 ) -> Vec<Finding> {
-    problems(reported(traffic, now, |_, _| true), regions, now)
+    let mut found = problems(reported(traffic, now, |_, _| true), regions, now);
+    let cut_off = traffic.node_rows(now).flat_map(|(_, row)| &row.watch.cut_off_relays);
+    found.extend(
+        BTreeSet::from_iter(cut_off)
+            .into_iter()
+            .map(|(relay, region)| cut_off_relay(relay, region)),
+    );
+    found
+}
+
+fn cut_off_relay(relay: &str, region: &str) -> Finding {
+    let text = format!("the relay {relay} reaches none of its targets in region {region}");
+    let next =
+        format!("check the network, the firewalls and DNS between {relay} and those targets");
+    Finding::new(Severity::Warning, ProblemKind::RelayCutOff, text, next)
+        .with(Role::Evidence, ["other relays reach them, and take its requests"])
+        .about(relay)
+        .with_node(NodeId::parse(relay))
+        .with_region(region.to_owned())
 }
 
 /// The problems on the way to the targets of one rule, named for that rule.
@@ -119,7 +138,7 @@ fn problems(
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
 ) -> Vec<Finding> {
-    reports.into_iter().filter_map(|one| problem(one, regions, now)).take(MAX_PROBLEMS).collect()
+    reports.into_iter().filter_map(|one| problem(one, regions, now)).collect()
 }
 
 fn problem(
@@ -148,25 +167,22 @@ fn problem(
     let command = (fault == RelayFault::Refused).then(|| "tradewind status".to_owned());
     let next = Next { text: next, command };
     let (severity, kind) = match fault {
-        RelayFault::NoCertificate => (Severity::Error, "relay_needs_certificate"),
-        RelayFault::NoRelay => (Severity::Error, "relay_missing"),
-        RelayFault::Unreachable => (Severity::Error, "relay_unreachable"),
-        RelayFault::Refused => (Severity::Error, "relay_refuses"),
+        RelayFault::NoCertificate => (Severity::Error, ProblemKind::RelayNeedsCertificate),
+        RelayFault::NoRelay => (Severity::Error, ProblemKind::RelayMissing),
+        RelayFault::Unreachable => (Severity::Error, ProblemKind::RelayUnreachable),
+        RelayFault::Refused => (Severity::Error, ProblemKind::RelayRefuses),
         RelayFault::Draining | RelayFault::PartlyUnreachable => {
-            (Severity::Warning, "relay_degraded")
+            (Severity::Warning, ProblemKind::RelayDegraded)
         }
     };
     Some(
         Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
-            .about([&problem.region])
+            .about(&problem.region)
             .with_nodes(reported.nodes.iter().copied())
             .with_region(problem.region.clone())
             .with_rule(problem.rule.clone()),
     )
 }
-
-/// The number of problems with relays that are listed.
-const MAX_PROBLEMS: usize = 20;
 
 #[cfg(test)]
 #[path = "../tests/relay_problems.rs"]

@@ -11,7 +11,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::relay_problem::{RelayName, RelayProblem};
 
 use crate::fleet::followers::{Follower, Followers};
-use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem::{Finding, Role, named};
 use crate::traffic::overview::Overview;
 
 /// The regions of a fleet and their relays.
@@ -104,8 +104,11 @@ impl RelayRegions<'_> {
             {
                 continue;
             }
-            problem.text.push_str(&format!(
-                "; no relay of region {region} is connected, so the target itself may be healthy"
+            problem.clauses.push((
+                Role::Cause,
+                format!(
+                    "no relay of region {region} is connected, so the target itself may be healthy"
+                ),
             ));
             problem.next = format!("first start {} again; then {}", names(&relays), problem.next);
         }

@@ -7,6 +7,7 @@ use tradewind_model::release::split;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// A notice if the connected nodes and the orchestrator, which runs `own`, differ in their releases.
 pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
@@ -32,7 +33,7 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
         text.push_str(&format!(", and {} more", nodes.len() - LISTED));
     }
     let next = "finish the upgrade, orchestrators first; older nodes lack newer features";
-    Some(Finding::new(Severity::Notice, "mixed_versions", text, next.to_owned()))
+    Some(Finding::new(Severity::Notice, ProblemKind::MixedVersions, text, next.to_owned()))
 }
 
 /// The most releases that the notice names.
@@ -54,7 +55,7 @@ mod tests {
         for (number, release) in releases.iter().enumerate() {
             followers.hello(node(&format!("n{number}"), release), s(1)).unwrap();
         }
-        mixed_releases(own, &followers).map(|problem| problem.text)
+        mixed_releases(own, &followers).map(|problem| problem.text())
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
-use tradewind_model::reports::places::Dimension;
+use tradewind_model::reports::places::{Dimension, SoleClient};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
@@ -15,12 +15,13 @@ use tradewind_model::text::plural::plural;
 use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
 use super::target_problems::TargetFaults;
-use super::{auth_problems, moved_traffic};
+use super::{auth_problems, moved_traffic, starved_nodes};
 use crate::detector::{Incident, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, Next, Role, named, problem_id};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::places::locator::Location;
-use crate::refusals::changes::{Change, Versions, blamed, edits};
+use crate::refusals::changes::{BLAME_PERIOD, Change, Versions, blamed, edits};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 use crate::traffic::rule_watch::RuleWatch;
@@ -56,11 +57,10 @@ struct Causes<'a> {
     targets: Vec<&'a TargetAddress>,
     /// Targets that fail only at some nodes or addresses, and the text about the first of them.
     partial: Vec<&'a TargetAddress>,
-    partial_text: String,
+    partial_text: Option<String>,
     /// A region that nodes cannot reach over relays.
     cut_off: Option<String>,
-    /// Each begins with a semicolon.
-    text: String,
+    clauses: Vec<String>,
     next: Option<Next>,
 }
 
@@ -75,8 +75,8 @@ pub fn sources<'a>(id: &'a RuleId, rules: &'a Rules) -> Vec<&'a RuleId> {
 }
 
 impl<'a> Facts<'a> {
-    /// The problems, and the targets that they name as a cause.
-    pub(super) fn findings(&self) -> (Vec<Finding>, Vec<&'a TargetAddress>) {
+    /// The problems, and the targets that they name as a cause, each with the id of one such problem.
+    pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
         let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
         for (id, watch) in self.traffic.watches() {
             let own = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
@@ -92,7 +92,8 @@ impl<'a> Facts<'a> {
             });
             let Some(worst) = taken.into_iter().chain(own).min_by(Trouble::order) else { continue };
             let revision = worst.change.map(|change| change.after.revision);
-            let Causes { targets, text, .. } = &worst.causes;
+            let Causes { targets, clauses, .. } = &worst.causes;
+            let text = clauses.concat();
             let cause = match (targets.first().copied(), worst.location.origin()) {
                 (None, Some(origin)) if text.is_empty() => (None, origin),
                 (None, None) => (worst.causes.partial.first().copied(), text.clone()),
@@ -102,15 +103,25 @@ impl<'a> Facts<'a> {
             let cause = revision.ok_or(cause);
             groups.entry((worst.kind(), cause, is_alone.then_some(id))).or_default().push(worst);
         }
-        let blamed = groups
-            .values()
-            .flatten()
-            .flat_map(|it| it.causes.targets.iter().chain(&it.causes.partial))
-            .copied()
-            .collect();
-        let explained: Vec<_> = groups.values().flatten().filter_map(|it| it.taken_from).collect();
-        let ended = moved_traffic::ended(self, &explained);
-        (groups.into_values().map(finding).chain(ended).collect(), blamed)
+
+        let all = || groups.values().flatten();
+        let mut blamed = BTreeMap::new();
+        for trouble in all() {
+            for address in trouble.causes.targets.iter().chain(&trouble.causes.partial) {
+                blamed
+                    .entry(*address)
+                    .or_insert_with(|| problem_id(trouble.kind().as_str(), trouble.id.as_str()));
+            }
+        }
+
+        let explained: Vec<_> = all().filter_map(|it| it.taken_from).collect();
+        let mut found = moved_traffic::ended(self, &explained);
+        for mut group in groups.into_values() {
+            // Not by their rates: rules with similar traffic would take turns in the text.
+            group.sort_by_key(|it| (it.severity, it.id));
+            found.extend(Finding::each(&group, finding));
+        }
+        (found, blamed)
     }
 
     /// The edit of the rule or of its pools that has probably caused an incident.
@@ -136,18 +147,27 @@ impl<'a> Facts<'a> {
         &self,
         (id, watch): (&'a RuleId, &'a RuleWatch),
         symptom: Symptom,
-        incident: Incident,
+        mut incident: Incident,
         change: Option<Change<'a>>,
     ) -> Option<Trouble<'a>> {
         let rule = self.rules.get(id).map(|(_, rule)| &**rule);
         let location = watch.locator.locate(symptom, second(self.now));
         let causes = rule.map(|rule| self.causes(id, rule, symptom, &location)).unwrap_or_default();
         let is_explained =
-            change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.text.is_empty();
+            change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.clauses.is_empty();
         let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
-        let is_loss = is_massive || incident.is_lasting_loss();
+        let is_outage = incident.is_collapse()
+            && incident.lost >= NEARLY_ALL
+            && location.sole_client().is_none()
+            && self.now.since(incident.began()) < BLAME_PERIOD;
+        let is_broken_path = watch.locator.broken_path(symptom, second(self.now)).is_some();
+        let is_loss = is_massive || incident.is_lasting_loss() || is_broken_path;
+
         // Clients cause most of these symptoms themselves, and services choose the others.
         let severity = match symptom {
+            Symptom::Rejected | Symptom::Redirected | Symptom::Empty if is_outage => {
+                Severity::Error
+            }
             Symptom::Rejected
                 if is_massive && incident.lost >= NEARLY_ALL && incident.outlasts_scanners() =>
             {
@@ -166,6 +186,16 @@ impl<'a> Facts<'a> {
             _ if incident.is_certain => Severity::Error,
             _ => Severity::Warning,
         };
+
+        // On a quiet site, the others may have been served at another node, or may not have come yet.
+        incident.harm.is_of_one_client = !is_broken_path
+            && match location.sole_client() {
+                Some(SoleClient::AmongOthers) => true,
+                Some(SoleClient::Alone) => {
+                    watch.last_served > Some(incident.since) || incident.is_additional
+                }
+                None => false,
+            };
         Some(Trouble {
             id,
             symptom,
@@ -188,7 +218,17 @@ impl<'a> Facts<'a> {
         location: &Location<'_>,
     ) -> Causes<'a> {
         let mut causes = Causes::default();
-        let is_of_path = location.value(Dimension::Path).is_some();
+        if matches!(symptom, Symptom::Slow | Symptom::Abandoned)
+            && let Some(starved) = starved_nodes::of_rule(self.traffic, id, location, self.now)
+        {
+            return Causes {
+                clauses: vec![starved],
+                next: Some(starved_nodes::ADVICE.into()),
+                ..causes
+            };
+        }
+
+        let is_of_path = location.requests().is_some();
         let mut addresses: Vec<_> = rule.targets().iter().map(|target| &target.address).collect();
         // A target that only fails its health check is the less likely cause.
         addresses.sort_by_key(|it| self.faults.get(it).is_some_and(|fault| !fault.fails_requests));
@@ -198,7 +238,7 @@ impl<'a> Facts<'a> {
                 matches!(symptom, Symptom::Failed | Symptom::Abandoned | Symptom::Slow);
             if fault.is_partial() && can_be_partial && !is_of_path {
                 if causes.partial.is_empty() {
-                    causes.partial_text = format!("; {address} {}", fault.text);
+                    causes.partial_text = Some(format!("{address} {}", fault.text));
                 }
                 causes.partial.push(address);
             }
@@ -207,15 +247,15 @@ impl<'a> Facts<'a> {
                 continue;
             }
             if causes.targets.len() < NAMED_CAUSES {
-                causes.text.push_str(&format!("; {address} {}", fault.text));
+                causes.clauses.push(format!("{address} {}", fault.text));
             }
             if let Some(advice) = &fault.hot_key {
-                causes.text.push_str(&format!("; {advice}"));
+                causes.clauses.push(advice.clone());
             }
             causes.targets.push(address);
         }
         if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {
-            causes.text.push_str(&format!("; likewise {}", plural(more, "more target")));
+            causes.clauses.push(format!("likewise {}", plural(more, "more target")));
         }
         if symptom != Symptom::Failed {
             if let [only] = rule.targets()
@@ -226,60 +266,57 @@ impl<'a> Facts<'a> {
             }
             return causes;
         }
+        self.add_obstacles(id, rule, &mut causes);
+        causes
+    }
+
+    /// Adds what keeps the requests of a rule from its targets.
+    fn add_obstacles(&self, id: &RuleId, rule: &Rule, causes: &mut Causes<'a>) {
         let relays = reported_for_rule(self.traffic, rule, self.now).into_iter();
         for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
             let (nodes, region) = (reported.node_names(), &reported.problem.region);
-            causes.text.push_str(&format!("; {nodes} cannot reach region {region} over relays"));
+            causes.clauses.push(format!("{nodes} cannot reach region {region} over relays"));
             causes.cut_off.get_or_insert_with(|| region.clone());
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());
         }
         if let Some(by) =
             self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
         {
-            causes.text.push_str(&format!("; they exceed limits.maxInFlight of {by}"));
+            causes.clauses.push(format!("they exceed limits.maxInFlight of {by}"));
             let advice = "raise that limit, unless the targets have become slow";
             causes.next.get_or_insert_with(|| Next::advise(advice, format!("tradewind get {by}")));
         }
         if let Some(auth) = auth_problems::blocking_rule(self.traffic, id, self.now) {
-            causes.text.push_str(&format!("; {}", auth.cause()));
+            causes.clauses.push(auth.cause());
             causes.next.get_or_insert_with(|| auth.next_step().into());
         }
-        causes
     }
 }
 
 /// The problem of rules with the same cause.
-fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
-    // Not by their rates: rules with similar traffic would take turns in the text.
-    group.sort_by_key(|it| (it.severity, it.id));
+fn finding(group: &[Trouble<'_>]) -> Finding {
     let first = &group[0];
     let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
     let (affected, part) = Incident::together(&incidents);
     let mut ids: Vec<&str> = group.iter().map(|it| it.id.as_str()).collect();
     ids.sort_unstable();
-    let mut since = String::new();
-    if let Some(change) = first.change {
-        since = format!(" {}, the likely cause", change.since_text());
-        since.extend(first.taken_from.map(|from| format!("; {from} served them before")));
-    }
     let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
     let what = Vec::from_iter(whats).join(" or ");
-    let Causes { text: causes, partial_text, .. } = &first.causes;
-    let mut place = first.location.text(causes);
-    let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
-    if group.iter().any(|it| it.location.text(causes) != place) {
-        place = first
-            .location
-            .origin()
-            .filter(|_| has_one_origin)
-            .map(|it| format!("; only at {it}"))
-            .unwrap_or_default();
-    }
     let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
-    let text = format!(
-        "{}: {part} {noun} {what}{since}{place}{causes}{partial_text}",
-        named(&ids, "rules")
-    );
+    let text = format!("{}: {part} {noun} {what}", named(&ids, "rules"));
+
+    let place_of = |it: &Trouble<'_>| {
+        it.location.clauses(if it.causes.clauses.is_empty() { &[] } else { &it.causes.targets })
+    };
+    let mut place = place_of(first);
+    let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
+    if group.iter().any(|it| place_of(it) != place) {
+        place.clear();
+        if has_one_origin {
+            place.extend(first.location.origin().map(|it| format!("only at {it}")));
+        }
+    }
+
     let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
     {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
@@ -290,7 +327,14 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
         }
         _ => first.next(),
     };
-    let mut found = Finding { affected, ..Finding::new(first.severity, first.kind(), text, next) };
+
+    let mut found = Finding::new(first.severity, first.kind(), text, next)
+        .with(Role::Commit, first.change.map(|it| format!("{}, the likely cause", it.since_text())))
+        .with(Role::Evidence, first.taken_from.map(|from| format!("{from} served them before")))
+        .with(Role::Place, place)
+        .with(Role::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
+    found.affected = affected;
+    found.harm = Some(first.incident.harm);
     found.rule = Some(first.id.clone());
     found.target = first.causes.targets.first().map(ToString::to_string);
     found.revision = first.change.map(|change| change.after.revision);
@@ -303,6 +347,9 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     found
         .path
         .take_if(|path| group.iter().any(|it| it.location.value(Dimension::Path) != Some(path)));
+    found
+        .host
+        .take_if(|host| group.iter().any(|it| it.location.value(Dimension::Host) != Some(host)));
     found.with_rules(group.iter().map(|it| it.id))
 }
 
@@ -319,13 +366,13 @@ impl Trouble<'_> {
         rank(self).cmp(&rank(other)).then(other.incident.rate.total_cmp(&self.incident.rate))
     }
 
-    fn kind(&self) -> &'static str {
+    fn kind(&self) -> ProblemKind {
         match self.symptom {
-            Symptom::Failed => "rule_fails",
-            Symptom::Rejected | Symptom::Refused => "rejections_rose",
-            Symptom::Redirected | Symptom::Empty => "responses_changed",
-            Symptom::Slow => "rule_slow",
-            _ => "rule_hangs",
+            Symptom::Failed => ProblemKind::RuleFails,
+            Symptom::Rejected | Symptom::Refused => ProblemKind::RejectionsRose,
+            Symptom::Redirected | Symptom::Empty => ProblemKind::ResponsesChanged,
+            Symptom::Slow => ProblemKind::RuleSlow,
+            _ => ProblemKind::RuleHangs,
         }
     }
 
@@ -379,24 +426,23 @@ impl Trouble<'_> {
         tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
         let is_answered =
             matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
-        let advice = match (
-            self.location.value(Dimension::Path),
-            self.location.origin(),
-            self.location.server(),
-        ) {
-            (Some(path), ..) => format!("check how the application handles {path}"),
-            (_, Some(origin), _) if is_answered => {
-                format!("check whether the targets block or limit {origin}")
-            }
-            (_, Some(origin), _) => {
-                format!("check the network, the firewalls and DNS between {origin} and its targets")
-            }
-            (_, _, Some(server)) => format!("check the {server}"),
-            _ if !self.causes.partial.is_empty() => {
-                format!("check the servers of {}", self.causes.partial[0])
-            }
-            _ => "to see their targets and paths".to_owned(),
-        };
+        let advice =
+            match (self.location.requests(), self.location.origin(), self.location.server()) {
+                (Some(path), ..) => format!("check how the application handles {path}"),
+                (_, Some(origin), _) if is_answered => {
+                    format!("check whether the targets block or limit {origin}")
+                }
+                (_, Some(origin), _) => {
+                    format!(
+                        "check the network, the firewalls and DNS between {origin} and its targets"
+                    )
+                }
+                (_, _, Some(server)) => format!("check the {server}"),
+                _ if !self.causes.partial.is_empty() => {
+                    format!("check the servers of {}", self.causes.partial[0])
+                }
+                _ => "to see their targets and paths".to_owned(),
+            };
         Next::advise(&advice, tap)
     }
 }

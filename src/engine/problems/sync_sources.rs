@@ -16,6 +16,7 @@ use tradewind_model::words;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// The heartbeats that one orchestrator has received, by prefix.
 #[derive(Clone, Debug)]
@@ -116,8 +117,8 @@ impl SyncSources {
             for SyncFailure { cause, next } in heard.into_iter().flat_map(|heard| &heard.warnings) {
                 let text = format!("`sync` of {}*: {cause}", status.prefix);
                 findings.push(
-                    Finding::new(Severity::Warning, "sync_warning", text, next.clone())
-                        .about([&status.prefix]),
+                    Finding::new(Severity::Warning, ProblemKind::SyncWarning, text, next.clone())
+                        .about(&status.prefix),
                 );
             }
         }
@@ -155,7 +156,9 @@ impl SyncSources {
                  clients connect directly, give `sync` a ConfigMap without that setting with \
                  --nginx-config-map"
             );
-            findings.push(Finding::new(severity, "balancer_not_trusted", text, next).about([flag]));
+            findings.push(
+                Finding::new(severity, ProblemKind::BalancerNotTrusted, text, next).about(flag),
+            );
         }
         findings
     }
@@ -255,7 +258,7 @@ impl SourceStatus {
             SourceState::Live => return None,
             SourceState::Failing => {
                 let what = format!("has been failing for {}", span(now.since(self.since)));
-                ("sync_failing", what, correction.unwrap_or_default().into())
+                (ProblemKind::SyncFailing, what, correction.unwrap_or_default().into())
             }
             SourceState::Silent => {
                 let start = match correction {
@@ -268,7 +271,7 @@ impl SourceStatus {
                 let marker = Marker::Heartbeat.as_str();
                 let dismiss = Next::run(format!("tradewind rule delete {prefix}{marker}"));
                 let next = dismiss.within(&format!("{start}; if it was retired on purpose: "), "");
-                ("sync_silent", "has stopped or is cut off".to_owned(), next)
+                (ProblemKind::SyncSilent, "has stopped or is cut off".to_owned(), next)
             }
         };
         // A failure may concern only the TLS Secrets or the published addresses.
@@ -280,23 +283,13 @@ impl SourceStatus {
             source.description(),
             self.detail(now)
         );
-        Some(Finding::new(Severity::Error, kind, text, next).about([prefix]).with_since(self.since))
+        Some(Finding::new(Severity::Error, kind, text, next).about(prefix).with_since(self.since))
     }
 }
 
 /// A problem for each source that is failing or silent.
 pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Finding> {
-    let mut problems: Vec<Finding> = statuses.iter().filter_map(|one| one.problem(now)).collect();
-    let rest = problems.split_off(problems.len().min(MAX_PROBLEMS));
-    if let Some(first) = rest.first() {
-        let text = format!("{} more sources of `sync` are not followed", rest.len());
-        let next = "the dashboard lists them".to_owned();
-        problems.push(
-            Finding::new(Severity::Error, first.kind, text, next)
-                .about(rest.iter().flat_map(Finding::subjects)),
-        );
-    }
-    problems
+    statuses.iter().filter_map(|one| one.problem(now)).collect()
 }
 
 /// A flag of nodes, its value in the chart, and whether settings have it.
@@ -312,8 +305,6 @@ const MAX_SOURCES: usize = 10_000;
 /// A source that has written no rule yet is refused above this number, so that heartbeats for
 /// invented prefixes cannot displace real sources.
 const MAX_WITHOUT_RULES: usize = 1_000;
-/// The number of sources that become problems of their own.
-const MAX_PROBLEMS: usize = 20;
 
 #[cfg(test)]
 #[path = "../tests/sync_sources.rs"]

@@ -1,7 +1,6 @@
-//! What is wrong with single targets. Many targets with the same fault are one problem.
+//! What is wrong with single targets.
 
 use std::cell::LazyCell;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::{NodeId, RuleId};
@@ -14,7 +13,8 @@ use tradewind_model::rule::{Target, TargetAddress};
 use super::relay_problems::is_hidden_by_relays;
 use crate::detector::{MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem::named;
+use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::hot_keys;
 use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_nodes};
@@ -29,20 +29,20 @@ pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
 
 /// What is wrong with a target.
 pub struct Fault<'a> {
-    kind: Kind<'a>,
+    pub(super) kind: FaultKind<'a>,
     /// What follows the URL.
     pub text: String,
     /// Since when, if that is known.
     pub since: Option<Moment>,
     pub(super) fails_requests: bool,
     /// Requests a second.
-    affected: f64,
+    pub(super) affected: f64,
     /// The advice if a hash gives the target far more than its share.
     pub(super) hot_key: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind<'a> {
+pub(super) enum FaultKind<'a> {
     Unreachable,
     /// It rejects the requests of this rule.
     Rejects(&'a RuleId),
@@ -58,63 +58,75 @@ enum Kind<'a> {
     Slow,
 }
 
-impl Kind<'_> {
+impl FaultKind<'_> {
     /// The severity, the kind and the next step of its problem.
-    fn problem(self, address: &TargetAddress) -> (Severity, &'static str, String) {
+    pub(super) fn problem(self, address: &TargetAddress) -> (Severity, ProblemKind, String) {
         let (kind, next) = match self {
-            Kind::Unreachable => (
-                "target_unreachable",
+            FaultKind::Unreachable => (
+                ProblemKind::TargetUnreachable,
                 format!("check the service at {address}, and the network to it"),
             ),
-            Kind::Rejects(_) => (
-                "target_rejects",
+            FaultKind::Rejects(_) => (
+                ProblemKind::TargetRejects,
                 format!("compare the version and the settings of {address} with theirs"),
             ),
-            Kind::NameGone => (
-                "target_name_gone",
+            FaultKind::NameGone => (
+                ProblemKind::TargetNameGone,
                 format!("restore the DNS record of {}, or correct the target", address.host()),
             ),
-            Kind::Ejected => (
-                "target_ejected",
+            FaultKind::Ejected => (
+                ProblemKind::TargetEjected,
                 format!("check the service at {address}, and the network from those nodes"),
             ),
-            Kind::Replicas => (
-                "replicas_failing",
+            FaultKind::Replicas => (
+                ProblemKind::ReplicasFailing,
                 "check those servers; `tradewind targets --replicas` lists them".to_owned(),
             ),
-            Kind::Planned => (
-                "target_out_of_service",
+            FaultKind::Planned => (
+                ProblemKind::TargetOutOfService,
                 "nothing during a deployment, which may take ten minutes".to_owned(),
             ),
-            Kind::Fallback => {
-                ("fallback_in_use", format!("check the network from there to {address}"))
+            FaultKind::Fallback => {
+                (ProblemKind::FallbackInUse, format!("check the network from there to {address}"))
             }
-            Kind::Slow => ("target_slow", format!("check the load of the service at {address}")),
+            FaultKind::Slow => {
+                (ProblemKind::TargetSlow, format!("check the load of the service at {address}"))
+            }
         };
-        (if self == Kind::Unreachable { Severity::Error } else { Severity::Warning }, kind, next)
+        (
+            if self == FaultKind::Unreachable { Severity::Error } else { Severity::Warning },
+            kind,
+            next,
+        )
     }
 }
 
 impl Fault<'_> {
     /// Whether only some nodes or replicas have it, so that the target as a whole is not to blame.
     pub(super) fn is_partial(&self) -> bool {
-        matches!(self.kind, Kind::Ejected | Kind::Replicas | Kind::Fallback)
+        matches!(self.kind, FaultKind::Ejected | FaultKind::Replicas | FaultKind::Fallback)
+    }
+
+    pub(super) fn is_slowness(&self) -> bool {
+        self.kind == FaultKind::Slow
     }
 
     /// Whether it can be why requests go wrong in this way.
     pub(super) fn explains(&self, rule: &RuleId, symptom: Symptom) -> bool {
         match self.kind {
-            Kind::Unreachable => {
+            FaultKind::Unreachable => {
                 matches!(
                     symptom,
                     Symptom::Failed | Symptom::Abandoned | Symptom::AbandonedLate | Symptom::Slow
                 )
             }
-            Kind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
-            Kind::Slow => symptom == Symptom::Slow,
-            Kind::NameGone | Kind::Ejected | Kind::Replicas | Kind::Planned | Kind::Fallback => {
-                false
-            }
+            FaultKind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
+            FaultKind::Slow => symptom == Symptom::Slow,
+            FaultKind::NameGone
+            | FaultKind::Ejected
+            | FaultKind::Replicas
+            | FaultKind::Planned
+            | FaultKind::Fallback => false,
         }
     }
 }
@@ -146,16 +158,16 @@ pub fn faults<'a>(
 
         let kind = match target.state {
             TargetState::Unreachable { .. } | TargetState::Ejected { .. } if is_planned => {
-                Kind::Planned
+                FaultKind::Planned
             }
-            TargetState::Unreachable { .. } => Kind::Unreachable,
-            _ if error == Some(TargetError::NameGone) => Kind::NameGone,
-            TargetState::Ejected { .. } => Kind::Ejected,
-            _ if matches!(replicas, Some((Kind::Planned, _))) => Kind::Planned,
-            _ if replicas.is_some() => Kind::Replicas,
-            _ if fallbacks.contains_key(url.as_str()) => Kind::Fallback,
-            TargetState::Slow { .. } => Kind::Slow,
-            _ if is_stalled => Kind::Slow,
+            TargetState::Unreachable { .. } => FaultKind::Unreachable,
+            _ if error == Some(TargetError::NameGone) => FaultKind::NameGone,
+            TargetState::Ejected { .. } => FaultKind::Ejected,
+            _ if matches!(replicas, Some((FaultKind::Planned, _))) => FaultKind::Planned,
+            _ if replicas.is_some() => FaultKind::Replicas,
+            _ if fallbacks.contains_key(url.as_str()) => FaultKind::Fallback,
+            TargetState::Slow { .. } => FaultKind::Slow,
+            _ if is_stalled => FaultKind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
 
@@ -165,16 +177,18 @@ pub fn faults<'a>(
             _ => error.as_str(),
         });
         let detail = match (kind, avoiding.get(address), replicas) {
-            (Kind::Ejected, Some((nodes, _)), _) => format!("is not used at {}", node_names(nodes)),
-            (Kind::Replicas | Kind::Planned, _, Some((_, text))) => text,
-            (Kind::Planned, ..) => {
+            (FaultKind::Ejected, Some((nodes, _)), _) => {
+                format!("is not used at {}", node_names(nodes))
+            }
+            (FaultKind::Replicas | FaultKind::Planned, _, Some((_, text))) => text,
+            (FaultKind::Planned, ..) => {
                 "has taken itself out of service by failing its health check".to_owned()
             }
-            (Kind::Fallback, ..) => format!(
+            (FaultKind::Fallback, ..) => format!(
                 "is reached only through relays from {}",
                 node_names(&fallbacks[url.as_str()])
             ),
-            (Kind::Slow, ..) if is_stalled => TargetError::Stalled.as_str().to_owned(),
+            (FaultKind::Slow, ..) if is_stalled => TargetError::Stalled.as_str().to_owned(),
             _ => target.state.detail(),
         };
         let text = with_reason(kind, detail, checks.get(url.as_str()).copied(), error);
@@ -182,7 +196,8 @@ pub fn faults<'a>(
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
             let fails_requests = target.attempts.unsuccessful() > 0;
-            let may_be_overload = matches!(kind, Kind::Slow | Kind::Ejected | Kind::Unreachable);
+            let may_be_overload =
+                matches!(kind, FaultKind::Slow | FaultKind::Ejected | FaultKind::Unreachable);
             let hot_key = if may_be_overload { hot_keys.get(address).cloned() } else { None };
             faults.insert(
                 address,
@@ -194,17 +209,22 @@ pub fn faults<'a>(
 }
 
 /// The text of a fault, with the reason of a failed health check or the target's last error.
-fn with_reason(kind: Kind<'_>, detail: String, check: Option<&str>, error: Option<&str>) -> String {
+fn with_reason(
+    kind: FaultKind<'_>,
+    detail: String,
+    check: Option<&str>,
+    error: Option<&str>,
+) -> String {
     match (kind, check, error) {
-        (Kind::NameGone, _, Some(error)) => {
+        (FaultKind::NameGone, _, Some(error)) => {
             format!("{error}; nodes still use its last addresses")
         }
-        (Kind::Unreachable, Some(reason), _) => format!("fails its health check ({reason})"),
-        (Kind::Unreachable, None, Some(error)) => error.to_owned(),
-        (Kind::Ejected, Some(reason), _) => {
+        (FaultKind::Unreachable, Some(reason), _) => format!("fails its health check ({reason})"),
+        (FaultKind::Unreachable, None, Some(error)) => error.to_owned(),
+        (FaultKind::Ejected, Some(reason), _) => {
             format!("{detail}; its health check fails ({reason})")
         }
-        (Kind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
+        (FaultKind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
         _ => detail,
     }
 }
@@ -215,7 +235,7 @@ fn passthrough_targets(rules: &Rules) -> BTreeSet<&TargetAddress> {
 }
 
 /// The kind and the text for a target of which some replicas are out of use.
-fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(Kind<'static>, String)> {
+fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(FaultKind<'static>, String)> {
     let unused = rows.iter().filter(|(_, nodes)| !nodes.is_empty());
     let addresses: Vec<String> = unused.map(|(address, _)| address.to_string()).collect();
     if addresses.is_empty() {
@@ -224,7 +244,7 @@ fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(Kind<'static>, String)> {
     let is_planned = |nodes: &Vec<_>| {
         nodes.is_empty() || nodes.iter().any(|(_, it)| *it == ReplicaFault::Planned)
     };
-    let kind = if rows.values().all(is_planned) { Kind::Planned } else { Kind::Replicas };
+    let kind = if rows.values().all(is_planned) { FaultKind::Planned } else { FaultKind::Replicas };
     let nodes = node_names(&rows.values().flatten().map(|(node, _)| *node).collect());
     let listed = named(&Vec::from_iter(addresses.iter().map(String::as_str)), "addresses");
     Some((
@@ -311,7 +331,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                     if status == 0 { "with gRPC errors".to_owned() } else { status.to_string() };
                 let text = format!("answers {answer} where other targets of {id} succeed");
                 let fault = Fault {
-                    kind: Kind::Rejects(id),
+                    kind: FaultKind::Rejects(id),
                     text,
                     since: Some(own.began()),
                     fails_requests: true,
@@ -325,63 +345,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
     faults
 }
 
-/// The problems of the targets that are not `blamed` in another one.
-pub(super) fn findings(
-    faults: &TargetFaults<'_>,
-    blamed: &[&TargetAddress],
-    rules: &Rules,
-) -> Vec<Finding> {
-    let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (address, fault) in faults.iter().filter(|(address, _)| !blamed.contains(address)) {
-        let detail = (fault.kind != Kind::Slow).then_some(&fault.text);
-        alike.entry((fault.kind, detail)).or_default().push((*address, fault));
-    }
-    // The text is about the first one, and the latest is the news.
-    alike.values_mut().for_each(|same| same.sort_by_key(|(_, fault)| Reverse(fault.since)));
-    let groups =
-        alike.values().flat_map(|same| same.chunks(if same.len() < MANY { 1 } else { same.len() }));
-    groups.map(|same| finding(same, rules)).collect()
-}
-
-fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
-    let (address, fault) = same[0];
-    let (severity, kind, mut next) = fault.kind.problem(address);
-    if let Some(advice) = &fault.hot_key {
-        next = format!("{next}; {advice}");
-    }
-    let colon = if fault.kind == Kind::Slow { ":" } else { "" };
-    let mut text = format!("{address}{colon} {}", fault.text);
-    if same.len() > 1 {
-        let others: Vec<String> =
-            same[1..].iter().map(|(address, _)| address.to_string()).collect();
-        let others: Vec<&str> = others.iter().map(String::as_str).collect();
-        text.push_str(&format!("; likewise {}", named(&others, "more targets")));
-    }
-    let uses = rules.iter().filter_map(|(id, (_, rule))| {
-        Some((id, &rule.targets().iter().find(|it| it.address == *address)?.region))
-    });
-    let (ids, regions): (Vec<&RuleId>, Vec<&String>) = uses.unzip();
-    let region = regions.into_iter().find(|region| !region.is_empty());
-    let rule = if let Kind::Rejects(id) = fault.kind { Some(id) } else { ids.first().copied() };
-    if !matches!(fault.kind, Kind::Rejects(_)) {
-        let ids: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
-        text.push_str(&format!("; it is a target of {}", named(&ids, "rules")));
-    }
-    text.extend(region.map(|region| format!(" in region {region}")));
-    let mut found = Finding::new(severity, kind, text, next).with_rule(rule.cloned());
-    (found.target, found.region, found.since) =
-        (Some(address.to_string()), region.cloned(), fault.since);
-    found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
-    let addresses: BTreeSet<_> = same.iter().map(|(address, _)| *address).collect();
-    let users = rules
-        .iter()
-        .filter(|(_, (_, rule))| rule.targets().iter().any(|it| addresses.contains(&it.address)));
-    found.with_rules(users.map(|(id, _)| id)).about(addresses)
-}
-
 /// Unless this share of the other targets serves, the requests are at fault and not one target.
 const MIN_SERVING_SIBLINGS: f64 = 0.5;
 /// A target rejects at least this share, and serves as much.
 const REJECTED: f64 = 0.8;
-/// From this many targets on, those with the same fault are one problem.
-const MANY: usize = 3;

@@ -2,16 +2,22 @@
 //!
 //! A target that fails is named with the rule that fails for it, or by itself where its rules have others.
 
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::connections::ConnectionFault;
 
 use super::level_problems::level_problems;
 use super::rule_problems::Facts;
-use super::target_problems;
+use super::target_problems::TargetFaults;
+use super::{starved_nodes, target_findings, target_problems};
 use crate::detector::{Incident, MIN_BASELINE, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named, worst_first};
+use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
+use crate::problems::assessment::presentation::worst_first;
 use crate::refusals::changes::Versions;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_watch::NodeWatch;
@@ -26,26 +32,79 @@ pub fn traffic_problems(
     versions: &Versions,
     now: Moment,
 ) -> Vec<Finding> {
-    let faults = target_problems::faults(overview, traffic, rules, now);
+    let mut faults = target_problems::faults(overview, traffic, rules, now);
+    let starved = excuse_slow_targets(&mut faults, overview, traffic, now);
     let (mut found, blamed) = Facts { traffic, rules, versions, faults: &faults, now }.findings();
+    found.extend(failing_nodes(&found));
+    found.extend(starved);
     found.extend(never_answered(overview, traffic, now));
     found.extend(shedding_nodes(traffic, second(now)));
     found.extend(unrouted_requests(traffic, second(now)));
     found.extend(lost_connections(traffic, second(now)));
-    found.extend(target_problems::findings(&faults, &blamed, rules));
+    found.extend(target_findings::findings(&faults, &blamed, traffic, rules, now));
     worst_first(&mut found);
-    found.truncate(MAX_PROBLEMS);
+
     found.extend(traffic.recent_cache(now).findings());
     found.extend(traffic.cookie_findings(now));
     found.extend(level_problems(overview, rules));
     found
 }
 
-fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
+/// Removes the faults of targets that only starved nodes find slow, and returns the problems of those nodes.
+fn excuse_slow_targets(
+    faults: &mut TargetFaults<'_>,
+    overview: &Overview,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<Finding> {
+    let starved = LazyCell::new(|| starved_nodes::by_region(traffic, now));
+    let mut nodes: BTreeSet<&NodeId> = BTreeSet::new();
+    faults.retain(|address, fault| {
+        if !fault.is_slowness() {
+            return true;
+        }
+        let has_used_it =
+            |region: &str| overview.flows.contains_key(&(region.to_owned(), (*address).clone()));
+        let Some((_, of_region)) = starved.iter().find(|(region, _)| has_used_it(region)) else {
+            return true;
+        };
+        nodes.extend(of_region);
+        false
+    });
+    Finding::each(&Vec::from_iter(nodes), starved_nodes::finding)
+}
+
+/// The nodes at which alone a rule fails, as parts of that rule's problem.
+fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
+    let mut found = BTreeMap::new();
+    for whole in of_rules
+        .iter()
+        .filter(|it| it.kind == ProblemKind::RuleFails && it.severity == Severity::Error)
+    {
+        let Some(node) = &whole.node else { continue };
+        let next = Next::advise("check the network from there to the targets", "tradewind top");
+        let part = Finding::new(
+            Severity::Error,
+            ProblemKind::NodeFails,
+            format!("{node}: requests fail"),
+            next,
+        );
+        found.insert(
+            node,
+            Finding {
+                part_of: Some(whole.id()),
+                ..part.with_node(node.clone()).with_since(whole.since)
+            },
+        );
+    }
+    found.into_values().collect()
+}
+
+fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
     let what = "requests are shed with 503, because --max-requests or --max-memory is reached";
     let advice =
         "look for a rule whose requests pile up and give it limits.maxInFlight, or add capacity";
-    of_nodes(traffic, |node| node.shed.incident(second), "node_overloaded", what, advice)
+    of_nodes(traffic, |node| node.shed.incident(second), ProblemKind::NodeOverloaded, what, advice)
 }
 
 /// Nodes whose requests no longer reach any rule, as after a change in front of them.
@@ -58,13 +117,13 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
         "requests match no rule, and get 404",
         "check which Host the load balancer or CDN sends; `tradewind tap --status 404` shows it",
     );
-    [(true, malformed), (false, unknown)].into_iter().filter_map(
+    [(true, malformed), (false, unknown)].into_iter().flat_map(
         move |(are_malformed, (what, advice))| {
             let incident = |node: &NodeWatch| {
                 let incident = node.unrouted.incident(second).filter(Incident::is_collapse);
                 incident.filter(|_| node.are_malformed == are_malformed)
             };
-            of_nodes(traffic, incident, "requests_unrouted", what, advice)
+            of_nodes(traffic, incident, ProblemKind::RequestsUnrouted, what, advice)
         },
     )
 }
@@ -77,11 +136,11 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
     let full = of_nodes(
         traffic,
         full,
-        "node_full",
+        ProblemKind::NodeFull,
         what,
         "raise these limits, or add capacity; the node's log names the cause",
     );
-    let failing = ConnectionFault::ALL.into_iter().filter_map(move |fault| {
+    let failing = ConnectionFault::ALL.into_iter().flat_map(move |fault| {
         let incident = |node: &NodeWatch| {
             let incident = node.unusable.incident(second).filter(|_| node.fault == Some(fault));
             incident.filter(|it| it.is_collapse())
@@ -89,52 +148,59 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
         let advice =
             "the node's log names clients and errors; check the certificates and the load balancer";
         let what = format!("connections {}", fault.as_str());
-        let found = of_nodes(traffic, incident, "connections_fail", &what, advice)?;
+        let mut found = of_nodes(traffic, incident, ProblemKind::ConnectionsFail, &what, advice);
         // Scanners try out protocols and ciphers.
-        let severity =
-            if fault == ConnectionFault::Handshake { Severity::Warning } else { found.severity };
-        Some(Finding { severity, ..found })
+        if fault == ConnectionFault::Handshake {
+            found.iter_mut().for_each(|it| it.severity = Severity::Warning);
+        }
+        found
     });
     full.into_iter().chain(failing)
 }
 
-/// One problem for all nodes with such an incident.
+/// The problems of the nodes with such an incident.
 fn of_nodes(
     traffic: &FleetTraffic,
     incident: impl Fn(&NodeWatch) -> Option<Incident>,
-    kind: &'static str,
+    kind: ProblemKind,
     what: &str,
     advice: &str,
-) -> Option<Finding> {
+) -> Vec<Finding> {
     let nodes = traffic.nodes.iter().filter_map(|(node, row)| Some((node, incident(&row.watch)?)));
-    let (nodes, incidents): (Vec<&NodeId>, Vec<Incident>) = nodes.unzip();
-    let since = incidents.iter().map(Incident::began).min()?;
-    let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
-    let (affected, part) = Incident::together(&incidents);
-    let text = format!("{}: {part} {what}", named(&names, "nodes"));
-    let next = Next::advise(advice, "tradewind top");
-    let found = Finding { affected, ..Finding::new(Severity::Error, kind, text, next) };
-    Some(found.with_nodes(nodes).with_since(since))
+    Finding::each(&Vec::from_iter(nodes), |some| {
+        let (nodes, incidents): (Vec<&NodeId>, Vec<Incident>) = some.iter().copied().unzip();
+        let since = incidents.iter().map(Incident::began).min();
+        let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
+        let (affected, part) = Incident::together(&incidents);
+        let text = format!("{}: {part} {what}", named(&names, "nodes"));
+        let next = Next::advise(advice, "tradewind top");
+        let found = Finding {
+            affected,
+            harm: Some(incidents[0].harm),
+            ..Finding::new(Severity::Error, kind, text, next)
+        };
+        found.with_nodes(nodes).with_since(since)
+    })
 }
 
 /// Without earlier responses, a service that hangs cannot be told from one that only has long polls.
-fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> Option<Finding> {
+fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     let mut rules = traffic.recent_unanswered(now).rules;
     rules.retain(|id, left| {
         *left as f64 >= MIN_BASELINE
             && overview.rules.get(id).is_none_or(|it| it.requests.answered == 0)
     });
     traffic.rules_with_incidents(now).for_each(|id| _ = rules.remove(id));
-    let first = rules.keys().next()?;
-    let names: Vec<&str> = rules.keys().map(|id| id.as_str()).collect();
-    let text = format!("{}: all clients leave without a response", named(&names, "rules"));
-    let next = Next::advise(
-        "unless these are long polls, check the targets",
-        format!("tradewind tap --rule {first}"),
-    );
-    let mut found = Finding::new(Severity::Notice, "no_responses", text, next);
-    found.rule = Some(first.clone());
-    Some(found.with_rules(rules.keys()))
+    Finding::each(&Vec::from_iter(rules.keys()), |ids| {
+        let first = ids[0];
+        let names: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
+        let text = format!("{}: all clients leave without a response", named(&names, "rules"));
+        let next = Next::advise(
+            "unless these are long polls, check the targets",
+            format!("tradewind tap --rule {first}"),
+        );
+        let mut found = Finding::new(Severity::Notice, ProblemKind::NoResponses, text, next);
+        found.rule = Some(first.clone());
+        found.with_rules(ids.iter().copied())
+    })
 }
-
-const MAX_PROBLEMS: usize = 40;

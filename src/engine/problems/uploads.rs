@@ -10,6 +10,7 @@ use super::expiry::{expires, expiry_problem};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// Nodes that know this format of rules also serve uploaded certificates.
 const FIRST_FORMAT: u32 = 6;
@@ -65,7 +66,7 @@ pub fn displaced_problem(
     );
     let next = "take the host out of the object that names the Secret; or, if the Secret is \
                 meant, remove the other certificate: tradewind certificate remove NAME --from SOURCE";
-    Some(Finding::new(Severity::Warning, "certificate_displaced", text, next.to_owned()))
+    Some(Finding::new(Severity::Warning, ProblemKind::CertificateDisplaced, text, next.to_owned()))
 }
 
 /// One problem for each uploaded certificate that expires soon or has expired. A name is left out if
@@ -84,8 +85,8 @@ pub fn expiry_problems(
             ending.entry((*ends, upload.source.as_str())).or_default().push(name);
         }
     }
-    let problem = |((ends, source), names): ((WallTime, &str), Vec<&str>)| {
-        let (shown, when) = (named(&names, "names"), expires(ends, now));
+    let problem = |(ends, source): (WallTime, &str), names: &[&str]| {
+        let (shown, when) = (named(names, "names"), expires(ends, now));
         let (from, next) = if source == MANUAL_SOURCE {
             ("certificate put", "renew it, then: tradewind certificate put FILE".into())
         } else {
@@ -96,9 +97,12 @@ pub fn expiry_problems(
             (source, next)
         };
         let text = format!("the certificate for {shown}, from {from}, {when}");
-        expiry_problem("certificate_expires", text, next, ends <= now).about(names)
+        expiry_problem(ProblemKind::CertificateExpires, text, next, ends <= now).about(names[0])
     };
-    ending.into_iter().map(problem).collect()
+    ending
+        .iter()
+        .flat_map(|(key, names)| Finding::each(names, |some| problem(*key, some)))
+        .collect()
 }
 
 /// The uploads for these names have private keys that somebody else may know.
@@ -115,7 +119,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
                 they are marked in";
     Some(Finding::new(
         Severity::Warning,
-        "certificates_exposed",
+        ProblemKind::CertificatesExposed,
         text,
         Next::advise(next, "tradewind certificate list"),
     ))
@@ -132,7 +136,7 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
     let at = named(&names, "nodes");
     let text = format!("an earlier release runs at {at}: it does not serve uploaded certificates");
     let next = "update the program there".to_owned();
-    Some(Finding::new(Severity::Warning, "certificates_not_served", text, next))
+    Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
 
 #[cfg(test)]
@@ -141,6 +145,7 @@ mod tests {
     use tradewind_model::ledger::certificate::{Sealed, SealingKeyId};
 
     use super::*;
+    use crate::problems::assessment::presentation::shown;
 
     const DAY: u64 = 86_400_000;
 
@@ -158,10 +163,12 @@ mod tests {
     #[test]
     fn a_certificate_is_reported_once_in_its_last_two_weeks() {
         let [one, two] = ["a.example", "b.example"].map(|name| upload(name, "upload", 0, 90));
-        let at = |day: u64| expiry_problems(&[&one, &two], &[], WallTime(day * DAY));
+        let at = |day: u64| shown(&expiry_problems(&[&one, &two], &[], WallTime(day * DAY)));
         assert!(at(75).is_empty());
         let [soon] = &at(80)[..] else { panic!() };
-        assert!(soon.text.contains("(a.example, b.example), from certificate put, expires in 10"));
+        assert!(
+            soon.text().contains("(a.example, b.example), from certificate put, expires in 10")
+        );
         assert_eq!((soon.severity, at(91)[0].severity), (Severity::Warning, Severity::Error));
     }
 
@@ -174,7 +181,7 @@ mod tests {
         assert_eq!(expiry_problems(&[&own, &self_signed], &[], now).len(), 1);
         assert!(displaced_problem(&[&own, &self_signed], &[], now).is_none());
         let problem = displaced_problem(&[&own, &issued], &[], now).unwrap();
-        assert!(problem.text.contains("a.example from k-secret/team/tls"), "{}", problem.text);
+        assert!(problem.text().contains("a.example from k-secret/team/tls"), "{}", problem.text());
         assert!(displaced_problem(&[&issued], &[&own.certificate], now).is_some());
         assert!(displaced_problem(&[&issued], &[], now).is_none());
         assert!(displaced_problem(&[&own, &issued], &[], WallTime(91 * DAY)).is_none());

@@ -9,6 +9,7 @@ use super::older_nodes::Held;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// The first rule format whose nodes find nested claims, and compare scopes word by word.
 const FLEXIBLE_CLAIMS: u32 = 3;
@@ -47,14 +48,11 @@ pub fn refused_tokens<'a>(
              {cause}"
         );
         let next = "update these nodes".to_owned();
-        let problem = Finding::new(Severity::Warning, "jwt_older_release", text, next);
+        let problem = Finding::new(Severity::Warning, ProblemKind::JwtOlderRelease, text, next);
         Some(problem.with_rule(id.clone()))
     };
-    rules.filter_map(problem).take(MAX_PROBLEMS).collect()
+    rules.filter_map(problem).collect()
 }
-
-/// The number of rules that are reported.
-const MAX_PROBLEMS: usize = 20;
 
 #[cfg(test)]
 mod tests {
@@ -85,7 +83,7 @@ mod tests {
             let rule = Held { id: RuleId::parse("api").unwrap(), created: WallTime(0), outline };
             let problems = refused_tokens([&rule].into_iter(), &followers);
             assert_eq!(problems.len(), usize::from(expected.is_some()), "{claim}: {problems:?}");
-            assert!(expected.is_none_or(|part| problems[0].text.contains(part)), "{problems:?}");
+            assert!(expected.is_none_or(|part| problems[0].text().contains(part)), "{problems:?}");
         }
     }
 }

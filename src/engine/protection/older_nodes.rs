@@ -5,6 +5,7 @@
 //! does not understand are refused, and what is open all the same becomes a problem.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::WallTime;
@@ -15,6 +16,7 @@ use tradewind_model::rule::outline::{Outline, host_text};
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// The first rule format whose nodes answer 503 for protection that they reject, and apply the
 /// protection of all sites of a host.
@@ -146,7 +148,11 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
             rest.len(),
             hosts.collect::<Vec<_>>().join(", ")
         );
-        problems.push(Finding::new(Severity::Error, KIND, text, "update these nodes".to_owned()));
+        let group = Arc::new(Finding::new(Severity::Error, KIND, text, "update these nodes"));
+        problems.extend(rest.iter().map(|(gap, nodes)| Finding {
+            group: Some(group.clone()),
+            ..describe(*gap, rules[gap.1], nodes)
+        }));
     }
     problems
 }
@@ -171,7 +177,7 @@ pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
         outline.noun(),
     );
     let next = "update these nodes, or keep the rule from them with `nodes`";
-    Some(Finding::new(Severity::Error, "host_closed", text, next).with_rule(id.clone()))
+    Some(Finding::new(Severity::Error, ProblemKind::HostClosed, text, next).with_rule(id.clone()))
 }
 
 /// The nodes of earlier releases, in groups that have the same gaps, so that rules are compared once
@@ -262,7 +268,7 @@ fn rejected(follower: &Follower) -> BTreeSet<&RuleId> {
 }
 
 const PROTECTS: &str = "protects its hosts";
-const KIND: &str = "host_open";
+const KIND: ProblemKind = ProblemKind::HostOpen;
 /// Open hosts that become problems of their own; the list of all problems holds 100.
 const DESCRIBED: usize = 50;
 /// Further open hosts that one problem names.

@@ -154,7 +154,7 @@ fn each_host_that_is_open_at_an_older_node_is_an_error() {
     let held: Vec<Held> = held.collect();
     let open = |node: (&str, u32, &[&str])| {
         let problems = open_hosts(&held.iter().collect::<Vec<_>>(), &fleet(&[node]));
-        problems.into_iter().map(|problem| problem.text).collect::<Vec<_>>()
+        problems.into_iter().map(|problem| problem.text()).collect::<Vec<_>>()
     };
     let hosts = |texts: Vec<String>| {
         texts.iter().map(|text| text.split(' ').next().unwrap()).collect::<Vec<_>>().join(" ")

@@ -84,7 +84,7 @@ impl Fleet {
         let groups = groups(&self.followers, &seen);
         let mut problems = node_problems(&self.followers, &seen);
         problems.extend(group_problems(&groups, self.written(), seen.now, WallTime(day * DAY)));
-        problems.iter().map(|problem| (problem.kind, problem.severity)).collect()
+        problems.iter().map(|problem| (problem.kind.as_str(), problem.severity)).collect()
     }
 
     fn problems(&self, second: u64) -> Vec<(&'static str, Severity)> {
@@ -159,7 +159,7 @@ fn a_group_that_lost_all_nodes_stays_an_error_also_after_a_restart() {
 
     let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(RETENTION));
     let group = groups(&fleet.followers, &seen).remove(0);
-    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().text;
+    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().text();
     assert!(!text(89).contains("token") && text(93).ends_with("their token expired 3 days ago"));
 
     let mut fleet = fleet.restarted();
@@ -224,7 +224,7 @@ fn a_group_depends_on_a_key_until_its_running_nodes_have_a_token_of_another_one(
     let after_retirement = |fleet: &Fleet| {
         let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(1));
         let problem = groups(&fleet.followers, &seen)[0].retired_token_finding(&[FIRST_KEY]);
-        problem.map(|problem| (problem.kind, problem.severity))
+        problem.map(|problem| (problem.kind.as_str(), problem.severity))
     };
     let mut fleet = Fleet::of(&["a"]);
     assert!(depends(&fleet));
@@ -261,7 +261,7 @@ fn nodes_that_neighbours_feed_are_not_lost_and_their_expired_token_is_named() {
     let problems =
         group_problems(&groups(&fleet.followers, &seen), |_| None, seen.now, WallTime(100 * DAY));
     let [problem] = &problems[..] else { panic!("{problems:?}") };
-    assert_eq!((problem.kind, problem.severity), ("token_expires", Severity::Error));
-    assert!(problem.text.contains("they still serve"), "{problem:?}");
+    assert_eq!((problem.kind.as_str(), problem.severity), ("token_expires", Severity::Error));
+    assert!(problem.text().contains("they still serve"), "{problem:?}");
     assert_eq!(fleet.sweep(later + 10), ["b"]);
 }

@@ -162,7 +162,10 @@ impl Bed {
     /// The kinds of the problems of `a`.
     fn problems(&self, head: u64, second: u64) -> Vec<&'static str> {
         let all = node_problems(&self.followers, &self.seen(head, second));
-        all.iter().filter(|it| it.node.as_ref() == Some(&self.a)).map(|it| it.kind).collect()
+        all.iter()
+            .filter(|it| it.node.as_ref() == Some(&self.a))
+            .map(|it| it.kind.as_str())
+            .collect()
     }
 }
 

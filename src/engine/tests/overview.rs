@@ -12,7 +12,10 @@ use tradewind_model::samples::{address, forwarding, hello};
 
 use super::*;
 use crate::fleet::followers::Followers;
-use crate::fleet::problem::Finding;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::Urgency;
+use crate::problems::assessment::presentation::shown;
+use crate::problems::assessment::{Circumstances, assess};
 use crate::problems::relay_regions::RelayRegions;
 use crate::problems::traffic_problems::traffic_problems;
 use crate::refusals::changes::Versions;
@@ -43,7 +46,7 @@ fn texts(traffic: &FleetTraffic, rules: &Rules, now: u64) -> Vec<String> {
     let problems = traffic_problems(&overview, traffic, rules, &Versions::new(), at(now));
     let reduced = Overview::for_problems(traffic, rules, at(now));
     assert_eq!(problems, traffic_problems(&reduced, traffic, rules, &Versions::new(), at(now)));
-    problems.into_iter().map(|Finding { text, .. }| text).collect()
+    shown(&problems).into_iter().filter(|it| it.part_of.is_none()).map(|it| it.text()).collect()
 }
 
 #[test]
@@ -304,7 +307,7 @@ fn an_announced_downtime_is_no_error_while_another_target_can_serve() {
         traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, Some(&outcomes), at(100));
         let overview = Overview::new(&traffic, &rules, at(109));
         let found = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(109));
-        assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind)), [kind]);
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind.as_str())), [kind]);
     }
 }
 
@@ -429,4 +432,63 @@ fn the_failures_of_a_tcp_rule_are_connections_without_a_status() {
     }
     let texts = texts(&traffic, &rules, 9);
     assert!(texts[0].starts_with("shop: all connections fail; "), "{texts:?}");
+}
+
+#[test]
+fn a_dead_target_is_urgent_if_it_is_the_last_one_and_its_host_is_in_service() {
+    let mut summary = second(0, 0, TargetCondition::Down);
+    summary.rules[0].targets[0].attempts = Attempts::default();
+    let mut traffic = FleetTraffic::default();
+    (0..30).for_each(|now| {
+        traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, None, at(now))
+    });
+
+    for (weights, host, expected) in [
+        (&[1][..], "other.example", (Severity::Error, Urgency::High)),
+        (&[1, 1], "other.example", (Severity::Error, Urgency::Low)),
+        (&[1], "*", (Severity::Warning, Urgency::Low)),
+    ] {
+        let rules = &shop(weights);
+        let now = at(30);
+        let mut found = traffic_problems(
+            &Overview::new(&traffic, rules, now),
+            &traffic,
+            rules,
+            &Versions::new(),
+            now,
+        );
+        assess(
+            &mut found,
+            &Circumstances {
+                traffic: &traffic,
+                rules,
+                maintenance: &[host.to_owned()].into(),
+                now,
+            },
+        );
+        assert_eq!((found[0].severity, found[0].urgency), expected, "{found:?}");
+    }
+}
+
+#[test]
+fn a_node_without_cpu_time_is_named_only_if_its_targets_seem_slow() {
+    for (lacks_cpu, later_ms, expected) in
+        [(true, 150, Some("fra1 lacks")), (false, 150, Some("http://10.")), (true, 5, None)]
+    {
+        let mut traffic = FleetTraffic::default();
+        let outcomes = OutcomeSummary { lacks_cpu, ..OutcomeSummary::default() };
+        for now in 0..90 {
+            let mut summary = second(0, 0, TargetCondition::Used);
+            let latency = Duration::from_millis(if now < 60 { 5 } else { later_ms });
+            summary.rules[0].targets[0].latencies.add(Latencies::bucket(latency), 10);
+            traffic.add_summary(
+                &NodeId::parse("fra1").unwrap(),
+                "fra",
+                &summary,
+                Some(&outcomes),
+                at(now),
+            );
+        }
+        assert_eq!(texts(&traffic, &shop(&[1]), 90).last().map(|it| &it[..10]), expected);
+    }
 }

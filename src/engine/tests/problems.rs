@@ -6,6 +6,7 @@ use tradewind_model::protocol::follow::{Hello, RejectedRule, Report};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
+use crate::problems::assessment::presentation::shown;
 
 #[test]
 fn what_many_nodes_have_in_common_is_one_problem() {
@@ -28,8 +29,8 @@ fn what_many_nodes_have_in_common_is_one_problem() {
     followers.gone(&NodeId::parse("p").unwrap(), left, s(11));
 
     let seen = Observation::of(&followers, at(1), Duration::from_secs(1), s(15));
-    let found = node_problems(&followers, &seen);
-    let texts: Vec<&str> = found.iter().map(|problem| problem.text.as_str()).collect();
+    let found = shown(&node_problems(&followers, &seen));
+    let texts: Vec<String> = found.iter().map(Finding::text).collect();
     assert_eq!(
         texts,
         [
@@ -38,7 +39,7 @@ fn what_many_nodes_have_in_common_is_one_problem() {
             "rule shop v3 is rejected at 5 nodes (n1, n2, n3 and 2 more): no such region",
         ]
     );
-    let kinds: Vec<&str> = found.iter().map(|problem| problem.kind).collect();
+    let kinds: Vec<&str> = found.iter().map(|problem| problem.kind.as_str()).collect();
     assert_eq!(kinds, ["node_gone", "alarm", "rule_rejected"]);
     assert_eq!(found[0].node, NodeId::parse("o"));
     assert_eq!((&found[2].rule, &found[2].node), (&Some(id), &None));
@@ -54,11 +55,14 @@ fn nine_silent_nodes_are_one_line_and_two_keep_their_own() {
                 .hello(Hello { region: "fra".to_owned(), ..hello(&format!("n{number}")) }, s(10));
         }
         let seen = Observation::of(&followers, at(1), Duration::from_secs(1), s(90));
-        let found = node_problems(&followers, &seen);
+        let found = shown(&node_problems(&followers, &seen));
         assert_eq!(
-            (found.len(), found[0].kind, found[0].region.as_deref()),
+            (found.len(), found[0].kind.as_str(), found[0].region.as_deref()),
             (lines, "node_silent", Some("fra"))
         );
-        assert_eq!(found[0].text.starts_with("9 nodes (n0, n1, n2 and 6 more) in fra"), lines == 1);
+        assert_eq!(
+            found[0].text().starts_with("9 nodes (n0, n1, n2 and 6 more) in fra"),
+            lines == 1
+        );
     }
 }

@@ -57,7 +57,7 @@ fn regions_that_answer_503_are_named_with_their_cause() {
     let severities: Vec<Severity> = problems.iter().map(|problem| problem.severity).collect();
     assert_eq!(severities, [Severity::Error, Severity::Notice]);
     assert_eq!(
-        problems[0].text,
+        problems[0].text(),
         "region sin: rule ready answers 503 at 2 nodes (sin1, sin2): rule shop has no usable target \
          there"
     );
@@ -83,7 +83,7 @@ fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
         let notices =
             drain_notices(&[drained("sin")], &overview, uncounted, later, WallTime(1_000));
         assert_eq!(
-            notices[0].text,
+            notices[0].text(),
             format!("region sin is drained by anna (power work): {expected}")
         );
         assert_eq!(notices[0].since, Some(NOW + Duration::from_secs(4)));
@@ -95,7 +95,10 @@ fn a_drain_that_cannot_move_all_clients_is_a_problem() {
     let kinds = |drains: &[&str], ready: &[ReadyRule], formats: [u32; 2]| -> Vec<&str> {
         let drains: Vec<DrainedRegion> = drains.iter().copied().map(drained).collect();
         let followers = fleet(&[("fra1", formats[0]), ("sin1", formats[1])]);
-        drain_problems(&drains, ready, &followers).iter().map(|problem| problem.kind).collect()
+        drain_problems(&drains, ready, &followers)
+            .iter()
+            .map(|problem| problem.kind.as_str())
+            .collect()
     };
     assert!(kinds(&[], &[], [4, 4]).is_empty());
     assert!(kinds(&["SIN"], &[ready(&["sin"])], [4, 5]).is_empty());
@@ -114,7 +117,7 @@ fn a_named_rule_that_readiness_cannot_depend_on_is_a_warning() {
             Some(RequiredRule { nodes: in_regions(regions), has_health_check })
         };
         let problem = ignored_rule_problems(&[ready(ready_in)], required, &followers).pop()?;
-        Some(problem.text.split_once(": ")?.1.to_owned())
+        Some(problem.text().split_once(": ")?.1.to_owned())
     };
     assert_eq!(warning(&[], Some((&[], true))), None);
     assert_eq!(warning(&["fra"], Some((&["fra"], true))), None);
@@ -139,7 +142,7 @@ fn checks_that_access_keeps_refusing_are_a_warning() {
         refused_check_problems(&[ready(&[])], &traffic, NOW + Duration::from_secs(seconds + later))
     };
     let found = warnings("ready", 3, 0);
-    assert!(found[0].text.contains("site office refuses health checks of rule ready"));
+    assert!(found[0].text().contains("site office refuses health checks of rule ready"));
     assert!(warnings("ready", 2, 0).is_empty(), "a stray client");
     assert!(warnings("ready", 3, 300).is_empty(), "it has ended");
     assert!(warnings("shop", 3, 0).is_empty(), "not a ready rule");

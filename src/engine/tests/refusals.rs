@@ -205,7 +205,7 @@ fn a_new_site_that_refuses_everybody_is_named_within_seconds_with_its_commit() {
          denies them; 0 % were refused before; the site has no match.hosts, so it applies to every \
          host; next: if that is not intended, undo this change: tradewind rule delete office"
     );
-    assert_eq!((problem.kind, problem.severity), ("refusals_rose", Severity::Error));
+    assert_eq!((problem.kind.as_str(), problem.severity), ("refusals_rose", Severity::Error));
     assert_eq!((problem.rule, problem.revision), (Some(id("office")), Some(Revision(41))));
     assert_eq!(problem.since, Some(began));
     bed.commit(None);
@@ -219,7 +219,7 @@ fn the_first_refusals_after_a_commit_do_not_count_as_earlier_ones() {
     bed.commit(access("office"));
     bed.run(1, 70, 30, MANY);
     bed.run(10, 0, 100, MANY);
-    let text = bed.problem().unwrap().text;
+    let text = bed.problem().unwrap().text();
     assert!(text.contains("; 0 % were refused before"), "{text}");
 }
 
@@ -272,14 +272,14 @@ fn banning_a_few_busy_clients_is_no_problem_but_refusing_the_only_ones_is() {
 
 #[test]
 fn refusals_that_begin_long_after_a_commit_are_not_blamed_on_it() {
-    for (delay, is_staged, is_error) in
+    for (delay, is_staged, is_blamed) in
         [(10, false, true), (11, false, false), (60, false, false), (900, true, true)]
     {
         let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
         bed.versions[0].1.is_staged = is_staged;
         bed.run(delay, 100, 0, MANY);
         bed.run(20, 0, 100, MANY);
-        assert_eq!(bed.is_error(), is_error, "{delay}");
+        assert_eq!(bed.problem().unwrap().revision.is_some(), is_blamed, "{delay}");
     }
 }
 
@@ -330,14 +330,14 @@ fn a_commit_from_before_the_start_is_only_blamed_if_it_is_recent_and_nobody_was_
 
 #[test]
 fn a_finished_rollout_is_cleared_by_the_requests_that_were_served_after_it() {
-    for (delay, is_error) in [(0, true), (60, false)] {
+    for (delay, is_blamed) in [(0, true), (60, false)] {
         let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
         bed.versions[0].1.is_staged = true;
         bed.run(60, 100, 0, MANY);
         bed.commit(access("office"));
         bed.run(delay, 100, 0, MANY);
         bed.run(20, 0, 100, MANY);
-        assert_eq!(bed.is_error(), is_error, "{delay}");
+        assert_eq!(bed.problem().unwrap().revision.is_some(), is_blamed, "{delay}");
     }
 }
 
@@ -365,7 +365,7 @@ fn a_new_rule_that_refuses_its_own_requests_is_corrected_and_not_deleted() {
     let rule = site(ProtectionKind::Authentication, "anna");
     bed.commit(rule.map(|site| Outline { is_site: false, ..site }));
     bed.run(10, 0, 100, MANY);
-    let text = bed.problem().unwrap().text;
+    let text = bed.problem().unwrap().text();
     assert!(text.starts_with("rule shop refuses all of its requests since revision 41"), "{text}");
     assert_eq!(bed.command(), "tradewind get shop");
 }
@@ -378,7 +378,7 @@ fn credentials_that_are_no_longer_accepted_are_an_error_without_a_commit() {
     let began = bed.now();
     bed.run(20, 0, 100, MANY);
     let problem = bed.problem().unwrap();
-    assert_eq!((problem.kind, problem.severity), ("credentials_refused", Severity::Error));
+    assert_eq!((problem.kind.as_str(), problem.severity), ("credentials_refused", Severity::Error));
     assert_eq!((problem.revision, problem.since), (None, Some(began)));
     assert!(problem.next.contains("`auth_failure`"), "{}", problem.next);
 
@@ -392,7 +392,12 @@ fn credentials_that_are_no_longer_accepted_are_an_error_without_a_commit() {
         }];
         bed.run(1, 0, 100, MANY);
         let problem = bed.problem().unwrap();
-        assert_eq!(problem.text.contains("https://id.example/keys"), is_named, "{}", problem.text);
+        assert_eq!(
+            problem.text().contains("https://id.example/keys"),
+            is_named,
+            "{}",
+            problem.text()
+        );
         assert_eq!(problem.next.contains("the issuer is up"), is_named, "{}", problem.next);
     }
 }
@@ -404,7 +409,7 @@ fn the_reason_for_which_authentication_refuses_is_named() {
         bed.run(300, 100, 0, clients.clone());
         bed.auth_failure = Some("certificate_expired");
         bed.run(20, 0, 100, clients);
-        let text = bed.problem().unwrap().text;
+        let text = bed.problem().unwrap().text();
         assert!(text.ends_with("credentials (auth_failure certificate_expired)"), "{text}");
     }
 }
@@ -453,7 +458,7 @@ fn a_commit_of_sync_is_corrected_at_its_source() {
     bed.run(10, 0, 100, MANY);
     let problem = bed.problem().unwrap();
     let end = "since revision 42 by the sync with the Docker daemon of vm, which deleted it";
-    assert!(problem.text.ends_with(end), "{}", problem.text);
+    assert!(problem.text().ends_with(end), "{}", problem.text());
     assert!(problem.next.contains("its container is running"), "{}", problem.next);
     assert_eq!(problem.command, None);
 }
@@ -529,8 +534,8 @@ fn an_unrelated_edit_of_an_old_site_is_not_blamed() {
     bed.run(20, 0, 100, MANY);
     let problem = bed.problem().unwrap();
     assert_eq!(
-        (problem.kind, problem.severity, problem.revision),
-        ("refusals_rose", Severity::Warning, None)
+        (problem.kind.as_str(), problem.severity, problem.revision),
+        ("refusals_rose", Severity::Error, None)
     );
 }
 
@@ -557,7 +562,7 @@ fn a_deleted_or_moved_rule_is_brought_back() {
         bed.commit(outline);
         bed.run(10, 0, 100, MANY);
         let text = "all requests for shop get 404 (no rule matches) since revision 42 by anna";
-        assert_eq!(bed.problem().unwrap().text, format!("{text}, which {what}"));
+        assert_eq!(bed.problem().unwrap().text(), format!("{text}, which {what}"));
         assert_eq!(bed.command(), "tradewind rule rollback shop --to 1");
     }
 }
@@ -610,7 +615,7 @@ fn a_limit_that_sees_one_address_names_it() {
     bed.run(10, 5, 95, LOAD_BALANCER);
     let problem = bed.problem().unwrap();
     assert_eq!(
-        problem.text,
+        problem.text(),
         "the rate limit of office refuses every client address, and 95 % of the requests for shop; \
          all clients are counted as 10.0.0.5"
     );
@@ -626,7 +631,7 @@ fn a_new_limit_is_blamed_unless_it_only_stops_an_abusive_client() {
     assert_eq!(bed.command(), "tradewind rule delete office");
     bed.run(1_800, 10, 90, MANY);
     let problem = bed.problem().unwrap();
-    assert_eq!((problem.kind, problem.severity), ("limit_refuses_most", Severity::Error));
+    assert_eq!((problem.kind.as_str(), problem.severity), ("limit_refuses_most", Severity::Error));
 
     let mut bed = Bed { admitted: MANY, ..Bed::after_commit(RefusalCause::RateLimit, limit) };
     bed.run(10, 10, 90, ONE);

@@ -94,7 +94,7 @@ fn a_region_without_a_relay_is_one_problem_that_names_the_nodes_on_both_sides() 
                     region has no relay; next: restart sin1 with --relay-listen";
     assert_one(&lines(&traffic, &followers), &[expected]);
     let at_node = &relay_problems(&traffic, None, NOW)[0];
-    assert_eq!((at_node.kind, at_node.severity), ("relay_missing", Severity::Error));
+    assert_eq!((at_node.kind.as_str(), at_node.severity), ("relay_missing", Severity::Error));
     assert!(at_node.next.contains("--relay sin=ADDRESS:PORT"), "{at_node:?}");
     for node in ["fra1", "fra2"] {
         traffic.add_summary(&id(node), "fra", &TrafficSummary::default(), None, NOW);

@@ -9,6 +9,7 @@ use tradewind_model::reports::traffic::share;
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem_kind::ProblemKind;
 
 /// Reasons not to store that are kept for each rule.
 const REASONS_MAX: usize = 16;
@@ -16,8 +17,6 @@ const REASONS_MAX: usize = 16;
 const HIDDEN_FAILURES_MIN: u64 = 2;
 /// From this share of the requests that needed a target on, hidden failures are reported.
 const HIDDEN_SHARE_MIN: f64 = 0.05;
-/// Problems that are reported.
-const PROBLEMS_MAX: usize = 20;
 
 /// What the caches of all nodes did in some seconds.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +41,7 @@ impl CacheSums {
     pub fn findings(&self) -> Vec<Finding> {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
         hiding.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.requests.hidden_failures));
-        let problems = hiding.into_iter().take(PROBLEMS_MAX).map(|(id, rule)| {
+        let problems = hiding.into_iter().map(|(id, rule)| {
             let percent = 100.0 * share(rule.requests.hidden_failures, rule.requests.total());
             let text = format!(
                 "{id}: its targets fail, and {:.0} % of the requests get stale responses from the \
@@ -53,7 +52,8 @@ impl CacheSums {
                 "check the targets of the rule, or",
                 format!("tradewind rule history {id}"),
             );
-            let problem = Finding::new(Severity::Warning, "cache_serves_stale", text, next);
+            let problem =
+                Finding::new(Severity::Warning, ProblemKind::CacheServesStale, text, next);
             problem.with_rule(id.clone())
         });
         problems.collect()

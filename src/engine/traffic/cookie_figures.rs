@@ -5,6 +5,7 @@ use tradewind_model::reports::cache_traffic::{CacheResult, RuleCacheTraffic, Rul
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
+use crate::fleet::problem_kind::ProblemKind;
 
 /// Fewer misses are not worth a notice.
 const COOKIE_MISSES_MIN: u64 = 10;
@@ -47,14 +48,14 @@ impl CookieSums {
                  Set-Cookie that would overwrite it"
             );
             let next = format!("add {name} to cache.sessionCookies if the application reads it");
-            Finding::new(Severity::Warning, "cache_drops_cookie", text, next)
+            Finding::new(Severity::Warning, ProblemKind::CacheDropsCookie, text, next)
         } else if cookie_misses >= COOKIE_MISSES_MIN && cookie_misses > self.misses / 2 {
             let text = format!(
                 "{id}: cookies have caused {cookie_misses} of {} cache misses in the last minute",
                 self.misses
             );
             let next = "list the cookies that the application reads in cache.sessionCookies";
-            Finding::new(Severity::Notice, "cache_cookie_misses", text, next)
+            Finding::new(Severity::Notice, ProblemKind::CacheCookieMisses, text, next)
         } else {
             return None;
         };
@@ -91,7 +92,7 @@ mod tests {
             };
             let mut traffic = FleetTraffic::default();
             traffic.add_summary(&node(), "", &summary, Some(&outcomes), s(0));
-            assert_eq!(traffic.cookie_findings(s(10)).first().map(|it| it.kind), expected);
+            assert_eq!(traffic.cookie_findings(s(10)).first().map(|it| it.kind.as_str()), expected);
             assert_eq!(traffic.cookie_findings(s(60)), []);
         }
     }

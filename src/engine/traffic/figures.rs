@@ -21,8 +21,6 @@ use crate::detector::second;
 use crate::fleet::problem::Finding;
 use crate::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
 
-const MAX_COOKIE_PROBLEMS: usize = 20;
-
 /// Requests whose clients left before the response head.
 #[derive(Clone, Debug, Default)]
 pub struct Unanswered {
@@ -156,7 +154,6 @@ impl FleetTraffic {
             found.extend(sums.finding(id));
         }
         found.sort_by_key(|finding| finding.severity);
-        found.truncate(MAX_COOKIE_PROBLEMS);
         found
     }
 

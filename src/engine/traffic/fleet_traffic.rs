@@ -28,7 +28,7 @@ use super::table::Table;
 use super::target_row::TargetRow;
 use super::totals::{FleetSecond, FleetStep};
 use super::window::{Recent, WINDOW, Window, step};
-use crate::detector::{Detector, Norm, second};
+use crate::detector::{Detector, Norm, moment, second};
 use crate::refusals::history::RuleHistory;
 use crate::rollout::figures::RolloutTraffic;
 
@@ -178,6 +178,12 @@ impl FleetTraffic {
 
     pub(crate) fn watch(&self, rule: &RuleId) -> Option<&RuleWatch> {
         self.rules.get(rule)?.watch.as_deref()
+    }
+
+    /// When a rule has last had a good request.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn last_served(&self, rule: &RuleId) -> Option<Moment> {
+        self.watch(rule)?.last_served.map(moment)
     }
 
     pub(crate) fn watches(&self) -> impl Iterator<Item = (&RuleId, &RuleWatch)> {

@@ -7,6 +7,7 @@ use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::tunnels::Tunnels;
 
 use super::arrival::Arrival;
+use super::window::{STEP, WINDOW};
 use crate::detector::{Detector, Norm};
 
 #[derive(Clone, Debug)]
@@ -30,6 +31,10 @@ pub(crate) struct NodeWatch {
     pub(super) lists_all_checks: bool,
     pub(super) fallbacks: Vec<String>,
     pub(super) tunnels: Vec<Tunnels>,
+    /// The relays that reach none of its targets, each with its region.
+    pub(crate) cut_off_relays: Vec<(String, String)>,
+    /// The last second in which it has lacked CPU time.
+    starved: Option<u64>,
 }
 
 impl NodeWatch {
@@ -49,6 +54,8 @@ impl NodeWatch {
             lists_all_checks: false,
             fallbacks: Vec::new(),
             tunnels: Vec::new(),
+            cut_off_relays: Vec::new(),
+            starved: None,
         }
     }
 
@@ -84,6 +91,10 @@ impl NodeWatch {
             self.count_connections(&outcomes.connections, second);
             self.fallbacks.clone_from(&outcomes.fallbacks);
             self.tunnels.clone_from(&outcomes.tunnels);
+            self.cut_off_relays.clone_from(&outcomes.cut_off_relays);
+            if outcomes.lacks_cpu {
+                self.starved = Some(second);
+            }
         }
         self.heard = second;
         self.lists_all_checks = outcomes.is_some_and(|it| it.lists_all_checks);
@@ -93,6 +104,11 @@ impl NodeWatch {
     /// Whether its last summary, which covered this time, is recent.
     pub(crate) fn is_reporting(&self, window: Duration, second: u64) -> bool {
         second <= self.heard + 2 * window.as_secs() + 2
+    }
+
+    /// Whether it has lacked CPU time in the period that the last medians cover.
+    pub(crate) fn lacks_cpu(&self, second: u64) -> bool {
+        self.starved.is_some_and(|at| second <= at + (WINDOW + STEP).as_secs())
     }
 
     fn count_visitors(&mut self, requests: u64, window: Duration, second: u64) {

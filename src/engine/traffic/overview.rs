@@ -280,9 +280,14 @@ impl Overview {
     }
 
     fn find_unreachable(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
-        let refused: BTreeMap<&TargetPlace, _> = traffic.refused(now).collect();
         let disputes = Disputes::new(traffic, now);
-        for (target_key, refused) in refused {
+        for evidence in traffic.rule_targets() {
+            let Some(refused) = evidence.refused(now) else { continue };
+            if now.since(evidence.harm().last) > EVIDENCE_TTL {
+                continue;
+            }
+
+            let target_key = &evidence.key;
             let Some(address) = find(rules, target_key) else { continue };
             let how = Failure::of(refused.attempts, refused.state);
             let is_sure = refused.state > TargetCondition::Failing
@@ -366,6 +371,8 @@ fn find<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a TargetAddr
     rule.target_at(target_key.place).map(|target| &target.address)
 }
 
+/// Without a new failure or a failed probe, a target no longer counts as unreachable after this time.
+const EVIDENCE_TTL: Duration = Duration::from_secs(45);
 /// Attempts that have to fail before a target without an ejection counts as unreachable.
 const FAILED_ATTEMPTS: u64 = 2;
 

@@ -9,6 +9,7 @@ use tradewind_model::reports::traffic::{Attempts, RuleTraffic, TargetCondition, 
 
 use super::medians::Medians;
 use super::window::WINDOW;
+use crate::detector::harm::Harm;
 use crate::detector::{Detector, second};
 use crate::times::TIMES;
 
@@ -59,6 +60,8 @@ pub(crate) struct RuleTarget {
 struct Failures {
     refused: Refused,
     heard: Moment,
+    /// The number of seconds with a failed attempt.
+    active_seconds: u32,
     /// The nodes that have had them; at most `MAX_WITNESSES`.
     witnesses: BTreeSet<NodeId>,
 }
@@ -98,7 +101,12 @@ impl RuleTarget {
 
         let failures = self.failures.get_or_insert_with(|| {
             let refused = Refused { since: now, attempts: Attempts::default(), state };
-            Box::new(Failures { refused, heard: now, witnesses: BTreeSet::new() })
+            Box::new(Failures {
+                refused,
+                heard: now,
+                active_seconds: 0,
+                witnesses: BTreeSet::new(),
+            })
         });
         failures.refused.attempts.add(attempts);
         failures.refused.state = state;
@@ -107,6 +115,7 @@ impl RuleTarget {
             failures.witnesses.insert(node.clone());
         }
         if attempts.total() > 0 || state == TargetCondition::Down {
+            failures.active_seconds += u32::from(self.last_failure.map(second) < Some(second(now)));
             self.last_failure = Some(now);
         }
     }
@@ -119,11 +128,26 @@ impl RuleTarget {
     }
 
     /// How the target fails, if it has answered no node lately.
-    pub(super) fn refused(&self, now: Moment) -> Option<Refused> {
+    pub(crate) fn refused(&self, now: Moment) -> Option<Refused> {
         let failures = self.failures.as_ref()?;
         // Other nodes may reach it, and say so once a second.
         let is_answered = self.last_answer.is_some_and(|at| now.since(at) < ANSWERED);
         (!is_answered && now.since(failures.heard) < WINDOW).then_some(failures.refused)
+    }
+
+    /// The attempts that have failed since the last answer.
+    pub(crate) fn harm(&self) -> Harm {
+        let Some(Failures { refused, active_seconds, .. }) = self.failures.as_deref() else {
+            return Harm::default();
+        };
+        let last = self.last_failure.unwrap_or(refused.since).max(refused.since);
+        Harm {
+            requests: refused.attempts.unsuccessful() as f64,
+            active_seconds: *active_seconds,
+            duration: last.since(refused.since),
+            last,
+            is_of_one_client: false,
+        }
     }
 
     /// The nodes that have failed at the target since its last answer, if they are few.

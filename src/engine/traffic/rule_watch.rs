@@ -129,7 +129,13 @@ impl RuleWatch {
             let local = || {
                 if symptom == Symptom::Failed { self.locator.local_failures(second) } else { None }
             };
-            Some((symptom, detector.incident(second).or_else(local)?))
+            Some((
+                symptom,
+                detector
+                    .incident(second)
+                    .or_else(|| self.locator.path_incident(symptom, second))
+                    .or_else(local)?,
+            ))
         })
     }
 

@@ -122,6 +122,10 @@ pub struct OutcomeSummary {
     pub connections: Connections,
     /// The rules that have refused credentials, each with the last `auth_failure` of the access log.
     pub auth_failures: Vec<(RuleId, String)>,
+    /// Whether a traffic thread has hardly been idle lately.
+    pub lacks_cpu: bool,
+    /// The relays that reach none of the targets which other relays reach, each with its region.
+    pub cut_off_relays: Vec<(String, String)>,
     /// The symptoms that the node's release does not know. It counts such requests as good.
     pub unknown_symptoms: &'static [Symptom],
 }

@@ -31,6 +31,20 @@ words! {
         Filter = "filter",
         /// The network of their clients.
         Network = "network",
+        /// The host that they were for.
+        Host = "host",
+        /// A `SoleClient`, if one client has sent nearly all of them.
+        Client = "client",
+        /// A path that used to work, and now has the symptom for all of its callers.
+        BrokenPath = "broken_path",
+    }
+
+    /// What else a node has seen while one client had the bad requests.
+    pub enum SoleClient {
+        /// Other clients were served.
+        AmongOthers = "among_others",
+        /// Nobody else came. The address is public, so it is no load balancer.
+        Alone = "alone",
     }
 
     /// Why a node does not use a replica.
@@ -44,11 +58,13 @@ words! {
     }
 }
 
-/// One request of a rule that has had bad ones lately. It never leaves its node.
+/// One sampled request. It never leaves its node.
 #[derive(Clone, Debug)]
 pub struct RequestSample {
     /// From `path_pattern`.
     pub path: String,
+    /// The host that it was for.
+    pub host: String,
     /// The client's address.
     pub client: IpAddr,
     /// The URL of the last target.
@@ -99,6 +115,7 @@ impl RequestSample {
     pub fn new(method: &str, path: &str, client: IpAddr) -> RequestSample {
         RequestSample {
             path: path_pattern(method, path),
+            host: String::new(),
             client,
             target: None,
             replica: None,

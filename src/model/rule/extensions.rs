@@ -32,6 +32,8 @@ pub struct RuleExtensions {
     pub ports: Vec<String>,
     /// `balance.boundedLoad`.
     pub has_bounded_load: bool,
+    /// `notify: false`.
+    pub is_muted: bool,
 }
 
 /// Where an active health check is sent, and what passes it.
@@ -65,6 +67,7 @@ impl RuleExtensions {
         fallbacks: BTreeSet::new(),
         ports: Vec::new(),
         has_bounded_load: false,
+        is_muted: false,
     };
 
     /// Those of this rule.

@@ -4,7 +4,7 @@
 //! The orchestrator is asked every second while somebody reads the dashboard. Otherwise the node only
 //! keeps an outline. The first reader after a pause waits for a current document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -25,9 +25,11 @@ use tradewind_control::wire::fleet::selection::{FleetList, Selection};
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::node_state::{Severity, correct};
-use tradewind_engine::fleet::problem::{Finding, worst_first};
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_engine::problems::assessment::presentation::{shown, worst_first};
+use tradewind_engine::problems::assessment::{Circumstances, assess};
 use tradewind_engine::problems::auth_problems::auth_problems;
-use tradewind_engine::problems::causes::merge_effects;
 use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::readiness::{drain_notices, not_ready_problems};
 use tradewind_engine::problems::refusal_problems::refusal_problems;
@@ -44,7 +46,7 @@ use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::follow::FeedState;
 use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::reports::outcome_counts::TrafficReport;
-use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::rule::{HostPattern, RULE_FORMAT};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_proxy::routes::active::RouteTargets;
@@ -299,8 +301,18 @@ impl FleetPage {
         problems.extend(not_ready_problems(&state.traffic, now));
         let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
         problems.extend(drain_notices(&drains, &overview, uncounted, now, self.clock.wall()));
-        merge_effects(&mut problems);
+        assess(
+            &mut problems,
+            &Circumstances {
+                traffic: &state.traffic,
+                rules: &rules,
+                maintenance: &hosts_in_maintenance(&routes),
+                now,
+            },
+        );
+        let mut problems = shown(&problems);
         worst_first(&mut problems);
+
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
         let mut document = fleet_document(FleetFacts {
@@ -510,6 +522,16 @@ fn selected_rules(
     (overview, rules, found.len())
 }
 
+/// The hosts of the rules for maintenance, with `*` for all.
+fn hosts_in_maintenance(routes: &Routes) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for route in routes.routes().filter(|route| route.is_maintenance()) {
+        hosts.extend(route.rule.hosts.iter().map(HostPattern::text));
+        hosts.extend(route.rule.hosts.is_empty().then(|| "*".to_owned()));
+    }
+    hosts
+}
+
 fn own_state(view: &View) -> &'static str {
     if view.status.draining {
         "draining"
@@ -530,7 +552,7 @@ fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
         let next = "start an orchestrator, or let this node reach one; it then joins by itself";
         problems.push(Finding::new(
             Severity::Warning,
-            "provisional",
+            ProblemKind::Provisional,
             text.to_owned(),
             next.to_owned(),
         ));
@@ -539,17 +561,17 @@ fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
         let why = rules_file.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = format!("the rules file cannot be loaded; {why}");
         let next = "correct the file; its last valid rules stay in use".to_owned();
-        problems.push(Finding::new(Severity::Warning, "rules_file_invalid", text, next));
+        problems.push(Finding::new(Severity::Warning, ProblemKind::RulesFileInvalid, text, next));
     }
     if !status.alarm.is_empty() {
         let text = format!("this node: {}", status.alarm);
-        problems.push(Finding::new(Severity::Error, "alarm", text, String::new()));
+        problems.push(Finding::new(Severity::Error, ProblemKind::Alarm, text, String::new()));
     }
     for one in status.rejected.iter().take(REJECTED) {
         let text = format!("rule {} v{} is rejected: {}", one.id, one.version.get(), one.why);
         let rule = Some(one.id.clone());
         let next = correct(one, RULE_FORMAT);
-        let problem = Finding::new(Severity::Error, "rule_rejected", text, next);
+        let problem = Finding::new(Severity::Error, ProblemKind::RuleRejected, text, next);
         problems.push(problem.with_rule(rule));
     }
     problems

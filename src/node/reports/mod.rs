@@ -17,4 +17,5 @@ mod replica_summary;
 mod site_figures;
 mod site_summary;
 mod target_summary;
+mod thread_load;
 pub(super) mod traffic_summary;

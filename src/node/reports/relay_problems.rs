@@ -92,6 +92,32 @@ impl RelayProblems {
         problems
     }
 
+    /// The relays that fail at all targets which this node reaches through others, each with its region.
+    pub(crate) fn cut_off_relays(&self, now: Moment) -> Vec<(String, String)> {
+        let all = self.access.relays.current();
+        let mut found = Vec::new();
+        for (region, targets) in &self.targets {
+            let relays =
+                all.of_region(region).iter().filter(|it| !it.is_detour() && it.is_reachable());
+            let fails = |relay: &Relay, target: &TargetState| {
+                target.endpoint.learned.paths.fails(relay.path, now)
+            };
+            let reached = targets.iter().map(|(_, target)| target).filter(|target| {
+                target.cell.is_sampled(now)
+                    && !target.cell.is_failing()
+                    && relays.clone().any(|relay| !fails(relay, target))
+            });
+            if reached.clone().next().is_none() {
+                continue;
+            }
+
+            let cut_off =
+                relays.clone().filter(|relay| reached.clone().all(|target| fails(relay, target)));
+            found.extend(cut_off.map(|relay| (relay.node.to_string(), region.to_string())));
+        }
+        found
+    }
+
     /// Whether this node cannot tell how a target is, because its requests end at the relays.
     pub(crate) fn hides(&self, target: &TargetState) -> bool {
         let Some(region) = target.endpoint.address.via.as_deref() else { return false };

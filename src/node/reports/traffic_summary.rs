@@ -40,6 +40,7 @@ use super::relay_problems::RelayProblems;
 use super::replica_summary::ReplicaSummarizer;
 use super::site_figures::{SiteFigures, StageFigures};
 use super::target_summary::{Hidden, TargetReader};
+use super::thread_load::ThreadLoad;
 use crate::activation::Activator;
 use crate::message::Message;
 use crate::view::View;
@@ -66,6 +67,7 @@ pub(crate) struct Summarizer {
     sites: SiteFigures,
     refusals: RefusalSummarizer,
     turns: Turns,
+    load: ThreadLoad,
     places: Sampler,
     replicas: ReplicaSummarizer,
     /// The rule in a rollout with which the next summary begins: they take turns.
@@ -123,6 +125,7 @@ impl Summarizer {
             sites: SiteFigures::default(),
             refusals: RefusalSummarizer::default(),
             turns: Turns::default(),
+            load: ThreadLoad::default(),
             places: Sampler::default(),
             replicas: ReplicaSummarizer::default(),
             turn: 0,
@@ -177,6 +180,8 @@ impl Summarizer {
             outcomes.rollouts.push((figures.rule.clone(), of_stage));
             summary.rollouts.push(figures);
         }
+        outcomes.lacks_cpu = !busy.is_empty() && self.load.is_saturated(now);
+        outcomes.cut_off_relays = self.relay_problems.cut_off_relays(now);
         outcomes.cookies = cache_summary::cookies(&busy);
         let take_samples = |id: &RuleId, wanted| {
             Some(routes.route(id)?.payload.stats.counters.symptoms().take_samples(wanted))

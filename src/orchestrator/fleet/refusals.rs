@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
@@ -72,7 +73,7 @@ impl Refusals {
         let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RETENTION);
         let notice = |(node, refusal): (&NodeId, &Refusal)| {
             let (text, next) = (format!("refused node {node}: {}", refusal.why), String::new());
-            let about = Finding::new(Severity::Notice, "node_refused", text, next);
+            let about = Finding::new(Severity::Notice, ProblemKind::NodeRefused, text, next);
             about.with_node(node.clone()).with_since(refusal.at)
         };
         recent.map(notice).collect()

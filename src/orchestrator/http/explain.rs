@@ -98,7 +98,8 @@ fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> Explanat
             &format!("; but this version is rejected by {nodes}: see `tradewind status`");
     }
     let relays = route.map_or_else(Vec::new, |(id, rule)| relay_problems(fleet, id, rule));
-    let shown = |it: Finding| RelayProblemEntry { region: it.region, text: it.text, next: it.next };
+    let shown =
+        |it: Finding| RelayProblemEntry { text: it.text(), region: it.region, next: it.next };
     explained.relay_problems = Some(relays.into_iter().map(shown).collect());
     explained.regions =
         Some(route.map_or_else(Vec::new, |(id, rule)| regions(ledger, fleet, id, rule)));

@@ -207,7 +207,7 @@ async fn rules(
 
 async fn nodes(State(site): State<Site>) -> Response {
     let shared = site.shared.clone();
-    let list = move || fleet::nodes(&shared, &NodePage::ALL, None);
+    let list = move || fleet::nodes(&shared, &NodePage::ALL, None, None);
     let Ok(table) = tokio::task::spawn_blocking(list).await else {
         return problem::response(
             StatusCode::INTERNAL_SERVER_ERROR,

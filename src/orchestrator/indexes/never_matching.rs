@@ -11,6 +11,7 @@ use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -67,12 +68,12 @@ impl NeverMatching {
                     ),
                 ),
             };
-            let about = Finding::new(severity, "rule_never_matches", text, next);
+            let about = Finding::new(severity, ProblemKind::RuleNeverMatches, text, next);
             about.with_rule(rule.clone())
         };
         let errors = found.iter().filter(|(rule, _)| unenforced.contains_key(rule));
         let warnings = found.iter().filter(|(rule, _)| !unenforced.contains_key(rule));
-        errors.chain(warnings).take(NAMED).map(problem).collect()
+        errors.chain(warnings).map(problem).collect()
     }
 
     /// Follows the ledger until the orchestrator ends.
@@ -156,6 +157,3 @@ fn unenforced(ledger: &Ledger, pairs: &Pairs) -> BTreeMap<RuleId, String> {
     };
     pairs.iter().filter_map(of_pair).collect()
 }
-
-/// Rules that become problems one by one.
-const NAMED: usize = 50;

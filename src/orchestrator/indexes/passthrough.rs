@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
@@ -29,8 +30,6 @@ use super::ledger_index::LedgerIndex;
 const CLOSED_REMEDY: &str = "exempt the rule by the filter's `when` or the site's match.ports, or protect it by address only";
 const BYPASS_REMEDY: &str = "if its target checks clients itself, limit the other rule to `scheme: http`; \
                              otherwise delete it, or give it the other rule's `access` if that has one";
-/// How many conflicts are reported.
-const NAMED: usize = 20;
 
 #[derive(Default)]
 pub(crate) struct PassthroughIndex(Mutex<LedgerIndex<Arc<Entry>>>);
@@ -67,19 +66,19 @@ impl PassthroughIndex {
     pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
         let problem = |Conflict { passing, other, text, .. }| {
             let finding = if other.outline.is_site {
-                Finding::new(Severity::Error, "passthrough_closed", text, CLOSED_REMEDY)
+                Finding::new(Severity::Error, ProblemKind::PassthroughClosed, text, CLOSED_REMEDY)
             } else {
-                Finding::new(Severity::Warning, "protection_bypassed", text, BYPASS_REMEDY)
+                Finding::new(
+                    Severity::Warning,
+                    ProblemKind::ProtectionBypassed,
+                    text,
+                    BYPASS_REMEDY,
+                )
             };
             finding.with_rule(passing.id.clone())
         };
         let entries = self.entries(ledger);
-        conflicts(&entries)
-            .into_iter()
-            .filter(|it| !it.is_exception)
-            .take(NAMED)
-            .map(problem)
-            .collect()
+        conflicts(&entries).into_iter().filter(|it| !it.is_exception).map(problem).collect()
     }
 
     /// The same for the rules and sites of a write.

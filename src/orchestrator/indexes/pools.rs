@@ -9,6 +9,7 @@ use std::time::Duration;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next, named};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -19,7 +20,6 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::pool::PoolName;
-use tradewind_model::text::plural::plural;
 use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_uses};
 
@@ -72,13 +72,10 @@ impl PoolIndex {
                 faults.entry(fault).or_default().push(id);
             }
         }
-        let listed = faults.iter().take(MAX_LISTED);
-        let mut problems: Vec<Finding> =
-            listed.map(|(it, ids)| it.problem(ids, &state.pools)).collect();
-        if let more @ 1.. = faults.len().saturating_sub(MAX_LISTED) {
-            let text = format!("{} with the targets of rules", plural(more, "more problem"));
-            let next = Next::run("tradewind rule list");
-            problems.push(Finding::new(Severity::Notice, "more", text, next));
+
+        let mut problems = Vec::new();
+        for (fault, ids) in &faults {
+            problems.extend(Finding::each(ids, |some| fault.problem(some, &state.pools)));
         }
         problems.extend(state.differing_homes(now));
         problems
@@ -169,7 +166,7 @@ impl State {
                 "make their sources equal; compare `tradewind rule get {other_id}` with `tradewind \
                  rule get {id}`"
             );
-            let problem = Finding::new(Severity::Warning, "homes_differ", text, next);
+            let problem = Finding::new(Severity::Warning, ProblemKind::HomesDiffer, text, next);
             problems.push(problem.with_rule(id.clone()));
         }
         problems
@@ -212,7 +209,7 @@ impl<'a> Fault<'a> {
             Fault::NoTargets(names) if names.is_empty() => {
                 let text = format!("{rules}: the service has no endpoints, so requests get a 503");
                 let next = "check why the service has no ready pod or container".to_owned();
-                Finding::new(Severity::Error, "no_targets", text, next)
+                Finding::new(Severity::Error, ProblemKind::NoTargets, text, next)
             }
             Fault::NoTargets(names) => {
                 let text =
@@ -224,18 +221,18 @@ impl<'a> Fault<'a> {
                         format!("tradewind rule history {id}"),
                     )
                 });
-                Finding::new(Severity::Error, "no_targets", text, next)
+                Finding::new(Severity::Error, ProblemKind::NoTargets, text, next)
             }
             Fault::EmptyMirror => {
                 let text =
                     format!("{rules}: the mirror has no endpoints, so its copies are dropped");
                 let next = "start its service, or remove the mirror".to_owned();
-                Finding::new(Severity::Warning, "mirror_empty", text, next)
+                Finding::new(Severity::Warning, ProblemKind::MirrorEmpty, text, next)
             }
             Fault::Unknown(name) => {
                 let text =
                     format!("{rules}: no rule adds to pool {name}, so other targets get its share");
-                Finding::new(Severity::Warning, "pool_unknown", text, compare())
+                Finding::new(Severity::Warning, ProblemKind::PoolUnknown, text, compare())
             }
             Fault::TooLarge(names, count) => {
                 let text = format!(
@@ -244,7 +241,7 @@ impl<'a> Fault<'a> {
                     listed(names)
                 );
                 let next = "put a load balancer in front of some targets, or divide the pool";
-                Finding::new(Severity::Warning, "pool_too_large", text, next.to_owned())
+                Finding::new(Severity::Warning, ProblemKind::PoolTooLarge, text, next.to_owned())
             }
         };
         problem.with_rule(ids.first().map(|id| (*id).clone())).with_rules(ids.iter().copied())

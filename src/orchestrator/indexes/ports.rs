@@ -7,6 +7,7 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -21,8 +22,6 @@ use super::ledger_index::LedgerIndex;
 
 const UNKNOWN_REMEDY: &str =
     "start nodes with --port NAME=ADDRESS, or use a name that `tradewind status` shows";
-/// How many problems of each kind are reported.
-const NAMED: usize = 20;
 
 #[derive(Default)]
 pub(crate) struct PortIndex(Mutex<LedgerIndex<Vec<PortClaim>>>);
@@ -64,17 +63,23 @@ impl PortIndex {
         let mut claims = self.claims(ledger);
         let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
             let text = format!("rule {rule} names the port {port}, which none of its nodes has");
-            Finding::new(Severity::Warning, "port_unknown", text, UNKNOWN_REMEDY).with_rule(rule)
+            Finding::new(Severity::Warning, ProblemKind::PortUnknown, text, UNKNOWN_REMEDY)
+                .with_rule(rule)
         });
         // A rollout may pass a port from one rule to another, so only the newest versions are compared.
         claims.retain(|claim| {
             held_data(ledger, &claim.id).is_some_and(|data| newest(data) == claim.data)
         });
         let conflicts = PortConflict::among(claims.iter()).into_iter().map(|it| {
-            Finding::new(Severity::Error, "port_conflict", it.to_string(), PortConflict::REMEDY)
-                .with_rule(it.other)
+            Finding::new(
+                Severity::Error,
+                ProblemKind::PortConflict,
+                it.to_string(),
+                PortConflict::REMEDY,
+            )
+            .with_rule(it.other)
         });
-        conflicts.take(NAMED).chain(unknown.take(NAMED)).collect()
+        conflicts.chain(unknown).collect()
     }
 
     fn claims(&self, ledger: &Ledger) -> Vec<PortClaim> {

@@ -11,6 +11,7 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next, named};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::client_authorities::{Authorities, authority_problems};
 use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
@@ -138,10 +139,11 @@ impl Protection {
             };
             let text = format!("{} {id}: {why}", outline.noun());
             let next = Next::run("tradewind status").within("compare its `nodes` with `", "`");
-            let problem = Finding::new(Severity::Warning, "protection_unused", text, next);
+            let problem =
+                Finding::new(Severity::Warning, ProblemKind::ProtectionUnused, text, next);
             Some(problem.with_rule(id.clone()))
         });
-        problems.extend(unused.take(NAMED));
+        problems.extend(unused);
         problems
     }
 
@@ -160,10 +162,10 @@ impl Protection {
                 "unless that is intended, find the change with",
                 format!("tradewind rule history {rule}"),
             );
-            Finding::new(Severity::Warning, "protection_optional", text, next)
+            Finding::new(Severity::Warning, ProblemKind::ProtectionOptional, text, next)
                 .with_rule(rule.clone())
         };
-        losses.into_iter().take(NAMED).map(problem).collect()
+        losses.into_iter().map(problem).collect()
     }
 
     /// The CAs for client certificates that expire.
@@ -185,7 +187,7 @@ impl Protection {
             named(&ids, "rules")
         );
         let next = "if a user has the same rights on all paths, add rememberBy".to_owned();
-        Some(Finding::new(Severity::Notice, "approvals_by_url", text, next))
+        Some(Finding::new(Severity::Notice, ProblemKind::ApprovalsByUrl, text, next))
     }
 
     /// Sites that protect the sign-in page of their own auth service.
@@ -193,11 +195,15 @@ impl Protection {
         let outline_of = |id: &RuleId| StoredRules.outline(&newest(held_data(ledger, id)?));
         let problem = |Held { id, outline, .. }: &Held| {
             let text = format!("site {id}: {}", protected_auth_service(outline, outline_of)?);
-            let problem =
-                Finding::new(Severity::Warning, "auth_service_protected", text, REMEDY.to_owned());
+            let problem = Finding::new(
+                Severity::Warning,
+                ProblemKind::AuthServiceProtected,
+                text,
+                REMEDY.to_owned(),
+            );
             Some(problem.with_rule(id.clone()))
         };
-        self.0.iter().filter_map(|entry| entry.newest()).filter_map(problem).take(NAMED).collect()
+        self.0.iter().filter_map(|entry| entry.newest()).filter_map(problem).collect()
     }
 
     /// Warnings about rules that a write puts in force everywhere, while protection of their hosts is
@@ -413,7 +419,5 @@ fn staged_data(data: &Bytes) -> Option<StagedData> {
     rollout_proto::decode(data).ok().flatten()
 }
 
-/// How many rules with the same kind of problem are reported one by one.
-const NAMED: usize = 20;
 /// For how long `check` warns of a lock that has become optional: an hour.
 const OPENED_WARNING_MS: u64 = 3_600_000;

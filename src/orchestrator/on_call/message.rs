@@ -1,48 +1,131 @@
-//! The JSON that `--notify` posts: fields for programs, and a `text` for Slack and Mattermost.
+//! The JSON that `--notify` posts: fields for programs, or the body that a chat service shows.
 
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_control::wire::paging::Resolution;
 use tradewind_model::text::invisible::is_invisible;
+use tradewind_model::words;
+use tradewind_platform::http_client::service_url::ServiceUrl;
 
-/// With these limits, a text stays below the 4,000 characters from which Slack divides it.
+/// Discord refuses more than 2,000 UTF-16 units. Slack divides a text only from 4,000 on.
+const MAX_TEXT_UNITS: usize = 1_900;
 const MAX_SHOWN: usize = 6;
 const MAX_CHARACTERS: usize = 300;
 /// Slack finds links even in code, unless this divides them.
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
+/// Discord's flag against previews of links.
+const SUPPRESS_EMBEDS: u32 = 1 << 2;
+
+words! {
+    /// The body that a receiver expects.
+    pub enum MessageFormat {
+        /// The fields of the problems, and a `text` for Slack and Mattermost.
+        Json = "json",
+        Discord = "discord",
+        /// An Adaptive Card, for a workflow of Microsoft Teams.
+        Teams = "teams",
+        /// Google Chat refuses a body with unknown fields.
+        GoogleChat = "google-chat",
+    }
+}
+
+impl MessageFormat {
+    pub(super) fn of_url(url: &ServiceUrl) -> MessageFormat {
+        let host = url.origin.trim_end_matches(":443").rsplit('/').next().unwrap_or_default();
+        let is_at = |domains: &[&str]| {
+            domains.iter().any(|it| host == *it || host.ends_with(&format!(".{it}")))
+        };
+        // Discord takes Slack's format at a path of its own.
+        if is_at(&["discord.com", "discordapp.com"]) && !url.path.path().contains("/slack") {
+            MessageFormat::Discord
+        } else if is_at(&["logic.azure.com", "api.powerplatform.com", "webhook.office.com"]) {
+            MessageFormat::Teams
+        } else if is_at(&["chat.googleapis.com"]) {
+            MessageFormat::GoogleChat
+        } else {
+            MessageFormat::Json
+        }
+    }
+
+    /// The body for a text. A workflow may also read the `fields`.
+    fn body(self, text: &str, mut fields: Value) -> Value {
+        fields["text"] = text.into();
+        match self {
+            MessageFormat::Json => fields,
+            MessageFormat::Discord => {
+                json!({ "content": text, "allowed_mentions": { "parse": [] }, "flags": SUPPRESS_EMBEDS })
+            }
+            MessageFormat::GoogleChat => json!({ "text": text }),
+            MessageFormat::Teams => {
+                // A TextRun has no Markdown.
+                let block = |line: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line.replace('`', "") }] });
+                let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": Value::from_iter(text.lines().map(block)) });
+                fields["type"] = "message".into();
+                fields["attachments"] = json!([{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }]);
+                fields
+            }
+        }
+    }
+}
+
 /// The message about errors that have begun or ended.
-pub(super) fn of_problems(cluster: &str, mut problems: Vec<&ProblemEntry>) -> Value {
+pub(super) fn of_problems(
+    format: MessageFormat,
+    cluster: &str,
+    mut problems: Vec<&ProblemEntry>,
+) -> Value {
     problems.sort_by(|one, other| {
-        one.ended.cmp(&other.ended).then(other.affected.total_cmp(&one.affected))
+        (one.ended, !one.is_urgent())
+            .cmp(&(other.ended, !other.is_urgent()))
+            .then(other.affected.total_cmp(&one.affected))
     });
+
     let mut lines: Vec<String> =
         problems.iter().take(MAX_SHOWN).map(|it| line(cluster, it)).collect();
-    if problems.len() > MAX_SHOWN {
-        lines.push(format!("{} more: `tradewind check --since 1h`", problems.len() - MAX_SHOWN));
+    while lines.len() > 1 && lines.concat().encode_utf16().count() > MAX_TEXT_UNITS {
+        lines.pop();
     }
+    if problems.len() > lines.len() {
+        lines.push(format!("{} more: `tradewind check --since 1h`", problems.len() - lines.len()));
+    }
+
     let fields = problems.iter().map(|problem| {
         let mut fields = problem.with_nulls();
         fields["status"] = if problem.ended.is_some() { "resolved" } else { "firing" }.into();
         fields
     });
-    json!({ "text": lines.join("\n"), "cluster": cluster, "problems": Value::from_iter(fields) })
+    format.body(
+        &lines.join("\n"),
+        json!({ "cluster": cluster, "problems": Value::from_iter(fields) }),
+    )
 }
 
 /// The message of `tradewind notify test`.
-pub(super) fn test(cluster: &str) -> Value {
+pub(super) fn test(format: MessageFormat, cluster: &str) -> Value {
     let text = format!("Test: the errors of `{}` will be posted here.", escaped(cluster));
-    json!({ "text": text, "cluster": cluster, "problems": [], "test": true })
+    format.body(&text, json!({ "cluster": cluster, "problems": [], "test": true }))
 }
 
 fn line(cluster: &str, problem: &ProblemEntry) -> String {
-    let (cluster, text) = (escaped(cluster), escaped(&problem.text));
+    let cluster = escaped(cluster);
+    let text = escaped(&problem.text);
     if problem.ended.is_some() {
-        return format!("Resolved in `{cluster}`: `{text}`");
+        let how = match problem.resolution.as_deref().and_then(Resolution::parse) {
+            Some(Resolution::NoTraffic) => ", but only because there is no traffic any more",
+            Some(Resolution::NoError) => ", where it is no longer an error",
+            Some(Resolution::Recovered) | None => "",
+        };
+        return format!("Resolved in `{cluster}`{how}: `{text}`");
     }
+
     let again = if problem.recurrences > 0 { " again" } else { "" };
+    let urgency = if problem.is_urgent() { "" } else { " (not urgent)" };
+    let next = problem.next.as_deref().filter(|next| !next.is_empty()).unwrap_or("tradewind check");
     // A command with invisible characters would fail when it is pasted.
-    let next = problem.next.as_deref().filter(|next| !next.is_empty() && escaped(next) == *next);
-    format!("Error in `{cluster}`{again}: `{text}`\nNext: `{}`", next.unwrap_or("tradewind check"))
+    let is_spoilt = problem.command.as_ref().is_some_and(|it| !escaped(next).contains(it));
+    let hint = if is_spoilt { " (copy the command from `tradewind check`)" } else { "" };
+    format!("Error in `{cluster}`{again}{urgency}: `{text}`\nNext: `{}`{hint}", escaped(next))
 }
 
 /// A text that stays plain between backticks. Mattermost would show Slack's `&lt;` there as it is.
@@ -58,7 +141,7 @@ fn escaped(text: &str) -> String {
             _ => character,
         });
         let next = characters.peek().copied().unwrap_or(' ');
-        if "@#&.:".contains(character) && (next.is_alphabetic() || next == '/') {
+        if "@#&.:".contains(character) && (next.is_alphanumeric() || "/_#".contains(next)) {
             plain.push(ZERO_WIDTH_SPACE);
         }
     }
@@ -74,7 +157,7 @@ mod tests {
     fn names_become_neither_mentions_nor_links_and_the_fields_keep_them() {
         let text = "` <!channel> @here\n[a](http://evil.example) &lt;".to_owned();
         let problem = ProblemEntry { next: Some(text.clone()), text, ..ProblemEntry::default() };
-        let message = of_problems("@all", vec![&problem]);
+        let message = of_problems(MessageFormat::Json, "@all", vec![&problem]);
         let shown = message["text"].as_str().unwrap();
         for active in ["<", "@here", "@all", "://", "evil.example", "&lt;", "\n["] {
             assert!(!shown.contains(active), "{active} in {shown}");
@@ -84,11 +167,34 @@ mod tests {
     }
 
     #[test]
+    fn each_chat_service_gets_its_body_with_the_advice() {
+        let next = Some("check the service at http://10.0.0.7".to_owned());
+        let problem = ProblemEntry { next, ..ProblemEntry::default() };
+        for (url, pointer, keys) in [
+            ("https://notdiscord.com/hooks/a", "/text", 3),
+            ("https://discord.com/api/webhooks/1/a/slack", "/text", 3),
+            ("https://discord.com/api/webhooks/1/a", "/content", 3),
+            ("https://chat.googleapis.com/v1/spaces/a/messages?key=b", "/text", 1),
+            (
+                "https://prod-1.uksouth.logic.azure.com:443/workflows/a",
+                "/attachments/0/content/body/1/inlines/0/text",
+                5,
+            ),
+        ] {
+            let format = MessageFormat::of_url(&ServiceUrl::parse(url, "").unwrap());
+            let body = of_problems(format, "shop", vec![&problem]);
+            let shown = body.pointer(pointer).and_then(Value::as_str).expect(url);
+            assert!(shown.contains("check the service at") && !shown.contains("10.0"), "{shown}");
+            assert_eq!(body.as_object().unwrap().len(), keys, "{body}");
+        }
+    }
+
+    #[test]
     fn a_burst_is_one_short_text() {
         let problem = ProblemEntry { text: "ä".repeat(5_000), ..ProblemEntry::default() };
-        let message = of_problems("shop", vec![&problem; 100]);
+        let message = of_problems(MessageFormat::Json, "shop", vec![&problem; 100]);
         let shown = message["text"].as_str().unwrap();
-        assert!(shown.chars().count() < 4_000 && shown.contains("94 more"), "{shown}");
+        assert!(shown.chars().count() < 2_000 && shown.contains("95 more"), "{shown}");
         assert_eq!(message["problems"].as_array().unwrap().len(), 100);
     }
 }

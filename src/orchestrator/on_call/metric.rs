@@ -1,62 +1,96 @@
 //! The open problems as metrics, on which `docs/observability/alerts.yml` is built.
 //!
-//! A problem has a series for each of its subjects, or for each rule of its only subject. Alerts can
-//! then be routed by rule, and orchestrators that group subjects differently still agree.
+//! A problem has a series for each of its rules, so that alerts can be routed by rule.
 
 use std::collections::BTreeMap;
 
 use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Urgency;
 use tradewind_platform::telemetry::metric_text::samples;
 
-use super::journal::Entry;
+use super::entry::{Entry, grouped};
 
 const MAX_SERIES_PER_PROBLEM: usize = 20;
+/// Beyond so many series, only urgent problems get one. The oldest come first, so that no alert ends early.
 const MAX_SERIES: usize = 1_000;
+const MAX_URGENT_SERIES: usize = 10_000;
 const MAX_LABEL_CHARACTERS: usize = 256;
 
 /// Writes the metrics of these open entries, each with whether it is silenced.
 pub(super) fn write(open: &[(&Entry, bool)], now: u64, text: &mut String) {
-    let mut series = Vec::new();
-    let mut counts = Vec::new();
-    for severity in Severity::ALL.map(Severity::as_str) {
-        let entries = open.iter().filter(|(entry, _)| entry.alert_severity() == Some(severity));
-        counts.push((format!("severity={}", quoted(severity)), entries.clone().count()));
-        for (entry, is_silenced) in entries {
-            let seconds = now.saturating_sub(entry.opened) / 1_000;
-            let pairs = subjects_with_rules(entry).into_iter().take(MAX_SERIES_PER_PROBLEM);
-            for (number, (subject, rule)) in pairs.enumerate() {
-                let [kind, subject, rule] = [entry.kind(), subject, rule].map(quoted);
-                let state = format!("severity=\"{severity}\",silenced=\"{is_silenced}\"");
-                series.push((
-                    number,
-                    format!("kind={kind},subject={subject},rule={rule},{state}"),
-                    seconds,
-                ));
-            }
-        }
-    }
-    // Every problem gets its first series before any gets a second one.
-    series.sort_by_key(|(number, ..)| *number);
-    let series = series.into_iter().take(MAX_SERIES).map(|(_, labels, seconds)| (labels, seconds));
-    let help = "For how long a problem has been open.";
-    samples("tradewind_problem_open_seconds", "gauge", help, BTreeMap::from_iter(series), text);
+    let (parts, wholes): (Vec<_>, Vec<_>) =
+        open.iter().copied().partition(|(entry, _)| entry.is_part);
+    samples(
+        "tradewind_problem_open_seconds",
+        "gauge",
+        "For how long a problem has been open.",
+        series(&wholes, now),
+        text,
+    );
+    let help = "For how long a finding has been open that is a part of another problem.";
+    samples("tradewind_problem_part_open_seconds", "gauge", help, series(&parts, now), text);
+
+    let counts = Severity::ALL.map(Severity::as_str).map(|severity| {
+        let entries = wholes
+            .iter()
+            .map(|(entry, _)| *entry)
+            .filter(|it| it.alert_severity() == Some(severity));
+        (format!("severity={}", quoted(severity)), grouped(entries).len())
+    });
     samples("tradewind_problems", "gauge", "Open problems.", counts, text);
 }
 
-fn subjects_with_rules(entry: &Entry) -> Vec<(&str, &str)> {
+fn series(open: &[(&Entry, bool)], now: u64) -> BTreeMap<String, u64> {
+    let mut all = Vec::new();
+    for (entry, is_silenced) in open {
+        let Some(severity) = entry.alert_severity() else { continue };
+        // Every problem gets its first series before any gets a second one.
+        for (number, rule) in rules_of(entry).into_iter().enumerate() {
+            all.push((
+                (number, !entry.was_urgent(), Severity::parse(severity)),
+                *entry,
+                rule,
+                severity,
+                is_silenced,
+            ));
+        }
+    }
+    all.sort_by_key(|(order, ..)| *order);
+    all.truncate(
+        open.iter()
+            .filter(|(entry, _)| entry.was_urgent())
+            .count()
+            .clamp(MAX_SERIES, MAX_URGENT_SERIES),
+    );
+
+    let labelled = all.into_iter().map(|(_, entry, rule, severity, is_silenced)| {
+        let [kind, subject, rule] = [entry.kind(), entry.subject(), rule].map(quoted);
+        let urgency = if entry.was_urgent() && severity == Severity::Error.as_str() {
+            Urgency::High
+        } else {
+            Urgency::Low
+        };
+        let state = format!(
+            "severity=\"{severity}\",silenced=\"{is_silenced}\",urgency=\"{}\"",
+            urgency.as_str()
+        );
+        (
+            format!("kind={kind},subject={subject},rule={rule},{state}"),
+            now.saturating_sub(entry.opened) / 1_000,
+        )
+    });
+    labelled.collect()
+}
+
+/// The values of the label `rule`.
+fn rules_of(entry: &Entry) -> Vec<&str> {
     let rules = &entry.problem.rules;
-    let subjects: Vec<&String> = entry.subjects.keys().collect();
-    match subjects[..] {
-        [only] if !rules.is_empty() && !rules.contains(only) => {
-            rules.iter().map(|rule| (only.as_str(), rule.as_str())).collect()
-        }
-        _ => {
-            let rule_of = |subject| rules.iter().find(|it| *it == subject || rules.len() == 1);
-            subjects
-                .into_iter()
-                .map(|it| (it.as_str(), rule_of(it).map_or("", String::as_str)))
-                .collect()
-        }
+    if rules.is_empty() {
+        vec![""]
+    } else if rules.iter().any(|it| it == entry.subject()) {
+        vec![entry.subject()]
+    } else {
+        rules.iter().take(MAX_SERIES_PER_PROBLEM).map(String::as_str).collect()
     }
 }
 

@@ -3,11 +3,12 @@
 //! `journal`, `silences` and `notifications` decide, and get the time as milliseconds since 1970.
 //! None of this is in the ledger, so it also works while the orchestrator accepts no writes.
 
-pub(crate) mod state;
+pub mod state;
 pub(crate) mod webhook;
 
+mod entry;
 mod journal;
-mod message;
+pub mod message;
 mod metric;
 mod notifications;
 mod silences;

@@ -3,60 +3,102 @@
 //! Orchestrators merge their lists, so any of them can send what is due. An error is over when none of
 //! them has it any more.
 
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::paging::Notification;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::journal::{Entry, MAX_NAMES};
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_control::wire::paging::{Notification, Resolution};
+use tradewind_engine::fleet::problem::Urgency;
+
+use super::entry::{Entry, LASTING_MS, MAX_NAMES, grouped, together};
 
 /// An orchestrator that has an error confirms it at least twice in this time.
 const CONFIRMATION_MS: u64 = 12_000;
 /// For how long a message is retried after its error has ended, and a sent one is remembered.
 const RETENTION_MS: u64 = 86_400_000;
+/// Beyond so many open ones, all errors of a turn share one notification.
 const MAX_NOTIFICATIONS: usize = 200;
+const MAX_KEPT: usize = 1_000;
 
 /// Confirms the notifications whose errors are still among these open entries.
 pub(super) fn confirm(all: &mut [Notification], open: &[&Entry], now: u64) {
-    let errors = || open.iter().copied().filter(|it| it.is_failing() || it.is_lasting_error());
-    let unreported: Vec<&Entry> =
-        errors().filter(|it| it.is_failing() && !is_reported(all, it)).collect();
+    let errors = open.iter().copied().filter(|it| it.is_failing() || it.is_lasting_error());
+    let errors: BTreeMap<&String, &Entry> = errors.map(|it| (&it.problem.id, it)).collect();
+    let reported = reported(all);
+    let unreported: Vec<&Entry> = errors
+        .values()
+        .copied()
+        .filter(|it| it.is_failing() && !reported.contains_key(&it.problem.id))
+        .collect();
+
     for notification in all.iter_mut().filter(|it| !it.is_resolved) {
-        let mut own: Vec<&Entry> = errors().filter(|it| stands_for(notification, it)).collect();
+        let mut own: Vec<&Entry> =
+            notification.seen.keys().filter_map(|id| errors.get(id).copied()).collect();
         if !own.iter().any(|it| it.is_failing()) {
-            own.extend(unreported.iter().filter(|it| is_successor(notification, it)));
+            let subjects = notification
+                .seen
+                .keys()
+                .map(|id| subject(id))
+                .filter(|it| !it.is_empty())
+                .collect();
+            own.extend(
+                unreported.iter().filter(|it| is_successor(&notification.problem, &subjects, it)),
+            );
         }
-        let ids = own.iter().flat_map(|it| it.ids().take(MAX_NAMES));
-        notification.seen.extend(ids.map(|id| (id, now)));
-        // `check` lists a dead target with the rule that fails for it, and no longer by itself.
-        for target in errors().filter_map(|it| it.problem.target.as_ref()) {
-            let same = notification.seen.iter_mut().filter(|(id, _)| subject(id) == target);
-            same.for_each(|(_, seen)| *seen = now);
-        }
+        notification.seen.extend(own.iter().map(|it| (it.problem.id.clone(), now)));
         forget_recovered(notification);
     }
 }
 
-/// Adds a notification for each of these entries that needs one.
-pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], now: u64) {
-    for entry in unsilenced.iter().filter(|it| it.is_lasting_error()) {
-        let has_room = all.iter().filter(|it| !it.is_resolved).count() < MAX_NOTIFICATIONS;
-        if has_room && !is_reported(all, entry) {
-            let mut problem = entry.problem.clone();
-            problem.since = problem.since.or(Some(entry.opened));
-            problem.rules.truncate(MAX_NAMES);
-            problem.nodes.truncate(MAX_NAMES);
-            let seen = entry.ids().take(MAX_NAMES).map(|id| (id, now)).collect();
-            all.push(Notification { problem, created: now, seen, ..Notification::default() });
+/// Adds notifications for the errors among these entries that have lasted. Those that are not urgent have to
+/// last for `delay_ms`, and are reported again if they become urgent.
+pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: u64, now: u64) {
+    let reported = reported(all);
+    let is_news = |it: &&Entry| {
+        reported
+            .get(&it.problem.id)
+            .is_none_or(|was_urgent| it.wakes() && !was_urgent && delay_ms > LASTING_MS)
+    };
+    let errors = unsilenced
+        .iter()
+        .copied()
+        .filter(|it| !it.is_part && (it.is_failing() || it.is_lasting_error()));
+    let mut groups = grouped(errors.filter(is_news));
+    groups.retain(|group| group.iter().any(|it| it.wakes() || it.error_ms >= delay_ms));
+
+    let room = MAX_NOTIFICATIONS.saturating_sub(all.iter().filter(|it| !it.is_resolved).count());
+    if groups.len() > room {
+        let rest = groups.split_off(room).concat();
+        groups.push(rest);
+    }
+
+    for group in groups {
+        let mut problem = together(&group, |it| it.problem.clone());
+        let urgency = if group.iter().any(|it| it.wakes()) { Urgency::High } else { Urgency::Low };
+        problem.urgency = Some(urgency.as_str().to_owned());
+        problem.since = problem.since.or(Some(group[0].opened));
+        problem.resolution = None;
+        problem.rules.truncate(MAX_NAMES);
+        problem.nodes.truncate(MAX_NAMES);
+
+        // The end of an error that has become urgent is reported only once.
+        let seen: BTreeMap<_, _> = group.iter().map(|it| (it.problem.id.clone(), now)).collect();
+        for earlier in all.iter_mut() {
+            earlier.is_resolved |= earlier.seen.keys().all(|id| seen.contains_key(id));
         }
+        all.push(Notification { problem, created: now, seen, ..Notification::default() });
     }
 }
 
 /// What has to be sent, in the state that it has once the receiver has accepted it.
-pub(super) fn due(all: &[Notification], now: u64) -> Vec<Notification> {
+pub(super) fn due(all: &[Notification], entries: &[Entry], now: u64) -> Vec<Notification> {
     let changed = all.iter().filter(|it| !it.is_resolved).filter_map(|it| {
         let is_resolved = now > last_seen(it) + CONFIRMATION_MS;
         (is_resolved || !it.is_sent).then(|| {
-            let problem =
-                ProblemEntry { ended: is_resolved.then(|| last_seen(it)), ..it.problem.clone() };
+            let problem = ProblemEntry {
+                ended: is_resolved.then(|| last_seen(it)),
+                resolution: if is_resolved { resolution(it, entries) } else { None },
+                ..it.problem.clone()
+            };
             Notification { problem, is_sent: true, is_resolved, ..it.clone() }
         })
     });
@@ -83,25 +125,41 @@ pub(super) fn merge(all: &mut Vec<Notification>, more: Vec<Notification>, now: u
     }
     all.retain(|it| now.saturating_sub(last_seen(it)) < RETENTION_MS);
     all.sort_by_key(|it| (it.is_resolved, std::cmp::Reverse(it.created)));
-    all.truncate(2 * MAX_NOTIFICATIONS);
+    all.truncate(MAX_KEPT);
 }
 
-fn is_reported(all: &[Notification], entry: &Entry) -> bool {
-    all.iter().any(|it| !it.is_resolved && stands_for(it, entry))
+/// The ids that open notifications stand for, each with whether it was reported as urgent.
+fn reported(all: &[Notification]) -> BTreeMap<String, bool> {
+    let mut ids = BTreeMap::new();
+    for notification in all.iter().filter(|it| !it.is_resolved) {
+        for id in notification.seen.keys() {
+            *ids.entry(id.clone()).or_default() |= notification.problem.is_urgent();
+        }
+    }
+    ids
 }
 
-fn stands_for(notification: &Notification, entry: &Entry) -> bool {
-    entry.ids().take(MAX_NAMES).any(|id| notification.seen.contains_key(&id))
+/// Why the errors of a notification are over, if this orchestrator has seen them.
+fn resolution(notification: &Notification, entries: &[Entry]) -> Option<String> {
+    let own = entries.iter().filter(|it| notification.seen.contains_key(&it.problem.id));
+    let latest: BTreeMap<&String, &Entry> = own.map(|it| (&it.problem.id, it)).collect();
+    let all = latest.values().filter_map(|it| {
+        if it.is_present {
+            Some(Resolution::NoError)
+        } else {
+            Resolution::parse(it.problem.resolution.as_ref()?)
+        }
+    });
+    all.min().map(|it| it.as_str().to_owned())
 }
 
 /// Whether an error is the same incident under another kind, as when a rule that hung begins to fail.
 /// It is news if it is the first to cost requests.
-fn is_successor(notification: &Notification, entry: &Entry) -> bool {
-    let (before, after) = (&notification.problem, &entry.problem);
-    let mut subjects = notification.seen.keys().map(|id| subject(id)).filter(|it| !it.is_empty());
-    let is_related = subjects.any(|it| entry.subjects.contains_key(it))
-        || before.target.as_ref().is_some_and(|it| entry.subjects.contains_key(it))
-        || before.affected > 0.0 && before.rules.iter().any(|it| entry.subjects.contains_key(it));
+fn is_successor(before: &ProblemEntry, subjects: &BTreeSet<&str>, entry: &Entry) -> bool {
+    let after = &entry.problem;
+    let is_related = subjects.contains(entry.subject())
+        || before.target.as_deref() == Some(entry.subject())
+        || before.affected > 0.0 && before.rules.iter().any(|it| it == entry.subject());
     is_related && (before.affected > 0.0 || after.affected == 0.0)
 }
 

@@ -3,8 +3,13 @@
 //! Of two silences for the same name, the later one applies. An ended one is kept for as long as the
 //! one that it replaced could last, so that an orchestrator which was away does not bring that back.
 
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence, problem_id};
+use std::collections::BTreeMap;
+
+use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::SilenceScope;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+
+use super::entry::Entry;
 
 pub(super) const MAX_DURATION_MS: u64 = 30 * 86_400_000;
 /// Those that apply at one time. As many again are kept after their end.
@@ -28,35 +33,48 @@ pub(super) fn merge(all: &mut Vec<Silence>, more: Vec<Silence>, now: u64) {
     all.sort_by_key(|it| it.since);
 }
 
-/// The silence for a problem with these subjects, which has last `grown` at that time. If it concerns
-/// several rules or nodes, all of them have to be silenced.
-pub(super) fn find<'a>(
-    all: &'a [Silence],
-    problem: &ProblemEntry,
-    subjects: &[&String],
-    grown: u64,
-    now: u64,
-) -> Option<&'a Silence> {
-    let named = |scope: SilenceScope, name: &str| {
-        all.iter().find(|it| now < it.until && it.name == name && it.scope == scope.as_str())
-    };
-    let kind = problem.kind.as_deref().unwrap_or_default();
-    let for_each = |scope, names: &[String]| {
-        // A text may name further nodes, which belong to another entry. An auth service is a rule
-        // too, but its problem is also that of the rules behind it.
-        let is_subject =
-            subjects.first().is_some_and(|it| names.contains(it)) && kind != "auth_unavailable";
-        let names = if is_subject { subjects.to_vec() } else { names.iter().collect() };
-        names.iter().map(|name| named(scope, name)).collect::<Option<Vec<_>>>()?.pop()
-    };
-    let ids = subjects.iter().map(|subject| problem_id(kind, subject));
-    // An id stands for the other subjects of its problem only if the operator could see them.
-    let by_id = ids.chain([problem.id.clone()]).find_map(|id| named(SilenceScope::Problem, &id));
-    let is_exact =
-        |it: &Silence| subjects.iter().all(|subject| problem_id(kind, subject) == it.name);
-    by_id
-        .filter(|it| grown <= it.since || is_exact(it))
-        .or_else(|| named(SilenceScope::Problem, kind))
-        .or_else(|| for_each(SilenceScope::Rule, &problem.rules))
-        .or_else(|| for_each(SilenceScope::Node, &problem.nodes))
+/// The silences that apply now, by scope and name.
+pub(super) struct Active(BTreeMap<SilenceScope, BTreeMap<String, Silence>>);
+
+impl Active {
+    pub(super) fn of(all: &[Silence], now: u64) -> Active {
+        let of_scope = |scope: SilenceScope| {
+            let active = all.iter().filter(|it| now < it.until && it.scope == scope.as_str());
+            (scope, active.map(|it| (it.name.clone(), it.clone())).collect())
+        };
+        Active(SilenceScope::ALL.map(of_scope).into())
+    }
+
+    /// The silence for one finding. If it concerns several rules or nodes, all of them have to be silenced.
+    pub(super) fn find(&self, problem: &ProblemEntry, subject: &str) -> Option<&Silence> {
+        let kind = problem.kind.as_deref().unwrap_or_default();
+        let for_each = |scope, names: &[String]| {
+            // An auth service is a rule too, but its problem is also that of the rules behind it.
+            if names.iter().any(|it| it == subject) && kind != ProblemKind::AuthUnavailable.as_str()
+            {
+                return self.named(scope, subject);
+            }
+            names.iter().map(|name| self.named(scope, name)).collect::<Option<Vec<_>>>()?.pop()
+        };
+        self.named(SilenceScope::Problem, &problem.id)
+            .or_else(|| self.named(SilenceScope::Problem, kind))
+            .or_else(|| for_each(SilenceScope::Rule, &problem.rules))
+            .or_else(|| for_each(SilenceScope::Node, &problem.nodes))
+    }
+
+    /// The silence for an open entry. The id of its group stands for it only if the operator could see it there.
+    pub(super) fn of_entry(&self, entry: &Entry) -> Option<&Silence> {
+        if !entry.is_open() {
+            return None;
+        }
+        let of_group = || {
+            self.named(SilenceScope::Problem, &entry.group).filter(|it| entry.opened <= it.since)
+        };
+        let of_whole = || self.named(SilenceScope::Problem, entry.problem.part_of.as_ref()?);
+        self.find(&entry.problem, entry.subject()).or_else(of_group).or_else(of_whole)
+    }
+
+    fn named(&self, scope: SilenceScope, name: &str) -> Option<&Silence> {
+        self.0.get(&scope)?.get(name)
+    }
 }

@@ -2,31 +2,37 @@
 //!
 //! The journal is locked before the paging state, and neither is locked during IO.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence, problem_id};
+use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::{Notification, Paging};
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_engine::problems::assessment::presentation::Line;
 use tradewind_engine::traffic::baselines::Baseline;
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::lock::Locked;
+use tradewind_model::moment::millis;
 use tradewind_platform::storage::private_file;
 
-use super::journal::{Entry, Journal};
-use super::silences::{MAX_DURATION_MS, MAX_SILENCES};
-use super::webhook::{Undelivered, Webhook};
+use super::entry::{Entry, grouped, severity, together};
+use super::journal::{Journal, MAX_ENTRIES};
+use super::silences::{Active, MAX_DURATION_MS, MAX_SILENCES};
+use super::webhook::{DEFAULT_DELAY, Undelivered, Webhook};
 use super::{message, metric, notifications, silences};
 
 const FILE_NAME: &str = "problems.json";
 const FILE_FORMAT: u32 = 1;
 const MAX_TEXT_BYTES: usize = 512;
 
-pub(crate) struct OnCall {
+/// What an orchestrator keeps about the problems that it has found.
+pub struct OnCall {
     path: PathBuf,
     journal: Mutex<Journal>,
     /// Other orchestrators get it whenever this one changes it.
@@ -34,7 +40,8 @@ pub(crate) struct OnCall {
     /// Notified of changes that a crash should not lose.
     pub(crate) unsaved: Notify,
     webhook: Option<Webhook>,
-    undelivered: Mutex<Option<Undelivered>>,
+    /// The last failure, and the time from which the receiver wants the next try.
+    undelivered: Mutex<Option<(Undelivered, u64)>>,
     /// What was usual before the open incidents. Without it, a restart would take them for normal.
     pub(crate) baselines: Mutex<Vec<Baseline>>,
 }
@@ -63,7 +70,7 @@ pub(crate) enum SilenceError {
 
 impl OnCall {
     /// Reads the file in this directory. One that is unusable is set aside.
-    pub(crate) fn open(directory: &Path, webhook: Option<Webhook>) -> OnCall {
+    pub fn open(directory: &Path, webhook: Option<Webhook>) -> OnCall {
         let path = directory.join(FILE_NAME);
         let Stored { journal, paging, baselines, .. } = read(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
@@ -98,14 +105,17 @@ impl OnCall {
     }
 
     /// Takes the findings of one evaluation, and returns the problems that have begun, become worse or ended.
-    pub(crate) fn record(
+    pub fn record(
         &self,
         found: &[Finding],
+        traffic: &FleetTraffic,
         describe: impl Fn(&Finding) -> ProblemEntry,
         now: u64,
     ) -> Vec<ProblemEntry> {
         let mut journal = self.journal.locked();
         let changes = journal.record(found, describe, now);
+        journal.note_recoveries(traffic);
+
         self.paging.send_if_modified(|paging| {
             notifications::confirm(&mut paging.notifications, &Vec::from_iter(journal.open()), now);
             paging.notifications.iter().any(|it| !it.is_resolved)
@@ -120,46 +130,63 @@ impl OnCall {
         self.journal.locked().open().next().is_some()
     }
 
-    /// Adds their past and their silences to the problems that were made from these findings.
-    pub(crate) fn annotate(&self, problems: &mut [ProblemEntry], found: &[Finding], now: u64) {
+    /// Describes the lines of `check`, each with its past and its silence.
+    pub(crate) fn annotated(
+        &self,
+        lines: &[Line<'_>],
+        describe: impl Fn(&Finding) -> ProblemEntry,
+        now: u64,
+    ) -> Vec<ProblemEntry> {
         let journal = self.journal.locked();
         let index = journal.index(now);
-        for (problem, finding) in problems.iter_mut().zip(found) {
-            let subjects = finding.subjects();
-            let entries = subjects.iter().filter_map(|it| index.get(&problem_id(finding.kind, it)));
-            let entries = Vec::from_iter(
-                BTreeSet::from_iter(entries).into_iter().map(|at| &journal.entries[*at]),
-            );
-            if let Some((newest, earlier)) = entries.split_last() {
-                *problem = newest.with_history(std::mem::take(problem));
-                problem.includes = earlier.iter().map(|it| it.problem.id.clone()).collect();
+        let silences = self.active_silences(now);
+        let entry_of = |finding: &Finding| index.get(&finding.id()).map(|at| &journal.entries[*at]);
+        let silence_of = |finding: &&Finding| match entry_of(finding).filter(|it| it.is_open()) {
+            Some(entry) => silences.of_entry(entry),
+            None => silences.find(&describe(finding), finding.subject()),
+        };
+
+        let annotate = |line: &Line<'_>| {
+            let mut problem = describe(&line.shown);
+            let mut entries: Vec<&Entry> =
+                line.members.iter().filter_map(|it| entry_of(it)).collect();
+            entries.sort_by_key(|it| (it.opened, it.group != it.problem.id));
+            let id_of = |group: &Vec<&Entry>| {
+                if group.len() > 1 { group[0].group.clone() } else { group[0].problem.id.clone() }
+            };
+            if let Some((newest, earlier)) = grouped(entries).split_last() {
+                problem = ProblemEntry {
+                    id: id_of(newest),
+                    includes: earlier.iter().map(id_of).collect(),
+                    ..newest[0].with_history(problem)
+                };
             }
-            let of_entries: Option<Vec<_>> =
-                entries.iter().map(|it| self.silence_of(it, now)).collect();
-            problem.silence = of_entries.and_then(|mut all| all.pop()).or_else(|| {
-                silences::find(
-                    &self.paging.borrow().silences,
-                    problem,
-                    &Vec::from_iter(&subjects),
-                    now,
-                    now,
-                )
-                .cloned()
-            });
-        }
+
+            let all: Option<Vec<_>> = line.members.iter().map(silence_of).collect();
+            ProblemEntry { silence: all.and_then(|mut all| all.pop()).cloned(), ..problem }
+        };
+        lines.iter().map(annotate).collect()
     }
 
-    /// The problems that are open, or have ended within this period.
+    /// The problems that are open, or have ended within this period. Of too many, the worst are listed.
     pub(crate) fn history(&self, period_ms: u64, now: u64) -> Vec<ProblemEntry> {
         let journal = self.journal.locked();
         let from = now.saturating_sub(period_ms);
-        let recent =
-            journal.entries.iter().filter(|it| it.problem.ended.is_none_or(|at| at >= from));
-        let problem = |entry: &Entry| ProblemEntry {
-            silence: self.silence_of(entry, now),
+        let mut groups = grouped(journal.entries.iter().filter(|it| {
+            it.problem.ended.is_none_or(|at| at >= from) && it.worst.part_of.is_none()
+        }));
+        if groups.len() > MAX_ENTRIES {
+            groups.sort_by_key(|group| (severity(&group[0].worst), Reverse(group[0].last_seen)));
+            groups.truncate(MAX_ENTRIES);
+            groups.sort_by_key(|group| group[0].problem.first_seen);
+        }
+
+        let silences = self.active_silences(now);
+        let describe = |entry: &Entry| ProblemEntry {
+            silence: silences.of_entry(entry).cloned(),
             ..entry.at_its_worst()
         };
-        recent.map(problem).collect()
+        groups.iter().map(|group| together(group, describe)).collect()
     }
 
     /// The last errors and warnings that are no longer found.
@@ -169,23 +196,21 @@ impl OnCall {
 
     pub(crate) fn write_metrics(&self, now: u64, text: &mut String) {
         let journal = self.journal.locked();
-        let open = journal
-            .open()
-            .filter(|it| !it.is_unconfirmed(now))
-            .map(|entry| (entry, self.silence_of(entry, now).is_some()));
-        metric::write(&Vec::from_iter(open), now, text);
+        metric::write(&self.confirmed(&journal, now), now, text);
     }
 
-    fn silence_of(&self, entry: &Entry, now: u64) -> Option<Silence> {
-        if !entry.is_open() {
-            return None;
-        }
-        let subjects = Vec::from_iter(entry.subjects.keys());
-        silences::find(&self.paging.borrow().silences, &entry.problem, &subjects, entry.grown, now)
-            .cloned()
+    /// The open entries that this process has seen lately, each with whether it is silenced or muted.
+    fn confirmed<'a>(&self, journal: &'a Journal, now: u64) -> Vec<(&'a Entry, bool)> {
+        let silences = self.active_silences(now);
+        let open = journal.open().filter(|it| !it.is_unconfirmed(now));
+        open.map(|entry| (entry, entry.is_muted || silences.of_entry(entry).is_some())).collect()
     }
 
-    /// Those that apply now.
+    fn active_silences(&self, now: u64) -> Active {
+        Active::of(&self.paging.borrow().silences, now)
+    }
+
+    /// The silences that apply now.
     pub(crate) fn silences(&self, now: u64) -> Vec<Silence> {
         self.paging.borrow().silences.iter().filter(|it| now < it.until).cloned().collect()
     }
@@ -216,7 +241,7 @@ impl OnCall {
     }
 
     /// Adds silences and notifications of this or another orchestrator.
-    pub(crate) fn merge(&self, more: Paging, now: u64) {
+    pub fn merge(&self, more: Paging, now: u64) {
         // Confirmations come every few seconds, and are neither passed on nor worth a write to the disk.
         let essence = |paging: &Paging| {
             let states =
@@ -238,49 +263,59 @@ impl OnCall {
     pub(crate) async fn notify(&self, cluster: &str, now: u64) {
         let Some(webhook) = &self.webhook else { return };
         let notifications = self.due(now);
+        if self.undelivered.locked().as_ref().is_some_and(|(_, retry_at)| now < *retry_at) {
+            return;
+        }
+
         let mut result = Ok(());
         if !notifications.is_empty() {
             let problems = notifications.iter().map(|it| &it.problem).collect();
-            result = webhook.post(&message::of_problems(cluster, problems)).await;
+            result = webhook.post(&message::of_problems(webhook.format, cluster, problems)).await;
         }
         if result.is_ok() {
             self.merge(Paging { notifications, ..Paging::default() }, now);
         }
-        *self.undelivered.locked() = result.err();
+        *self.undelivered.locked() = result.err().map(|failure| {
+            let retry_at = now + millis(failure.retry_after);
+            (failure, retry_at)
+        });
     }
 
-    pub(super) fn due(&self, now: u64) -> Vec<Notification> {
+    /// The notifications that have to be sent now. `merge` records that they were.
+    pub fn due(&self, now: u64) -> Vec<Notification> {
         let journal = self.journal.locked();
-        let unsilenced = Vec::from_iter(
-            journal
-                .open()
-                .filter(|it| !it.is_unconfirmed(now) && self.silence_of(it, now).is_none()),
-        );
+        let open = self.confirmed(&journal, now).into_iter();
+        let unsilenced: Vec<_> =
+            open.filter(|(_, is_silenced)| !is_silenced).map(|(entry, _)| entry).collect();
+        let delay = self.webhook.as_ref().map_or(DEFAULT_DELAY, |it| it.delay);
+
         self.paging.send_if_modified(|paging| {
             let before = paging.notifications.len();
-            notifications::add(&mut paging.notifications, &unsilenced, now);
+            notifications::add(&mut paging.notifications, &unsilenced, millis(delay), now);
             paging.notifications.len() > before
         });
-        notifications::due(&self.paging.borrow().notifications, now)
+        notifications::due(&self.paging.borrow().notifications, &journal.entries, now)
     }
 
     /// Posts a test, if there is a receiver.
     pub(crate) async fn send_test(&self, cluster: &str) -> Option<Result<(), Undelivered>> {
-        Some(self.webhook.as_ref()?.post(&message::test(cluster)).await)
+        let webhook = self.webhook.as_ref()?;
+        Some(webhook.post(&message::test(webhook.format, cluster)).await)
     }
 
     /// The warning that notifications do not arrive.
     pub(crate) fn delivery_problem(&self) -> Option<Finding> {
-        let text = self.undelivered.locked().as_ref()?.to_string();
+        let text = self.undelivered.locked().as_ref()?.0.to_string();
         let next = Next::advise(Undelivered::NEXT, "tradewind notify test");
-        Some(Finding::new(Severity::Warning, "notify_failing", text, next))
+        Some(Finding::new(Severity::Warning, ProblemKind::NotifyFailing, text, next))
     }
 }
 
 fn read(path: &Path) -> io::Result<Stored<Journal, Paging>> {
-    let stored: Stored<Journal, Paging> = serde_json::from_slice(&std::fs::read(path)?)?;
+    let mut stored: Stored<Journal, Paging> = serde_json::from_slice(&std::fs::read(path)?)?;
     if stored.format > FILE_FORMAT {
         return Err(io::Error::other("a later release has written it"));
     }
+    stored.journal.entries = stored.journal.entries.into_iter().flat_map(Entry::migrated).collect();
     Ok(stored)
 }

@@ -5,7 +5,9 @@ use tempfile::TempDir;
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::Paging;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem::{Finding, Harm, Urgency};
+use tradewind_engine::fleet::problem_kind::ProblemKind::{self, *};
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_test_support::seeded;
 
@@ -50,7 +52,12 @@ impl Bed {
             self.now += 2_000;
             for (at, (_, member)) in self.members.iter().enumerate() {
                 let found = if at < self.witnesses { found } else { &[] };
-                let changes = member.record(found, |it| ProblemEntry::of(it, |_| 0), self.now);
+                let changes = member.record(
+                    found,
+                    &FleetTraffic::default(),
+                    |it| ProblemEntry::of(it, |_| 0),
+                    self.now,
+                );
                 if at == 0 {
                     self.logged.extend(changes.iter().map(event));
                 }
@@ -97,20 +104,24 @@ impl Bed {
     }
 }
 
-fn of_rules(kind: &'static str, ids: &[&str]) -> Finding {
+fn of_rules(kind: ProblemKind, ids: &[&str]) -> Vec<Finding> {
     let ids: Vec<RuleId> = ids.iter().map(|id| RuleId::parse(id).unwrap()).collect();
-    let mut found = Finding::new(Severity::Error, kind, "it fails".to_owned(), "");
-    found.affected = 10.0;
-    found.with_rule(ids[0].clone()).with_rules(&ids)
+    Finding::each(&ids, |ids| {
+        let mut found = Finding::new(Severity::Error, kind, "it fails".to_owned(), "");
+        found.affected = 10.0;
+        found.with_rule(ids[0].clone()).with_rules(ids)
+    })
 }
 
-fn shop() -> [Finding; 1] {
-    [of_rules("rule_fails", &["shop"])]
+fn shop() -> Vec<Finding> {
+    of_rules(RuleFails, &["shop"])
 }
 
-fn gone(names: &[&str]) -> Finding {
+fn gone(names: &[&str]) -> Vec<Finding> {
     let nodes: Vec<NodeId> = names.iter().map(|name| NodeId::parse(name).unwrap()).collect();
-    Finding::new(Severity::Error, "node_gone", "gone".to_owned(), "").with_nodes(&nodes)
+    Finding::each(&nodes, |nodes| {
+        Finding::new(Severity::Error, NodeGone, "gone".to_owned(), "").with_nodes(nodes)
+    })
 }
 
 const ONCE: [&str; 2] = ["+rule_fails:shop", "-rule_fails:shop"];
@@ -146,6 +157,11 @@ fn an_error_that_becomes_a_warning_is_resolved_and_keeps_its_worst_severity() {
     let (mut bed, mut found) = (Bed::new(1), shop());
     bed.run(60, &found);
     found[0].severity = Severity::Warning;
+    found[0].urgency = Urgency::Low;
+    bed.run(60, &found);
+    assert_eq!(bed.received, ONCE[..1], "it still costs requests");
+
+    found[0].affected = 0.0;
     bed.run(60, &found);
     assert_eq!(bed.received, ONCE);
     assert!(bed.history()[0].is_error() && bed.history()[0].ended.is_none());
@@ -156,8 +172,8 @@ fn an_error_that_becomes_a_warning_is_resolved_and_keeps_its_worst_severity() {
 fn an_incident_that_changes_its_kind_is_reported_once() {
     let mut bed = Bed::new(1);
     bed.run(10, &shop());
-    bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
-    bed.run(120, &[of_rules("rule_hangs", &["blog"])]);
+    bed.run(60, &of_rules(RuleFails, &["blog", "shop"]));
+    bed.run(120, &of_rules(RuleHangs, &["blog"]));
     assert_eq!(bed.received, ONCE[..1]);
     bed.run(60, &[]);
     assert_eq!(bed.received, ONCE);
@@ -167,9 +183,11 @@ fn an_incident_that_changes_its_kind_is_reported_once() {
 fn a_dead_target_is_not_resolved_when_its_rule_begins_to_fail() {
     let (mut bed, mut failing) = (Bed::new(1), shop());
     failing[0].target = Some("a".to_owned());
-    let mut dead = failing[0].clone().about(["a"]);
-    (dead.kind, dead.affected) = ("target_unreachable", 0.0);
-    bed.run(60, &[dead]);
+    let mut dead = failing[0].clone().about("a");
+    (dead.kind, dead.affected) = (TargetUnreachable, 0.0);
+    bed.run(60, std::slice::from_ref(&dead));
+    dead.part_of = Some(failing[0].id());
+    failing.push(dead);
     bed.run(120, &failing);
     assert_eq!(bed.received, ["+target_unreachable:a", "+rule_fails:shop"]);
 }
@@ -178,9 +196,9 @@ fn a_dead_target_is_not_resolved_when_its_rule_begins_to_fail() {
 fn a_further_node_is_news_even_if_check_groups_it_with_silenced_ones() {
     let mut bed = Bed::new(2);
     bed.silence("node", "a", 3_600).unwrap();
-    bed.run(60, &[gone(&["a"]), gone(&["b"])]);
-    bed.run(120, &[gone(&["a", "b", "c", "d"])]);
-    bed.run(120, &[gone(&["a"]), gone(&["b"])]);
+    bed.run(60, &[gone(&["a"]), gone(&["b"])].concat());
+    bed.run(120, &gone(&["a", "b", "c", "d"]));
+    bed.run(120, &[gone(&["a"]), gone(&["b"])].concat());
     assert_eq!(bed.received, ["+node_gone:b", "+node_gone:c", "-node_gone:c"]);
 }
 
@@ -208,8 +226,11 @@ fn silences_are_limited_and_hide_no_other_rule() {
     assert_eq!(bed.silence("problem", &"a".repeat(513), 60), Err(SilenceError::BadText));
     (0..500).for_each(|number| bed.silence("rule", &format!("r{number}"), 60).unwrap());
     assert_eq!(bed.silence("rule", "shop", 60), Err(SilenceError::TooMany));
-    bed.run(40, &[of_rules("rule_fails", &["r1", "shop"]), of_rules("rule_fails", &["r2", "r3"])]);
-    assert_eq!(bed.received, ["+rule_fails:r1"]);
+    bed.run(
+        40,
+        &[of_rules(RuleFails, &["r1", "shop"]), of_rules(RuleFails, &["r2", "r3"])].concat(),
+    );
+    assert_eq!(bed.received, ["+rule_fails:shop"]);
 }
 
 #[test]
@@ -250,8 +271,8 @@ fn notices_displace_no_error_and_the_journal_keeps_a_week() {
     bed.run(40, &shop());
     for round in 0..3 {
         let notice = |number| {
-            Finding::new(Severity::Notice, "maintenance", String::new(), "")
-                .about([format!("\"{round}\n{number}")])
+            Finding::new(Severity::Notice, Maintenance, String::new(), "")
+                .about(format!("\"{round}\n{number}"))
         };
         bed.run(2, &Vec::from_iter((0..1_100).map(notice)));
         assert!((1_000..1_010).contains(&bed.metrics().lines().count()));
@@ -278,16 +299,14 @@ fn a_damaged_file_is_set_aside() {
 
 #[test]
 fn a_second_rule_that_fails_is_not_hidden_by_the_silence_of_the_first() {
-    for (seconds_alone, expected) in
-        [(60, "+rule_fails:shop"), (4, "+rule_fails:blog"), (0, "+rule_fails:blog")]
-    {
+    for seconds_alone in [60, 4, 0] {
         let mut bed = Bed::new(1);
-        bed.run(seconds_alone, &[of_rules("rule_fails", &["blog"])]);
+        bed.run(seconds_alone, &of_rules(RuleFails, &["blog"]));
         bed.received.clear();
         bed.silence("problem", "rule_fails:blog", 3_600).unwrap();
 
-        bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
-        assert_eq!(bed.received, [expected]);
+        bed.run(60, &of_rules(RuleFails, &["blog", "shop"]));
+        assert_eq!(bed.received, ["+rule_fails:shop"]);
     }
 }
 
@@ -307,7 +326,7 @@ fn an_orchestrator_that_returns_does_not_report_what_has_ended_meanwhile() {
 #[test]
 fn a_problem_that_has_faded_is_past_at_once_with_its_peak() {
     let mut bed = Bed::new(1);
-    let [mut found] = shop();
+    let mut found = shop().remove(0);
     for step in 0..40 {
         let share = 0.95_f64.powi(step);
         (found.share, found.affected) = (Some(share), 10.0 * share);
@@ -325,13 +344,82 @@ fn a_problem_that_has_faded_is_past_at_once_with_its_peak() {
 #[test]
 fn a_dead_target_is_not_past_while_its_rule_fails_for_it() {
     let at = |kind, target: &str| {
-        let mut found = of_rules(kind, &["shop"]);
+        let mut found = of_rules(kind, &["shop"]).remove(0);
         found.target = Some(target.to_owned());
-        found.about([target])
+        found.about(target)
     };
     let mut bed = Bed::new(1);
-    bed.run(4, &[at("target_unreachable", "http://a"), at("target_unreachable", "http://b")]);
-    bed.run(60, &[at("rule_fails", "http://a")]);
+    let mut dead = at(TargetUnreachable, "http://a");
+    bed.run(12, &[dead.clone(), at(TargetUnreachable, "http://b")]);
+    dead.part_of = Some("rule_fails:shop".to_owned());
+    bed.run(60, &[shop().remove(0), dead]);
     let past = bed.members[0].1.past(9);
     assert_eq!(Vec::from_iter(past.iter().map(|it| it.target.as_deref())), [Some("http://b")]);
+}
+
+#[test]
+fn an_error_that_is_not_urgent_is_posted_after_ten_minutes_and_again_if_it_becomes_urgent() {
+    let mut bed = Bed::new(2);
+    let mut found = shop();
+    found[0].urgency = Urgency::Low;
+    bed.run(590, &found);
+    assert!(bed.received.is_empty() && bed.metrics().contains(r#"urgency="low""#));
+    bed.run(20, &found);
+    assert_eq!(bed.received, ONCE[..1]);
+
+    bed.run(30, &shop());
+    assert!(bed.metrics().contains(r#"urgency="high""#));
+    bed.run(80, &[]);
+    assert_eq!(bed.received, [ONCE[0], ONCE[0], ONCE[1]]);
+}
+
+#[test]
+fn a_muted_rule_is_recorded_and_never_posted() {
+    let mut bed = Bed::new(1);
+    let mut found = shop();
+    found[0].urgency = Urgency::Muted;
+    bed.run(1_200, &found);
+    assert!(bed.received.is_empty() && bed.metrics().contains(r#"silenced="true""#));
+    assert!(bed.history()[0].is_error());
+}
+
+#[test]
+fn a_problem_stays_open_among_more_than_the_journal_keeps() {
+    let mut bed = Bed::new(1);
+    bed.run(40, &shop());
+    let others = (0..=MAX_ENTRIES).flat_map(|number| of_rules(RuleFails, &[&format!("r{number}")]));
+    bed.run(60, &Vec::from_iter(others.chain(shop())));
+    assert!(bed.received.iter().all(|it| it.starts_with('+')) && bed.received.len() > 100);
+    assert!(bed.metrics().contains(r#"rule="shop""#));
+}
+
+#[test]
+fn an_end_without_a_good_request_is_no_recovery() {
+    let mut bed = Bed::new(1);
+    let mut found = [shop(), gone(&["a"])].concat();
+    found[0].harm = Some(Harm::default());
+    bed.run(40, &found);
+    bed.run(60, &[]);
+    assert_eq!(
+        Vec::from_iter(bed.history().into_iter().filter_map(|it| it.resolution)),
+        ["no_traffic", "recovered"]
+    );
+}
+
+#[test]
+fn the_open_problems_of_an_earlier_release_continue_without_a_second_message() {
+    let stored = include_str!("../../../tests/data/released/problems-3c704b9.json");
+    let mut bed = Bed::new(1);
+    let (directory, member) = &mut bed.members[0];
+    std::fs::write(directory.path().join("problems.json"), stored).unwrap();
+    *member = OnCall::open(directory.path(), None);
+    bed.now = member.paging.borrow().notifications[0].created.next_multiple_of(10_000);
+    assert_eq!(member.silences(bed.now)[0].name, "clock");
+
+    bed.run(60, &of_rules(RuleFails, &["blog", "shop"]));
+    assert_eq!(bed.received, [""; 0]);
+    bed.run(80, &[]);
+    assert_eq!(bed.received, ["-rule_fails:blog"]);
+    let failures = bed.history().into_iter().filter(|it| it.id.starts_with("rule_fails"));
+    assert_eq!(Vec::from_iter(failures.map(|it| it.rules)), [["blog", "shop"]]);
 }

@@ -1,23 +1,33 @@
 //! The receiver of `--notify`. Its path and its credentials are secret, so errors name only its host.
 
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use http::Request;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use serde_json::Value;
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::http_client::dialer::Dialer;
 use tradewind_platform::http_client::service_url::ServiceUrl;
 
+use super::message::MessageFormat;
+
 /// Shorter than an orchestrator's turn, so that the next one knows the result.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A receiver that asks for a longer pause would keep errors from everybody.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
+/// For how long an error that is not urgent has to last.
+pub(super) const DEFAULT_DELAY: Duration = Duration::from_secs(600);
 
 /// Where notifications are posted.
 #[derive(Clone)]
 pub struct Webhook {
     pub url: ServiceUrl,
     pub dialer: Dialer,
+    pub format: MessageFormat,
+    /// For how long an error that is not urgent has to last before it is posted.
+    pub delay: Duration,
 }
 
 /// The receiver has not confirmed a message.
@@ -26,6 +36,8 @@ pub struct Webhook {
 pub(crate) struct Undelivered {
     origin: String,
     why: String,
+    /// How long after the start of this try the receiver wants the next one.
+    pub(super) retry_after: Duration,
 }
 
 impl Undelivered {
@@ -34,10 +46,16 @@ impl Undelivered {
 }
 
 impl Webhook {
+    /// A receiver with the format that its URL suggests, and the default delay.
+    pub fn new(url: ServiceUrl, dialer: Dialer) -> Webhook {
+        Webhook { format: MessageFormat::of_url(&url), url, dialer, delay: DEFAULT_DELAY }
+    }
+
     /// Posts one message. The response's body is not shown, because it may repeat the path.
     pub(super) async fn post(&self, message: &Value) -> Result<(), Undelivered> {
         let ServiceUrl { origin, path, authorization } = &self.url;
-        let undelivered = |why: String| Undelivered { origin: origin.clone(), why };
+        let undelivered =
+            |why: String| Undelivered { origin: origin.clone(), why, retry_after: Duration::ZERO };
         let mut request = Request::post(format!("{origin}{path}"))
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, "tradewind");
@@ -47,10 +65,45 @@ impl Webhook {
         let request = request.body(Bytes::from(message.to_string()));
         let request = request.map_err(|error| undelivered(error.to_string()))?;
         let client = HttpClient::new(self.dialer.clone(), Options::new(RESPONSE_TIMEOUT));
+
+        let begun = Instant::now();
         match client.send(request).await {
             Ok(response) if response.status().is_success() => Ok(()),
-            Ok(response) => Err(undelivered(format!("it responded {}", response.status()))),
+            Ok(response) => Err(Undelivered {
+                retry_after: retry_after(response.headers())
+                    .map_or(Duration::ZERO, |it| begun.elapsed() + it),
+                ..undelivered(format!("it responded {}", response.status()))
+            }),
             Err(error) => Err(undelivered(error.to_string())),
+        }
+    }
+}
+
+/// The header `Retry-After` is a date or a number of seconds, which has decimals at Discord.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    let wait = match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok()?,
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok()?,
+    };
+    Some(wait.min(MAX_RETRY_AFTER))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receiver_can_ask_for_a_pause_of_up_to_an_hour() {
+        for (value, expected) in [
+            ("30", Some(30.0)),
+            ("1.5", Some(1.5)),
+            ("-1", None),
+            ("soon", None),
+            ("Fri, 31 Dec 9999 23:59:59 GMT", Some(3_600.0)),
+        ] {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]);
+            assert_eq!(retry_after(&headers).map(|it| it.as_secs_f64()), expected, "{value}");
         }
     }
 }

@@ -18,7 +18,7 @@ use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
-use tradewind_model::ids::NodeId;
+use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::fleet_service_server::FleetService;
@@ -52,7 +52,8 @@ impl FleetService for Fleet {
     async fn list_nodes(&self, request: Request<ListNodesRequest>) -> Reply<ListNodesResponse> {
         let here = local_ip(request.extensions());
         let shared = self.shared.clone();
-        let list = move || nodes(&shared, &NodePage::of(request.get_ref()), here);
+        let rule = RuleId::parse(&request.get_ref().problems_of_rule);
+        let list = move || nodes(&shared, &NodePage::of(request.get_ref()), rule.as_ref(), here);
         let listed = tokio::task::spawn_blocking(list).await;
         listed.map(Response::new).map_err(|_| Status::internal("the nodes cannot be listed"))
     }
@@ -218,12 +219,19 @@ pub(super) fn read_node(name: &str) -> Result<NodeId, Status> {
 /// How often the last report of a node is checked while its answer is awaited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A page of the fleet table; the first one with everything that needs attention. `here` is where the
+/// A page of the fleet table; the first one with everything that needs attention, or only what concerns
+/// a `rule`. `here` is where the
 /// caller reaches this orchestrator.
-pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> ListNodesResponse {
+pub(crate) fn nodes(
+    shared: &Shared,
+    page: &NodePage,
+    rule: Option<&RuleId>,
+    here: Option<IpAddr>,
+) -> ListNodesResponse {
     let view = shared.records.view();
     let fenced = view.fence.as_ref().map_or_else(String::new, ToString::to_string);
-    let problems = if page.is_first() { listed(shared, all_problems(shared)) } else { Vec::new() };
+    let problems =
+        if page.is_first() { listed(shared, &all_problems(shared), rule) } else { Vec::new() };
     let followers = shared.fleet.followers();
     let seen = shared.fleet.observe(&followers, view.ledger.position());
     let (mut nodes, next_page_token) = words::node_rows(&followers, page, &seen);

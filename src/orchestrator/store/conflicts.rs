@@ -7,6 +7,7 @@ use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::storage::format::open_table;
 use tradewind_rules::wire::pools::is_pool;
@@ -57,7 +58,7 @@ impl Conflict {
             "to restore the other edit",
             format!("tradewind rule rollback {id} --conflict"),
         );
-        Finding::new(Severity::Warning, "rule_conflict", text, next).with_rule(id.clone())
+        Finding::new(Severity::Warning, ProblemKind::RuleConflict, text, next).with_rule(id.clone())
     }
 }
 

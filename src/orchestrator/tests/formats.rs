@@ -63,6 +63,7 @@ const EXAMPLES: &[(u32, &str)] = &[
     (18, "redirect: { host: a.example, keepPort: true }"),
     (18, "TARGETS, filters: [{ redirect: { host: a.example, keepPort: true } }]"),
     (19, "TARGETS, balance: { policy: hash, hash: { header: a }, boundedLoad: true }"),
+    (19, "TARGETS, notify: false"),
 ];
 
 fn parsed(data: &str) -> ParsedRule {

@@ -30,7 +30,7 @@ fn kinds(orchestrator: &Orchestrator, after: Duration) -> Vec<&'static str> {
     let shared = orchestrator.shared();
     let now = WallTime(shared.clock.wall().0 + millis(after));
     let problems = shared.records.pools.problems(&shared.records.view().ledger, now);
-    problems.into_iter().map(|problem| problem.kind).collect()
+    problems.into_iter().map(|problem| problem.kind.as_str()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,10 @@ pub(super) fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
 }
 
 pub(super) fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static str, String> {
-    all_problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.text)).collect()
+    all_problems(orchestrator.shared())
+        .into_iter()
+        .map(|one| (one.kind.as_str(), one.text()))
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -263,7 +263,7 @@ async fn a_token_that_a_revoked_operator_made_at_a_restored_store_is_an_error() 
     cluster.merge(at_nodes).await;
     let found = || tokens_of_revoked_issuers(cluster.orchestrator.shared());
     let [finding] = &found()[..] else { panic!("{:?}", found()) };
-    assert!(finding.text.contains("for cleo"), "{finding:?}");
+    assert!(finding.text().contains("for cleo"), "{finding:?}");
     assert!(revoke(&cluster, "cleo").await && found().is_empty());
 }
 

@@ -225,7 +225,7 @@ impl RuleCounters {
         &self.others().symptoms
     }
 
-    /// Whether a request that begins now is sampled, because the rule has had bad ones.
+    /// Whether a request that begins now is sampled.
     #[inline]
     pub fn claims_sample(&self) -> bool {
         self.others.get().is_some_and(|others| others.symptoms.claims_sample())

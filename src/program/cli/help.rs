@@ -92,7 +92,7 @@ const FLAGS: [(&str, &str); 13] = [
         "access-log access-log-min-status access-log-min-duration metrics-histograms \
          metrics-status-codes otlp otlp-ca trace-ratio",
     ),
-    ("Notifications", "notify notify-ca"),
+    ("Notifications", "notify notify-ca notify-delay notify-format"),
     ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
 ];
 

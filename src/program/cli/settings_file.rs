@@ -275,6 +275,7 @@ mod tests {
                     "'signed'",
                     "'off'",
                     "'classic'",
+                    "'json'",
                     "'rule'",
                     "500",
                     "'1s'",

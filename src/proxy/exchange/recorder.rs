@@ -261,8 +261,11 @@ impl RequestRecorder {
 
     /// Keeps what a sample needs of the head.
     #[cold]
-    pub(crate) fn sample(&self, path: &str, client: IpAddr) {
-        self.sample.set(Some(Box::new(RequestSample::new(self.method.as_str(), path, client))));
+    pub(crate) fn sample(&self, host: String, path: &str, client: IpAddr) {
+        self.sample.set(Some(Box::new(RequestSample {
+            host,
+            ..RequestSample::new(self.method.as_str(), path, client)
+        })));
     }
 
     /// The request goes to its target over this node.

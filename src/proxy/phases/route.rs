@@ -30,12 +30,13 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let matched = matched.ok_or(refusal.unwrap_or(Failure::NoRoute))?;
     let route = matched.route.clone();
     route.payload.prefetch();
+    let sampled_host = route.payload.stats.counters.claims_sample().then(|| asked.host.to_owned());
     let captured = route.capture(matched.alternative, &asked);
     let input = route.payload.policy.filters.input(&asked, captured);
     exchange.prefix = matched.prefix;
     exchange.input = input;
-    if route.payload.stats.counters.claims_sample() {
-        exchange.recorder.sample(exchange.parts.uri.path(), exchange.client_address());
+    if let Some(host) = sampled_host {
+        exchange.recorder.sample(host, exchange.parts.uri.path(), exchange.client_address());
     }
     exchange.set_route(route);
     refusal.map_or(Ok(()), Err)

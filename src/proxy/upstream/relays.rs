@@ -80,7 +80,7 @@ pub struct Relay {
     /// Present if it is a detour.
     pub through: Option<Middle>,
     /// Identifies it to plans, and in the `PathHealth` of targets.
-    pub(crate) path: Path,
+    pub path: Path,
     /// Whether it has shown that it obeys the `Expiry` of writes. Relays up to 0.5.0 do not.
     pub(crate) drops_late_writes: AtomicBool,
     /// Whether it is a detour that requests try first.

@@ -28,6 +28,11 @@ impl TargetPaths {
         self.has_failures() && self.health.locked().is_refused(now)
     }
 
+    /// Whether this path has lately failed to reach the target.
+    pub fn fails(&self, path: Path, now: Moment) -> bool {
+        self.has_failures() && self.health.locked().fails(path, now)
+    }
+
     /// Whether the direct path has failed, and has not passed a probe since.
     #[inline]
     pub(crate) fn avoids_direct(&self) -> bool {

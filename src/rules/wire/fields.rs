@@ -36,6 +36,7 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (1, "", "buffering site", Never, Refused),
     (5, "", "ready drain", Never, Refused),
     (6, "", "pool home", Never, Applies),
+    (19, "", "notify", Never, Applies),
     (10, "health.active.", "port scheme statuses", Never, Applies),
     (1, "targets[].", "idleTimeout via", Never, Applies),
     (6, "targets[].", "pool priority leaving", Never, Applies),

@@ -4,39 +4,44 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The kinds whose errors have an alert of their own, with its name after `Tradewind`.
-const NAMED: [(&str, &str); 24] = [
-    ("rule_fails no_targets auth_unavailable", "RuleFailing"),
-    ("rule_hangs", "RuleHanging"),
-    ("rule_slow", "RuleSlow"),
-    ("refusals_rose credentials_refused", "ClientsRefused"),
-    ("limit_refuses_most", "RateLimitTooLow"),
-    ("rule_rejected", "RuleRejected"),
-    ("target_unreachable", "TargetUnhealthy"),
-    ("target_ejected", "TargetEjected"),
-    ("node_overloaded node_full", "RequestsShed"),
-    ("node_gone node_silent", "NodeGone"),
-    ("node_behind", "NodeBehind"),
-    ("alarm", "NodeAlarm"),
-    ("group_lost", "GroupLost"),
-    ("relay_missing relay_unreachable relay_refuses relay_needs_certificate", "RegionCutOff"),
-    ("relay_degraded", "RelayUnreachable"),
-    ("sync_failing sync_silent", "SyncDown"),
-    ("certificate_expires", "CertificateExpires"),
-    ("certificate_missing", "CertificateOrderFails"),
-    ("certificate_not_renewed", "CertificateExpired"),
-    ("token_expires", "TokenExpires"),
-    ("clock", "ClockWrong"),
-    ("etcd_member_gone", "EtcdMemberGone"),
-    ("disk_full orchestrator_trouble", "DiskFailing"),
-    ("fenced store_unavailable", "WritesRefused"),
-];
+const RELEASED: &str = include_str!("../../data/released/alerts.txt");
+
+/// The name, the labels and the kinds of each released alert.
+fn released() -> impl Iterator<Item = Vec<&'static str>> {
+    RELEASED
+        .lines()
+        .filter(|it| !it.starts_with('#'))
+        .map(|it| it.split('|').map(str::trim).collect())
+}
+
+fn series(name: &str, values: &str) -> (String, String) {
+    (name.to_owned(), values.to_owned())
+}
+
+/// The other metric from which the alert of a kind gets labels.
+fn companion(kind: &str) -> Option<(String, String)> {
+    let (name, values) = match kind {
+        "refusals_rose" | "credentials_refused" => {
+            (r#"refused_requests_total{rule="a",cause="access"}"#, "0+9x30")
+        }
+        "target_unreachable" => (r#"target_healthy{target="a",check="GET /"}"#, "0x30"),
+        "node_overloaded" | "node_full" => {
+            (r#"node_info{node="a",instance="n",job="nodes"}"#, "1x30")
+        }
+        "sync_failing" | "sync_silent" => (r#"sync_up{prefix="a",kind="docker"}"#, "0x30"),
+        "disk_full" | "orchestrator_trouble" => {
+            (r#"disk_failing{instance="o0",job="tradewind-orchestrator"}"#, "1x30")
+        }
+        _ => return None,
+    };
+    Some(series(&format!("tradewind_{name}"), values))
+}
 
 /// The series of two orchestrators, of which so many have this problem.
 fn fleet(witnesses: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec<(String, String)> {
     let mut series = Vec::new();
     for number in 0..2 {
-        let instance = format!("instance=\"o{number}\"");
+        let instance = format!("instance=\"o{number}\",job=\"tradewind-orchestrator\"");
         series.push((
             format!("tradewind_problems{{{instance},severity=\"error\"}}"),
             "0x30".to_owned(),
@@ -65,10 +70,13 @@ fn every_kind_of_error_raises_one_alert_unless_it_is_silenced() {
     assert!(kinds.len() > 40, "{kinds:?}");
     let mut tests = String::new();
     for kind in kinds {
-        let named = NAMED.iter().find(|(kinds, _)| kinds.split(' ').any(|it| it == kind));
-        let alert = format!("Tradewind{}", named.map_or("Problem", |(_, name)| name));
-        tests += &alert_test(kind, &fleet(2, kind, "error", false), 1, &alert);
-        tests += &alert_test(kind, &fleet(2, kind, "error", true), 1, "");
+        let named = released().find(|it| it[2].split(' ').any(|it| it == kind));
+        let alert = format!("Tradewind{}", named.map_or("Problem", |it| it[0]));
+        for (is_silenced, expected) in [(false, &*alert), (true, "")] {
+            let mut input = fleet(2, kind, "error", is_silenced);
+            input.extend(companion(kind));
+            tests += &alert_test(kind, &input, 2, expected);
+        }
     }
     run_alert_tests(&tests);
 }
@@ -92,24 +100,58 @@ fn a_warning_has_to_last_and_a_deployment_raises_nothing() {
 }
 
 #[test]
-fn the_metrics_of_nodes_raise_alerts_only_without_an_orchestrator() {
-    let series = |name: &str, values: &str| (name.to_owned(), values.to_owned());
+fn an_error_that_is_not_urgent_says_so_and_a_dead_target_is_a_warning_then() {
+    let mut tests = String::new();
+    for (kind, urgency, alert, severity) in [
+        ("rule_fails", "low", "RuleFailing", "critical"),
+        ("node_gone", "low", "NodeGone", "critical"),
+        ("target_unreachable", "low", "TargetUnhealthy", "warning"),
+        ("target_unreachable", "high", "TargetUnhealthy", "critical"),
+    ] {
+        let mut input = fleet(2, kind, "error", false);
+        input.iter_mut().for_each(|(name, _)| {
+            *name = name.replace("silenced", &format!("urgency={urgency:?},silenced"))
+        });
+        input.extend(companion(kind));
+        tests += &alert_test(kind, &input, 3, &format!("Tradewind{alert}"));
+        tests += &without_result(
+            &format!("ALERTS unless ALERTS{{urgency={urgency:?},severity={severity:?}}}"),
+            3,
+        );
+    }
+    run_alert_tests(&tests);
+}
+
+#[test]
+fn the_metrics_of_nodes_raise_the_alerts_that_no_orchestrator_does() {
     let mut tests = String::new();
     for (name, values, alert) in [
-        ("unsuccessful_requests_total{rule=\"a\",outcome=\"failed\"}", "0+75x20", "RuleFailing"),
-        ("own_certificate_expiry_timestamp_seconds", "3600x20", "OwnCertificateExpires"),
-        ("disk_failing", "1x20", "DiskFailing"),
+        (
+            r#"tradewind_unsuccessful_requests_total{rule="a",outcome="failed"}"#,
+            "0+75x20",
+            "RuleFailing",
+        ),
+        ("tradewind_own_certificate_expiry_timestamp_seconds", "3600x20", "OwnCertificateExpires"),
+        (r#"tradewind_disk_failing{instance="n",job="tradewind-nodes"}"#, "1x20", "DiskFailing"),
+        (r#"tradewind_target_healthy{target="a",check="GET /"}"#, "0x20", "TargetUnhealthy"),
+        (r#"tradewind_target_ejected{target="a"}"#, "1x20", "TargetEjected"),
+        (r#"tradewind_target_response_seconds_sum{rule="a"}"#, "0+1x10 40+30x10", "RuleSlow"),
+        (r#"up{instance="n",job="tradewind-nodes"}"#, "0x20", "NotScraped"),
     ] {
         let mut input = vec![
-            series("tradewind_requests_total{rule=\"a\"}", "0+600x20"),
-            series(&format!("tradewind_{name}"), values),
+            series(r#"tradewind_requests_total{rule="a"}"#, "0+600x20"),
+            series(r#"tradewind_target_response_seconds_count{rule="a"}"#, "0+100x20"),
+            series(name, values),
         ];
-        tests += &alert_test(alert, &input, 15, &format!("Tradewind{alert}"));
+        let expected = format!("Tradewind{alert}");
+        tests += &alert_test(alert, &input, 19, &expected);
         input.extend(fleet(0, "", "", false));
-        tests += &alert_test(alert, &input, 15, "");
+        tests +=
+            &alert_test(alert, &input, 19, if alert == "RuleFailing" { "" } else { &expected });
     }
+
     let mut input = fleet(2, "orchestrator_gone", "error", false);
-    input.push(series("up{job=\"tradewind-orchestrator\"}", "0x20"));
+    input.push(series("up{instance=\"o2\",job=\"tradewind-orchestrator\"}", "0x20"));
     tests += &alert_test("one of three is killed", &input, 5, "TradewindOrchestratorGone");
     run_alert_tests(&tests);
 }
@@ -124,7 +166,8 @@ fn an_alert_outlasts_a_restart_of_the_orchestrator_but_not_its_death() {
     );
 }
 
-/// A test for `promtool`: after so many minutes of these series, only the `expected` alert fires.
+/// A test for `promtool`: after so many minutes of these series, only the `expected` alert fires,
+/// with its released labels.
 fn alert_test(name: &str, input: &[(String, String)], minutes: u32, expected: &str) -> String {
     let mut test = format!("  - name: {name}\n    interval: 1m\n    input_series:\n");
     for (series, values) in input {
@@ -136,7 +179,20 @@ fn alert_test(name: &str, input: &[(String, String)], minutes: u32, expected: &s
     if !expected.is_empty() {
         test += &format!("{{ labels: '{{alertname=\"{expected}\"}}', value: 1 }}");
     }
-    test + "] }\n"
+    test += "] }\n";
+
+    let labels = released()
+        .find(|it| expected.strip_prefix("Tradewind") == Some(it[0]))
+        .map_or("", |it| it[1]);
+    for label in labels.split_whitespace().chain(["severity", "urgency"]) {
+        test += &without_result(&format!("ALERTS{{{label}=\"\"}}"), minutes);
+    }
+    test
+}
+
+/// A further line of such a test: this expression selects nothing.
+fn without_result(expression: &str, minutes: u32) -> String {
+    format!("      - {{ expr: '{expression}', eval_time: {minutes}m, exp_samples: [] }}\n")
 }
 
 fn run_alert_tests(tests: &str) {

@@ -11,7 +11,7 @@ use tradewind_model::samples::id;
 use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, World};
 
 /// A fault, where it is, and the kind of its problem.
-fn draw_fault(seed: u64, patience: u64) -> (Fault, Place, &'static str) {
+pub(super) fn draw_fault(seed: u64, patience: u64) -> (Fault, Place, &'static str) {
     let faults = [
         (Fault::Hang(patience), Place::Anywhere, "rule_hangs"),
         (Fault::Hang(patience), Place::Node, "rule_hangs"),
@@ -48,7 +48,7 @@ fn names_place(world: &World, fault: Fault, problem: &Finding) -> bool {
         fault,
         Fault::Shedding | Fault::NoDescriptors | Fault::BadCertificate | Fault::Malformed
     );
-    let has = |part: &str| problem.text.contains(part);
+    let has = |part: &str| problem.text().contains(part);
     match world.place {
         Place::Anywhere if !is_of_node => !has("; only "),
         Place::Anywhere | Place::Node => problem.node == NodeId::parse("n0"),
@@ -91,15 +91,16 @@ fn find_fault(seed: u64, other_rules: usize) -> Option<u64> {
     let found = (3..=60).step_by(3).find(|_| {
         world.run(3, BLOG..3);
         world.problems().first().is_some_and(|it| {
-            let has_kind =
-                it.kind == kind || fault == Fault::RejectingPod && it.kind == "target_rejects";
+            let has_kind = it.kind.as_str() == kind
+                || fault == Fault::RejectingPod && it.kind.as_str() == "target_rejects";
             has_kind
                 && is_about_it(it)
                 && names_place(&world, fault, it)
                 && (commit.is_none() || it.revision == commit)
         })
     });
-    let texts = |world: &mut World| Vec::from_iter(world.problems().into_iter().map(|it| it.text));
+    let texts =
+        |world: &mut World| Vec::from_iter(world.problems().into_iter().map(|it| it.text()));
     if found.is_none() {
         println!("seed {seed}: missed {fault:?} of {share} at {place:?}: {:?}", texts(&mut world));
     }
@@ -145,7 +146,7 @@ fn false_alarms(hours: u64) -> usize {
             world.problems()
         });
         let worst = problems.min_by_key(|it| it.severity)?;
-        println!("seed {seed}: {:?} since {:?}: {}", worst.severity, worst.since, worst.text);
+        println!("seed {seed}: {:?} since {:?}: {}", worst.severity, worst.since, worst.text());
         Some(worst.severity)
     };
     (0..hours).filter_map(worst).filter(|severity| *severity == Severity::Error).count()
@@ -176,10 +177,8 @@ fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
 #[test]
 #[ignore = "slow; run in release"]
 fn as_many_faults_are_named_beside_20000_rules_as_beside_20() {
-    let env = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let [few, many] = [20, 20_000].map(|rules| {
-        (env("FROM", 5_000)..env("TO", 5_100)).filter_map(|seed| find_fault(seed, rules)).count()
-    });
+    let [few, many] =
+        [20, 20_000].map(|rules| (5_000..5_100).filter_map(|seed| find_fault(seed, rules)).count());
     println!("of 100 faults, {few} are named beside 20 rules, and {many} beside 20,000");
     assert!(many + 5 >= few);
 }

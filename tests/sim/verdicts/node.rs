@@ -17,7 +17,7 @@ use tradewind_model::reports::places::RequestSample;
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
-use tradewind_model::reports::traffic::{Attempts, TargetTraffic, TrafficSummary};
+use tradewind_model::reports::traffic::{Attempts, TargetCondition, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::target::TargetAddress;
 
 pub(super) const PODS: usize = 4;
@@ -29,8 +29,8 @@ pub(super) struct Node {
     pub(super) malformed: u64,
     /// By the numbers of the rules.
     counted: BTreeMap<usize, Box<Counted>>,
-    /// The requests of this second, of the rules that are being sampled.
-    pub(super) samples: BTreeMap<RuleId, Vec<RequestSample>>,
+    /// For each rule that is being sampled, how many requests are wanted, and those so far.
+    pub(super) samples: BTreeMap<RuleId, (u16, Vec<RequestSample>)>,
     sampler: Sampler,
     turns: Turns,
 }
@@ -42,6 +42,7 @@ pub(super) struct Counted {
     pub(super) refused_clients: ClientSet,
     pub(super) attempts: [Attempts; PODS],
     pub(super) rejected: [u64; PODS],
+    pub(super) states: [TargetCondition; PODS],
     /// Responses that have begun, and those of earlier seconds that have ended.
     pub(super) begun: u64,
     pub(super) finished: u64,
@@ -57,6 +58,10 @@ pub(super) struct Service {
 impl Node {
     pub(super) fn counted(&mut self, rule: usize) -> &mut Counted {
         self.counted.entry(rule).or_default()
+    }
+
+    pub(super) fn wants_sample(&self, rule: &RuleId) -> bool {
+        self.samples.get(rule).is_some_and(|(wanted, all)| all.len() < usize::from(*wanted))
     }
 
     pub(super) fn summarize(
@@ -101,11 +106,7 @@ impl Node {
         };
         self.turns.fill(budget.rules, &mut summary, &mut outcomes, now);
         let take_samples = |id: &RuleId, wanted| {
-            if wanted == 0 {
-                self.samples.remove(id)
-            } else {
-                Some(take(self.samples.entry(id.clone()).or_default()))
-            }
+            Some(self.samples.insert(id.clone(), (wanted, Vec::new())).unwrap_or_default().1)
         };
         outcomes.places = self.sampler.summarize(&outcomes.rules, take_samples, now);
         (summary, outcomes)
@@ -119,7 +120,7 @@ impl Counted {
                 place: pod as u32,
                 attempts: self.attempts[pod],
                 latencies: self.latencies[pod],
-                state: Default::default(),
+                state: self.states[pod],
             };
             (service.pods[pod].clone(), traffic)
         };
@@ -133,7 +134,12 @@ impl Counted {
             },
             version: Some(Version::FIRST),
             failed_with: 500,
-            targets: (0..PODS).filter(|pod| self.attempts[*pod].total() > 0).map(target).collect(),
+            targets: (0..PODS)
+                .filter(|pod| {
+                    self.attempts[*pod].total() > 0 || self.states[*pod] != TargetCondition::Used
+                })
+                .map(target)
+                .collect(),
         }
     }
 }

@@ -157,14 +157,6 @@ def colours(setting):
             equal(screen.tab.run(GREEN), [], cause)
             equal(screen.on(".verdict", "className"), f"verdict {tone}", cause)
 
-        for cause, refused, tone in [("access", 449, "good"), ("access", 450, "warn"),
-                                     ("no_credentials", 846, "good"), ("no_rule", 855, "idle")]:
-            fleet = documents.all_refused(cause)
-            fleet["refusals"][0]["requestsPerSecond"] = refused
-            fleet["traffic"]["refusedShare"] = refused / 900
-            screen.show(fleet)
-            equal(screen.on(".verdict", "className"), f"verdict {tone}", f"{refused} for {cause}")
-
         screen.show(documents.incident(), r"revision 12 at .*anna@laptop: “protect the wiki”",
                     r"has no match\.hosts")
         equal(screen.tab.run(GREEN), [], "green texts")

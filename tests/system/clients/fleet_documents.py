@@ -86,6 +86,7 @@ def all_refused(cause="access"):
     """The site `office` refuses every client, and no problem says so yet."""
     fleet = healthy()
     fleet["traffic"]["refusedShare"] = 1
+    fleet["trafficTone"] = "warn" if cause == "access" else "idle"
     fleet["refusals"] = [{"cause": cause, "rule": "office", "requestsPerSecond": 900}]
     for one in fleet["rules"][:3]:
         one["refusedShare"] = 1
@@ -107,6 +108,8 @@ def incident():
          "text": "site office refuses all requests for shop and wiki since revision 12 by anna@laptop: "
                  "its access filter denies them; 5 % were refused before; the site has no "
                  "match.hosts, so it applies to every host",
+         "title": "site office refuses all requests", "causes": ["its access filter denies them"],
+         "evidence": ["5 % were refused before", "the site has no match.hosts, so it applies to every host"],
          "next": "if that is not intended, undo this change: tradewind rule delete office",
          "command": "tradewind rule delete office"},
         {"severity": "error", "kind": "node_gone", "text": "node iad1 is gone",

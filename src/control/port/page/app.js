@@ -31,7 +31,7 @@ let isFollowingLink = false;
 function receive(document) {
   if (fleet && fleet.position?.revision !== document.position?.revision) ui.spread = Date.now();
   const isFirst = !fleet;
-  fleet = document;
+  fleet = { ...document, problems: document.problems?.filter((problem) => !problem.partOf) };
   connection.receivedAt = Date.now();
   useCluster(fleet);
   draw();

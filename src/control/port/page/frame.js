@@ -14,7 +14,6 @@ import { problemsPage } from "./pages/journal.js";
 import { nodePage } from "./pages/node.js";
 import { nodesPage } from "./pages/nodes.js";
 import { overview } from "./pages/overview.js";
-import { trafficTone } from "./pages/refusals.js";
 import { relaysPage } from "./pages/relays.js";
 import { rulePage } from "./pages/rule.js";
 import { rulesPage } from "./pages/rules.js";
@@ -56,7 +55,7 @@ function chosenPage() {
 export function drawPage(fleet, ui) {
   const { key, subject, page, detail } = chosenPage();
   document.body.classList.toggle("unwell", fleetTone(fleet) === "bad"
-    || (trafficTone(fleet) !== "good" && fleet.traffic?.requestsPerSecond > 0));
+    || ((fleet.trafficTone ?? "good") !== "good" && fleet.traffic?.requestsPerSecond > 0));
   show(at("source"), source(fleet));
   show(at("pages"), navigation(key, fleet));
   show(at("page"), h("div", { class: key ? "page" : "overview", "data-key": `${key}/${subject}` },

@@ -9,6 +9,7 @@ use super::markup::Markup;
 use crate::wire::fleet::document::rules::{FilterEntry, Label};
 use crate::wire::fleet::document::traffic::Figures;
 use crate::wire::fleet::document::{FleetDocument, Source};
+use crate::wire::fleet::refusals::traffic_tone;
 
 /// All tables.
 pub(super) fn tables(document: &FleetDocument) -> String {
@@ -52,7 +53,7 @@ fn health(out: &mut Markup, document: &FleetDocument) {
     if let Some(detached) = &document.detached {
         out.paragraph(&format!("This node works without an orchestrator: {detached}."));
     }
-    let rows = problems.iter().map(|problem| {
+    let rows = problems.iter().filter(|it| it.part_of.is_none()).map(|problem| {
         let since = problem.since.map(clock).unwrap_or_default();
         let next = problem.next.as_deref().filter(|next| !next.is_empty());
         let next = next.or(problem.command.as_deref()).unwrap_or_default();
@@ -61,25 +62,9 @@ fn health(out: &mut Markup, document: &FleetDocument) {
     out.table("Problems", &["problem", "since (UTC)", "next step"], rows);
 }
 
-/// The colour of the headline, chosen as in `refusals.js`.
+/// The colour of the headline.
 fn tone(document: &FleetDocument) -> &'static str {
-    let traffic = &document.traffic;
-    let requests = traffic.requests_per_second.unwrap_or_default();
-    let unusual: f64 = list(&document.refusals)
-        .iter()
-        .filter(|refusal| !USUAL_CAUSES.contains(&refusal.cause.as_str()))
-        .map(|refusal| refusal.requests_per_second)
-        .sum();
-    let refused_share = traffic.refused_share.unwrap_or_default();
-    if document.healthy == Some(false) {
-        "bad"
-    } else if requests > 0.0 && unusual >= requests * WARNING_SHARE {
-        "warn"
-    } else if requests <= 0.0 || refused_share >= NEARLY_ALL_SHARE {
-        "idle"
-    } else {
-        "good"
-    }
+    if document.healthy == Some(false) { "bad" } else { traffic_tone(document) }
 }
 
 fn refusals(out: &mut Markup, document: &FleetDocument) {
@@ -358,12 +343,6 @@ fn date(at: impl Into<Option<u64>>) -> String {
     rfc_3339.replace('T', " ").chars().take("2000-01-01 00:00".len()).collect()
 }
 
-/// Refusals that every public site has: the 401 before a sign-in, and scanners.
-const USUAL_CAUSES: [&str; 3] = ["no_credentials", "no_rule", "bad_request"];
-/// From this share of other refusals on, the headline is a warning.
-const WARNING_SHARE: f64 = 0.5;
-/// From this share of refusals of any cause on, the headline is not green.
-const NEARLY_ALL_SHARE: f64 = 0.95;
 /// The most rows of one table.
 const ROWS: usize = 200;
 

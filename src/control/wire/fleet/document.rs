@@ -46,6 +46,9 @@ pub struct FleetDocument {
     pub window_ms: u64,
     pub traffic: Figures,
     pub healthy: Option<bool>,
+    /// `good`, `idle` if hardly any request is served, or `warn` if rules refuse most of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic_tone: Option<String>,
     pub problems: Vec<ProblemEntry>,
     pub regions: Vec<RegionEntry>,
     pub targets: Vec<TargetEntry>,

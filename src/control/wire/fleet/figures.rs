@@ -10,6 +10,10 @@ use tradewind_model::reports::tunnels::Tunnels;
 use super::document::traffic::{Figures, PassedConnections};
 use super::facts::FleetFacts;
 
+/// Fewer failures get no colour.
+const MIN_FAILURES: u64 = 6;
+const FAILING_SHARE: f64 = 0.01;
+
 /// The figures of the answered and the abandoned requests of `seconds`, without their refusals.
 pub(super) fn figures(
     requests: Requests,
@@ -23,6 +27,7 @@ pub(super) fn figures(
         traffic_unknown: false,
         requests_per_second: Some(rate(all, seconds)),
         failed_share: (all > 0).then(|| part(requests.failed)),
+        failing: is_failing(requests.failed, all),
         abandoned_share: (abandoned > 0).then(|| part(abandoned)),
         refused_share: None,
         rejected_share: None,
@@ -45,6 +50,10 @@ pub(super) fn connections<'a, K: Ord>(
         sum.sent_bytes_per_second += rate(tunnels.sent, window.as_secs_f64()).round();
     }
     sums
+}
+
+pub(super) fn is_failing(failed: u64, all: u64) -> bool {
+    failed >= MIN_FAILURES && share(failed, all) >= FAILING_SHARE
 }
 
 /// At most 1, although a stream may fail long after it was counted.

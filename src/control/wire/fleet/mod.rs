@@ -22,6 +22,6 @@ mod places;
 mod pools;
 pub mod protection;
 pub mod readiness;
-mod refusals;
+pub(crate) mod refusals;
 pub mod rules;
 mod targets;

@@ -6,15 +6,13 @@ use std::time::Duration;
 use tradewind_engine::problems::detour_problems::detours_by_regions;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::{Moment, millis};
-use tradewind_model::protocol::report_details::DetourLink;
-use tradewind_model::protocol::report_details::NeighbourLink;
+use tradewind_model::protocol::report_details::{DetourLink, NeighbourLink};
 
-use super::document::nodes::Detour;
 use super::document::nodes::{
-    Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
+    Detour, Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
 };
 use super::facts::{Feed, FleetFacts};
-use super::figures::{figures, rate, rounded, rounded_ms};
+use super::figures::{figures, is_failing, rate, rounded, rounded_ms};
 use super::refusals;
 
 /// The dashboard draws the nodes of a region one by one up to this number (`picture.js`).
@@ -43,6 +41,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
                 .map(|it| rate(it.requests.answered, it.window.as_secs_f64())),
             p99_ms: heard.map(|it| it.p99_ms.map(|ms| rounded(ms, 10.0))),
             failed_share: heard.map(|it| rounded(it.requests.failed_share(), 1e5)),
+            failing: heard.is_some_and(|it| is_failing(it.requests.failed, it.requests.answered)),
             condition: condition(row).to_owned(),
             neighbours: small.contains(&row.region).then(names),
             links: if facts.selection.is_detailed() { links(row, facts) } else { None },

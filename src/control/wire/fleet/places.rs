@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::places::Dimension;
 
 use super::document::rules::{Origin, Trait};
 use super::document::traffic::Figures;
@@ -44,7 +45,11 @@ fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64
 /// Those that most nodes have found come first.
 pub(super) fn traits(id: &RuleId, facts: &FleetFacts<'_>) -> Vec<Trait> {
     let mut votes: BTreeMap<_, usize> = BTreeMap::new();
-    for place in facts.traffic.places(id, facts.now) {
+    for place in facts
+        .traffic
+        .places(id, facts.now)
+        .filter(|it| !matches!(it.dimension, Dimension::Client | Dimension::BrokenPath))
+    {
         *votes.entry((place.symptom, place.dimension, &place.value)).or_default() += 1;
     }
     let mut votes = Vec::from_iter(votes);

@@ -7,11 +7,34 @@ use tradewind_engine::traffic::window::STEP;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::StatusClasses;
 
+use super::document::FleetDocument;
 use super::document::traffic::{Figures, History, Refusal};
-use super::figures::{rate, rounded, rounded_share};
+use super::figures::{is_failing, rate, rounded, rounded_share};
 
 /// Reasons that are listed.
 const REASONS_MAX: usize = 50;
+
+/// Refusals that every public site has: the 401 before a sign-in, and scanners.
+const USUAL_CAUSES: [&str; 3] = ["no_credentials", "no_rule", "bad_request"];
+/// From this share of other refusals on, the headline is a warning.
+const WARNING_SHARE: f64 = 0.5;
+/// From this share of refusals of any cause on, the headline is not green.
+const NEARLY_ALL_SHARE: f64 = 0.95;
+
+/// The colour of the fleet's traffic, whatever its problems are.
+pub(crate) fn traffic_tone(document: &FleetDocument) -> &'static str {
+    let requests = document.traffic.requests_per_second.unwrap_or_default();
+    let unusual = document.refusals.iter().filter(|it| !USUAL_CAUSES.contains(&it.cause.as_str()));
+    let unusual: f64 = unusual.map(|it| it.requests_per_second).sum();
+
+    if requests > 0.0 && unusual >= requests * WARNING_SHARE {
+        "warn"
+    } else if requests <= 0.0 || document.traffic.refused_share >= Some(NEARLY_ALL_SHARE) {
+        "idle"
+    } else {
+        "good"
+    }
+}
 
 /// Adds `refusedShare` to figures that have a `failedShare`, unless only older nodes have reported.
 pub(super) fn add_share(figures: &mut Figures, counts: Option<&RefusedShare>) {
@@ -28,6 +51,7 @@ pub(super) fn site_figures(sums: &RefusalSums, site: &RuleId, seconds: f64) -> O
     Some(Figures {
         requests_per_second: Some(rate(requests.answered, seconds)),
         failed_share: Some(part(requests.failed)),
+        failing: is_failing(requests.failed, requests.answered),
         refused_share: Some(part(requests.refused)),
         ..Figures::default()
     })

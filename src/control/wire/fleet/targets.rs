@@ -16,7 +16,7 @@ use super::document::traffic::{
     Flow, RegionFlow, RegionTargets, ReplicaEntry, TargetEntry, TargetUser,
 };
 use super::facts::FleetFacts;
-use super::figures::{connections, quantile_ms, rate, rounded, rounded_ms};
+use super::figures::{connections, is_failing, quantile_ms, rate, rounded, rounded_ms};
 
 /// The targets that the whole document lists.
 const TARGETS: usize = 300;
@@ -116,6 +116,7 @@ fn entries<'a>(
             rules: of.rules,
             requests_per_second: rate(attempts, seconds),
             failed_share: (attempts > 0).then(|| failed_share(of.attempts)),
+            failing: is_failing(of.attempts.unsuccessful(), of.attempts.total()),
             p99_ms: quantile_ms(&latencies, 0.99),
             state: of.state.as_str().to_owned(),
             detail: of.state.detail(),
@@ -225,6 +226,7 @@ pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) ->
             share: rounded(share(attempts.total(), total), 1e4),
             requests_per_second: rate(attempts.total(), seconds),
             failed_share: failed_share(*attempts),
+            failing: is_failing(attempts.unsuccessful(), attempts.total()),
             latency_ms: quantile_ms(latencies, 0.5),
             p99_ms: quantile_ms(latencies, 0.99),
         })
@@ -245,6 +247,7 @@ pub(super) fn region_flows(overview: &Overview, seconds: f64) -> Vec<RegionFlow>
         to: to.to_owned(),
         requests_per_second: rate(attempts.total(), seconds),
         failed_share: failed_share(attempts),
+        failing: is_failing(attempts.unsuccessful(), attempts.total()),
     });
     listed.collect()
 }

@@ -13,6 +13,7 @@ use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::figures::figures;
 use super::history::history;
+use super::selection::MAX_LISTED;
 use super::targets::{Targets, flows, region_flows, region_targets};
 use super::{cache, nodes, refusals, rules};
 
@@ -31,7 +32,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     }
     let regions = nodes::regions(&facts, &unanswered.regions, seconds);
     let (nodes, nodes_total) = nodes::nodes(&facts, &regions);
-    FleetDocument {
+    let document = FleetDocument {
         version: 1,
         at: facts.wall.0,
         position: position.to_wire(),
@@ -44,6 +45,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         healthy: Some(errors.count() == 0),
         problems: problems
             .iter()
+            .take(MAX_LISTED)
             .map(|one| ProblemEntry::of(one, |at| facts.wall_at(at)))
             .collect(),
         regions,
@@ -65,7 +67,8 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         source: facts.source,
         changes: facts.changes,
         ..FleetDocument::default()
-    }
+    };
+    FleetDocument { traffic_tone: Some(refusals::traffic_tone(&document).to_owned()), ..document }
 }
 
 #[cfg(test)]

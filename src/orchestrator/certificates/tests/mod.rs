@@ -87,10 +87,10 @@ async fn eventually(what: &str, claim: impl Fn() -> bool) {
 async fn problem(shared: &Shared, kind: &str) -> String {
     let find = || {
         let mut problems = crate::problems::all_problems(shared).into_iter();
-        problems.find(|problem| problem.kind == kind)
+        problems.find(|problem| problem.kind.as_str() == kind)
     };
     eventually(kind, || find().is_some()).await;
-    find().unwrap().text
+    find().unwrap().text()
 }
 
 async fn add_name(shared: &Shared) {
@@ -154,7 +154,7 @@ async fn a_refusal_is_told_and_its_time_respected() {
     let wait = state.retry.0 - shared.clock.wall().0;
     assert!((3_500_000..=3_600_000).contains(&wait), "an hour, as Retry-After says: {wait}");
     let problem = crate::problems::all_problems(shared).remove(0);
-    assert_eq!(problem.kind, "certificate_missing");
+    assert_eq!(problem.kind.as_str(), "certificate_missing");
     // Who has corrected the cause does not wait.
     renew(&shared.records, NAME, "").await.unwrap();
     until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;

@@ -34,6 +34,9 @@ pub(crate) struct CheckArguments {
     /// Keep running, and print each problem when it begins and when it ends
     #[arg(long)]
     watch: bool,
+    /// Exit with 3 also if there is a warning, such as a target that is still out of service
+    #[arg(long, conflicts_with = "watch")]
+    fail_on_warning: bool,
     #[command(flatten)]
     client: ClientArguments,
 }
@@ -61,13 +64,25 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
     match period {
         _ if arguments.watch => arguments.watch(orchestrator, period.unwrap_or_default()).await,
         Some(period) => arguments.show_period(&orchestrator, period).await,
-        None => arguments.show_open(orchestrator.nodes().await?),
+        None => arguments.show_open(
+            orchestrator
+                .nodes_with_problems_of(arguments.rule.as_deref().unwrap_or_default())
+                .await?,
+        ),
     }
 }
 
 impl CheckArguments {
     fn includes(&self, problem: &ProblemEntry) -> bool {
         self.rule.as_deref().is_none_or(|id| problem.concerns_rule(id))
+    }
+
+    /// The number of the problems for which the command fails.
+    fn failures(&self, fleet: &Fleet) -> usize {
+        let wholes = fleet.problems.iter().filter(|it| it.part_of.is_none());
+        wholes
+            .filter(|it| it.is_error() || self.fail_on_warning && it.severity == "warning")
+            .count()
     }
 
     fn show_open(&self, mut fleet: Fleet) -> Result<(), Failure> {
@@ -77,7 +92,10 @@ impl CheckArguments {
         }
         let format = self.client.fleet.output;
         let of = |severity: &'static str| {
-            fleet.problems.iter().filter(move |problem| problem.severity == severity)
+            fleet
+                .problems
+                .iter()
+                .filter(move |problem| problem.severity == severity && problem.part_of.is_none())
         };
         let errors = of("error").count();
         if format != Format::Table {
@@ -94,11 +112,13 @@ impl CheckArguments {
             }
             fleet.notices.iter().for_each(|notice| say!("notice: {}", one_line(notice)));
         }
-        if errors == 0 {
+
+        let failures = self.failures(&fleet);
+        if failures == 0 {
             return Ok(());
         }
         let subject = self.rule.as_ref().map_or("the fleet".to_owned(), |id| format!("rule {id}"));
-        Err(Failure::not_met(format!("{subject} has {}", plural(errors, "problem")))
+        Err(Failure::not_met(format!("{subject} has {}", plural(failures, "problem")))
             .next("tradewind status"))
     }
 
@@ -106,9 +126,10 @@ impl CheckArguments {
         let mut fleet = orchestrator.nodes().await?;
         let mut problems = orchestrator.journal(period).await?;
         // The journal does not have those of the last seconds yet.
-        fleet
-            .problems
-            .retain(|new| !problems.iter().any(|it| it.ended.is_none() && it.id == new.id));
+        fleet.problems.retain(|new| {
+            new.part_of.is_none()
+                && !problems.iter().any(|it| it.ended.is_none() && it.id == new.id)
+        });
         problems.append(&mut fleet.problems);
         problems.retain(|it| self.includes(it));
         fleet.notices = problems.iter().filter_map(ProblemEntry::notice).collect();
@@ -120,10 +141,12 @@ impl CheckArguments {
             }
             Vec::from_iter(fleet.problems.iter().map(journal_entry)).join("\n")
         })?;
-        match fleet.problems.iter().filter(|it| it.is_error()).count() {
+
+        let noun = if self.fail_on_warning { "problem" } else { "error" };
+        match self.failures(&fleet) {
             0 => Ok(()),
             errors => {
-                Err(Failure::not_met(format!("{} in the last {since}", plural(errors, "error"))))
+                Err(Failure::not_met(format!("{} in the last {since}", plural(errors, noun))))
             }
         }
     }
@@ -176,7 +199,8 @@ impl CheckArguments {
 }
 
 fn document(fleet: &Fleet) -> Value {
-    let errors = fleet.problems.iter().filter(|problem| problem.is_error());
+    let errors =
+        fleet.problems.iter().filter(|problem| problem.is_error() && problem.part_of.is_none());
     json!({
         "nodes": fleet.nodes.iter().filter(|node| !is_lost(node)).count(),
         "problems": Value::from_iter(errors.map(|problem| problem.text.as_str())),

@@ -96,7 +96,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
     if !fleet.fenced.is_empty() {
         text.push_str(&format!("\nFENCED: {}", one_line(&fleet.fenced)));
     }
-    for problem in &fleet.problems {
+    for problem in fleet.problems.iter().filter(|it| it.part_of.is_none()) {
         text.push_str(&format!("\n{}: {}", problem.severity, problem_line(problem)));
     }
     text

@@ -111,7 +111,7 @@ fn text(document: &FleetDocument) -> String {
     if let Some(why) = &document.detached {
         text.push_str(&format!("\nthis node and its neighbours only: {}", one_line(why)));
     }
-    for problem in document.problems.iter().take(PROBLEMS) {
+    for problem in document.problems.iter().filter(|it| it.part_of.is_none()).take(PROBLEMS) {
         let said = one_line(&problem.text);
         text.push_str(&format!("\n{}: {said}", problem.severity));
     }

@@ -43,11 +43,16 @@ impl Client {
 
     /// Every node that the orchestrator knows.
     pub(crate) async fn nodes(&self) -> Result<Fleet, Failure> {
-        let mut answer = self.node_page(PAGE, String::new()).await?;
+        self.nodes_with_problems_of("").await
+    }
+
+    /// All nodes with the problems of one rule. Orchestrators up to 0.5.0 list those of all rules.
+    pub(crate) async fn nodes_with_problems_of(&self, rule: &str) -> Result<Fleet, Failure> {
+        let mut answer = self.node_page(PAGE, String::new(), rule).await?;
         let mut nodes = std::mem::take(&mut answer.nodes);
         let mut page_token = answer.next_page_token;
         while !page_token.is_empty() {
-            let page = self.node_page(PAGE, page_token).await?;
+            let page = self.node_page(PAGE, page_token, rule).await?;
             nodes.extend(page.nodes);
             page_token = page.next_page_token;
         }
@@ -69,7 +74,7 @@ impl Client {
 
     /// The newest rule format that this client can write. Orchestrators up to 0.4.0 report none.
     pub(crate) async fn writable_format(&self) -> Result<Option<u32>, Failure> {
-        let answer = self.node_page(1, String::new()).await?;
+        let answer = self.node_page(1, String::new(), "").await?;
         Ok(if self.note.is_forced() { answer.rule_format } else { answer.lowest_rule_format })
     }
 
@@ -77,8 +82,10 @@ impl Client {
         &self,
         page_size: u32,
         page_token: String,
+        rule: &str,
     ) -> Result<proto::ListNodesResponse, Failure> {
-        let request = proto::ListNodesRequest { page_size, page_token };
+        let request =
+            proto::ListNodesRequest { page_size, page_token, problems_of_rule: rule.to_owned() };
         let (mut client, request) = (self.fleet(), self.request(request));
         self.ask("the nodes cannot be listed", client.list_nodes(request)).await
     }
@@ -99,7 +106,7 @@ impl Client {
 
     /// The id of the cluster; none where the orchestrator does not say.
     pub(super) async fn cluster(&self) -> Option<Bytes> {
-        let head = self.node_page(1, String::new()).await.ok()?.head?.head?;
+        let head = self.node_page(1, String::new(), "").await.ok()?.head?.head?;
         Some(head.cluster).filter(|cluster| !cluster.is_empty())
     }
 

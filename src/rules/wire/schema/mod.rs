@@ -26,8 +26,7 @@ pub(super) use self::action::ACTIONS;
 pub(super) use self::balance::Policy;
 pub(super) use self::policies::{GRPC_STATUSES, RETRY_WORDS};
 pub(super) use self::readiness::check_drain_id;
-use crate::filters::AllowedIn;
-use crate::filters::{self, Reading};
+use crate::filters::{self, AllowedIn, Reading};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::read_state::ReadState;
@@ -74,6 +73,7 @@ pub(crate) fn read_data(
     let buffering = policies::buffering(&mut data, findings);
     let nodes = policies::nodes(&mut data, findings);
     let home = pools::home(&mut data, findings);
+    extensions.is_muted = data.flag("notify", findings) == Some(false);
     if let Some(Action::Forward(targets)) = &action {
         refuse_grpc_over_http1(&data, &health, targets, findings);
         // After another problem, it is not known which regions and targets are meant.
@@ -140,7 +140,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
 
 /// A site settles what its rules have in common, and no more.
 fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
-    for key in ["balance", "health", "buffering"] {
+    for key in ["balance", "health", "buffering", "notify"] {
         if data.has(key) {
             let flaw = Flaw::new("has no effect in a site").code(ProblemCode::Conflict);
             findings

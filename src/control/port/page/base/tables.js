@@ -6,8 +6,6 @@ import { parameter, regionUrl, urlOf } from "./routes.js";
 
 /** The most rows that an opened list shows. */
 const MAX_ROWS = 200;
-/** From this share of failures on, a figure is marked. */
-export const FAILING_SHARE = 0.01;
 
 /**
  * A table that becomes a list of cards on a phone. A column is `{ title, kind, cell(item) }`, and is
@@ -101,8 +99,8 @@ export const section = (title, ...content) => !isEmpty(content)
 export const facts = (pairs) => h("dl", { class: "facts" }, pairs.map(([term, text]) =>
   !isEmpty(text) && h("div", { "data-key": term }, h("dt", {}, term), h("dd", {}, text))));
 
-export const failures = (share) =>
-  h("span", { class: share >= FAILING_SHARE ? "failing bad" : null }, percent(share));
+export const failures = ({ failedShare, failing }) =>
+  h("span", { class: failing ? "failing bad" : null }, percent(failedShare));
 
 /** A state in words, with a mark whose shape and colour show its tone. */
 export const state = (tone, words) => h("span", { class: `state ${tone}` }, words);

@@ -3,7 +3,7 @@
 import { h, name } from "./dom.js";
 import { shortUrl, time, visible, words } from "./format.js";
 import { urlOf } from "./routes.js";
-import { FAILING_SHARE, state } from "./tables.js";
+import { state } from "./tables.js";
 
 /** The worst first. */
 export const TARGET_STATES = new Map([
@@ -17,10 +17,10 @@ export const TARGET_STATES = new Map([
 export const stateStyle = (word) => TARGET_STATES.get(word) ?? { text: words(word), tone: "warn" };
 
 /** The `text` and the `tone` of a target. One that nodes use can still have a fault. */
-export function targetStyle({ state: word = "ok", fault, failedShare, requestsPerSecond, connections }) {
+export function targetStyle({ state: word = "ok", fault, failing, requestsPerSecond, connections }) {
   if (word !== "ok") return stateStyle(word);
   if (fault) return { text: "faulty", tone: "warn" };
-  if (failedShare >= FAILING_SHARE) return { text: "requests fail", tone: "warn" };
+  if (failing) return { text: "requests fail", tone: "warn" };
   // Without requests or a health check, nobody knows whether it is healthy.
   return requestsPerSecond > 0 || connections ? stateStyle(word) : { text: "no requests", tone: "off" };
 }

@@ -3,7 +3,6 @@
 import { conditionOf, isAbsent } from "../base/conditions.js";
 import { svg } from "../base/dom.js";
 import { count, duration, isKnown, percent, regionName, visible } from "../base/format.js";
-import { FAILING_SHARE } from "../base/tables.js";
 import { distance } from "./layout.js";
 import { distancesOf } from "./order.js";
 
@@ -118,7 +117,7 @@ export function drawnFlows(regions, fleet) {
   const byName = new Map(regions.map((region) => [region.name, region]));
   return (fleet.regionFlows ?? [])
     .filter(({ from, to }) => from !== to && byName.has(from) && byName.has(to))
-    .map((flow) => ({ ...flow, fails: flow.failedShare >= FAILING_SHARE,
+    .map((flow) => ({ ...flow, fails: Boolean(flow.failing),
       text: `${regionName(flow.from)} to ${regionName(flow.to)}: ${count(flow.requestsPerSecond)} req/s`,
       share: Math.min(1, flow.requestsPerSecond / byName.get(flow.from).requestsPerSecond) }))
     .filter((flow) => flow.share >= MIN_FLOW_SHARE)

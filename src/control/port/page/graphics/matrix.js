@@ -6,7 +6,6 @@
 import { h, name } from "../base/dom.js";
 import { count, duration, isKnown, percent, plural, regionName, shortUrl, UNKNOWN, visible }
   from "../base/format.js";
-import { FAILING_SHARE } from "../base/tables.js";
 import { targetLink, targetStyle } from "../base/targets.js";
 import { distancesOf, regionOrder } from "./order.js";
 
@@ -99,7 +98,7 @@ export function mergedFlows(all) {
       total + flow[key] * flow.requestsPerSecond, 0) / weight : undefined;
   };
   return { share: sum("share"), requestsPerSecond: rate, failedShare: mean("failedShare"),
-    latencyMs: mean("latencyMs") };
+    failing: all.some((flow) => flow.failing), latencyMs: mean("latencyMs") };
 }
 
 function targetRow(target, view, { class: kind, place }) {
@@ -123,7 +122,7 @@ function cell(flow, from, region, { isWide, between }, target) {
     const title = `${regionName(from.name)} to ${to}: no traffic${away}`;
     return h("td", { class: "none", title }, !isWide && !target && away ? bareMs(rtt) : "");
   }
-  const fails = (flow.failedShare ?? 0) >= FAILING_SHARE;
+  const fails = Boolean(flow.failing);
   const p99 = isKnown(flow.p99Ms) ? `, p99 ${duration(flow.p99Ms)}` : "";
   const title = `${regionName(from.name)} to ${to}: ${count(flow.requestsPerSecond)} requests/s, `
     + `${percent(flow.failedShare)} failed, latency ${duration(flow.latencyMs)}${p99}${away}`;

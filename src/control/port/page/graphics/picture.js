@@ -9,7 +9,7 @@ import { h, svg } from "../base/dom.js";
 import { abbreviated, count, duration, isKnown, percent, plural, regionName, someOf, sumOf, visible, widthOf, wrapped }
   from "../base/format.js";
 import { regionUrl, urlOf } from "../base/routes.js";
-import { FAILING_SHARE, isTrouble } from "../base/tables.js";
+import { isTrouble } from "../base/tables.js";
 import { regionHealth, regionTargetsUrl, targetsByRegion } from "../base/targets.js";
 import { drawnFlows, edges } from "./edges.js";
 import { placeRegions } from "./layout.js";
@@ -188,7 +188,7 @@ function regionCaption(region, at, all) {
 }
 
 function regionSummary(region) {
-  if (region.failedShare >= FAILING_SHARE) return ["bad", `${percent(region.failedShare)} failed`];
+  if (region.failing) return ["bad", `${percent(region.failedShare)} failed`];
   const { total, worst } = regionHealth(region.targets ?? { states: {} });
   if (worst?.tone === "bad" && worst.targets === total) return ["bad", `targets ${worst.text}`];
   if (region.nodes === 0) return ["off", "only targets"];

@@ -3,7 +3,9 @@
 import { conditionsIn, isAbsent } from "../base/conditions.js";
 import { h, svg } from "../base/dom.js";
 import { count, duration, isKnown, percent, plural, sumOf } from "../base/format.js";
-import { FAILING_SHARE } from "../base/tables.js";
+
+/** A small chart reaches at least this value, so that a few failures make no peak. */
+const MIN_SCALE = 0.01;
 
 const SPARKLINE_STEPS = 90;
 
@@ -17,7 +19,7 @@ export function tiles(fleet) {
     { title: "Requests", href: "#traffic", value: traffic.requestsPerSecond, format: count,
       series: history.requestsPerSecond, remark: "per second" },
     { title: "Failures", href: "#rules?sort=-failed", value: traffic.failedShare, format: percent,
-      series: history.failedShare, tone: traffic.failedShare >= FAILING_SHARE && "bad",
+      series: history.failedShare, tone: traffic.failing && "bad",
       remark: traffic[`${other}Share`] > 0 && `${percent(traffic[`${other}Share`])} ${other}` },
     { title: "Latency (p99)", href: "#rules?sort=-p99", value: traffic.p99Ms, format: duration,
       series: history.p99Ms, remark: isKnown(traffic.p50Ms) && `median ${duration(traffic.p50Ms)}` },
@@ -39,7 +41,7 @@ function tile({ title, href, value, format, series = [], remark, tone }) {
 
 /** Its axis begins at zero, so that noise looks small. Steps without data are gaps. */
 function sparkline(values) {
-  const most = Math.max(FAILING_SHARE, ...values.filter(isKnown));
+  const most = Math.max(MIN_SCALE, ...values.filter(isKnown));
   const runs = [[]];
   for (const [at, value] of values.entries()) {
     if (isKnown(value)) runs.at(-1).push([at, (1 - value / most).toFixed(3)]);

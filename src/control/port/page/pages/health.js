@@ -3,9 +3,8 @@
 import { isOutage } from "../base/conditions.js";
 import { h, withCode } from "../base/dom.js";
 import { count, duration, isKnown, percent, sumOf, time, visible } from "../base/format.js";
-import { summary, worstFirst } from "../base/headlines.js";
+import { summary } from "../base/headlines.js";
 import { needAttention } from "../base/tables.js";
-import { trafficTone } from "./refusals.js";
 import { generalActions, remedy } from "./remedy.js";
 
 /** From this age on, the sentence says when it was true. */
@@ -16,7 +15,8 @@ export function fleetTone(fleet) {
   const hasError = fleet.problems?.some((problem) => problem.severity === "error");
   if (fleet.healthy === false || hasError) return "bad";
   if (worstProblem(fleet) || isOutage(fleet) || troubledNodes(fleet) > 0) return "warn";
-  return fleet.ageMs > OLD ? "idle" : trafficTone(fleet);
+  if (fleet.ageMs > OLD || !(fleet.traffic?.requestsPerSecond > 0)) return "idle";
+  return fleet.trafficTone ?? "good";
 }
 
 /** A node without an orchestrator lists silent neighbours, but has no problem for them. */
@@ -24,7 +24,7 @@ const troubledNodes = (fleet) => (fleet.detached ? sumOf(fleet.regions ?? [], (i
 
 /** Maintenance is intended, but its clients are not served. */
 const worstProblem = ({ problems }) =>
-  worstFirst(problems).find((it) => it.severity !== "notice" || it.kind === "maintenance");
+  problems?.find((it) => it.severity !== "notice" || it.kind === "maintenance");
 
 /** The worst problem without its evidence, or else the figures of the traffic. */
 export function headline(fleet) {

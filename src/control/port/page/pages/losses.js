@@ -5,45 +5,42 @@
 
 import { h } from "../base/dom.js";
 import { isKnown, percent, sumOf } from "../base/format.js";
-import { concernsRule, problemTone, REFUSING_KINDS, worstFirst } from "../base/headlines.js";
-import { FAILING_SHARE, failures } from "../base/tables.js";
-import { isMostlyRefused } from "./refusals.js";
+import { concernsRule, lossTone, REFUSING_KINDS } from "../base/headlines.js";
+import { failures } from "../base/tables.js";
 
-/** Some clients always leave before their response, but not this share of them. */
-const HANGING_SHARE = 0.5;
 /** The kinds of problems that report each outcome. */
 const KINDS = {
+  failed: ["rule_fails"],
   refused: REFUSING_KINDS,
   rejected: ["rejections_rose", "target_rejects"],
-  abandoned: ["rule_hangs", "auth_unavailable"],
+  abandoned: ["rule_hangs", "auth_unavailable", "no_responses"],
 };
 
 export const problemOf = (rule, kinds, { problems }) =>
-  worstFirst(problems?.filter((it) => kinds.includes(it.kind) && concernsRule(it, rule.id)))[0];
+  problems?.find((it) => kinds.includes(it.kind) && concernsRule(it, rule.id));
 
 /** `bad` or `warn` if requests with this outcome are lost. `figures` are those of the rule or of a part of it. */
 function toneOf(outcome, figures, fleet) {
-  const share = figures[`${outcome}Share`];
-  if (!(share >= FAILING_SHARE)) return null;
-  const problem = problemOf(figures, KINDS[outcome], fleet);
-  if (problem) return problemTone(problem);
-  if (outcome === "abandoned") return share >= HANGING_SHARE ? "warn" : null;
-  return outcome === "refused" && isMostlyRefused(figures, fleet) ? "warn" : null;
+  const problem = figures[`${outcome}Share`] > 0 && problemOf(figures, KINDS[outcome], fleet);
+  return problem && isAtPlace(problem, figures) ? lossTone(problem) : null;
 }
+
+const isAtPlace = (problem, figures) =>
+  ["node", "region"].every((place) => !problem[place] || !figures[place] || problem[place] === figures[place]);
 
 /** The `share` and the `rate` of the lost requests, and their `tone`. */
 export function losses(figures, fleet) {
-  const parts = Object.keys(KINDS)
+  const parts = ["refused", "rejected", "abandoned"]
     .map((outcome) => ({ share: figures[`${outcome}Share`], tone: toneOf(outcome, figures, fleet) }))
     .filter((part) => part.tone);
   // Redirects, empty pages and hanging bodies have no figure besides that of their problem.
   const other = parts.length === 0 && problemOf(figures, ["responses_changed", "rule_hangs"], fleet);
-  if (other) parts.push({ share: affectedShare(other, figures, fleet), tone: problemTone(other) });
+  if (other) parts.push({ share: affectedShare(other, figures, fleet), tone: lossTone(other) });
   if (figures.action === "maintenance") parts.push({ share: 1, tone: "warn" });
-  parts.push({ share: figures.failedShare, tone: figures.failedShare >= FAILING_SHARE && "bad" });
+  parts.push({ share: figures.failedShare, tone: figures.failing ? "bad" : toneOf("failed", figures, fleet) });
   const share = Math.min(1, sumOf(parts, (part) => part.share));
-  const tone = parts.some((part) => part.tone === "bad") ? "bad" : "warn";
-  return { share, rate: share * (figures.requestsPerSecond ?? 0), tone: share >= FAILING_SHARE ? tone : "good" };
+  const tone = ["bad", "warn"].find((it) => parts.some((part) => part.tone === it && part.share > 0)) ?? "good";
+  return { share, rate: share * (figures.requestsPerSecond ?? 0), tone };
 }
 
 /** The share of a problem is that at its own node or region. A whole rule, or the region of that node, loses less. */
@@ -74,7 +71,7 @@ export function outcomeColumns(fleet) {
   } });
   return {
     success: { title: "success", kind: "number", cell: (row) => success(row, fleet) },
-    failed: { title: "failed", kind: "number", cell: (row) => failures(row.failedShare) },
+    failed: { title: "failed", kind: "number", cell: (row) => failures(row) },
     refused: column("refused", "refused"),
     rejected: column("4xx", "rejected"),
     abandoned: column("abandoned", "abandoned"),

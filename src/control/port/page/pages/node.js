@@ -39,7 +39,7 @@ export function nodePage(id, fleet, ui) {
         fleet.regions?.some((it) => it.drained && it.name === node.region) && ", which is drained"]],
       ["Node group", visible(node.group)],
       ["Requests/s", count(node.requestsPerSecond)],
-      ["Failed", failures(node.failedShare)],
+      ["Failed", failures(node)],
       ["p99", duration(node.p99Ms)],
     ]),
     node.next ? h("div", { class: `card banner is-${styleOf(condition).tone}`, "data-key": "state" },

@@ -51,7 +51,7 @@ const columns = (fleet) => [
   { title: "detail", cell: (node) => nodeDetail(node, fleet) },
   { title: "revision", kind: "number", sort: "revision", cell: (node) => String(node.revision ?? UNKNOWN) },
   { title: "req/s", kind: "number", sort: "requests", cell: (node) => count(node.requestsPerSecond) },
-  { title: "failed", kind: "number", sort: "failed", cell: (node) => failures(node.failedShare) },
+  { title: "failed", kind: "number", sort: "failed", cell: (node) => failures(node) },
   { title: "p99", kind: "number", sort: "p99", cell: (node) => duration(node.p99Ms) },
 ];
 

@@ -3,7 +3,6 @@
 
 import { h } from "../base/dom.js";
 import { count, plural, someOf } from "../base/format.js";
-import { worstFirst } from "../base/headlines.js";
 import { urlOf } from "../base/routes.js";
 import { note } from "../base/tables.js";
 import { chart } from "../graphics/chart.js";
@@ -23,7 +22,7 @@ export function overview(fleet, ui) {
   const start = steps.length > 0 && h("section", { "data-key": "start" }, steps);
   if (!fleet.nodesTotal) return [fleet.healthy === false && verdict(fleet), start];
   const card = (kind, ...content) => h("section", { class: `card ${kind}`, "data-key": kind }, content);
-  const problems = worstFirst(fleet.problems);
+  const problems = fleet.problems ?? [];
   // The banner has a single error or warning.
   const hasTable = problems.length > 1 || problems[0]?.severity === "notice";
   const requests = !hasTable && isInLine(fleet) && chart(fleet.history, fleet.changes ?? [], ui);

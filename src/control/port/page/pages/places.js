@@ -93,7 +93,7 @@ const targetColumns = (rule) => [
   { title: "open", kind: "number", cell: (row) => rule.passes && count(row.connections?.open ?? 0) },
   rateColumn(rule),
   { title: "failed", kind: "number", sort: "failed", by: (row) => row.failedShare, cell: (row) =>
-    failures(row.failedShare) },
+    failures(row) },
   { title: "latency", kind: "number", sort: "latency", by: (row) => row.latencyMs, cell: (row) =>
     duration(row.latencyMs) },
 ];

@@ -2,14 +2,13 @@
 
 import { h, name, withCode } from "../base/dom.js";
 import { count, shortUrl, time, UNKNOWN, visible } from "../base/format.js";
-import { problemTone, summary, worstFirst } from "../base/headlines.js";
+import { problemTone, summary } from "../base/headlines.js";
 import { currentRoute, urlOf } from "../base/routes.js";
 import { state, table } from "../base/tables.js";
 import { remedy } from "./remedy.js";
 
 /** A row opens its remedy. On the page of a rule, a node or a target, the first row is open at first. */
-export function problemTable(problems, fleet, ui) {
-  const rows = worstFirst(problems);
+export function problemTable(rows, fleet, ui) {
   // The notices of one rate limit have the same id.
   const key = (problem) => `problem ${problem.id}${rows.filter((it) => it.id === problem.id).indexOf(problem) || ""}`;
   const first = (rows.length === 1 || currentRoute().subject) && rows[0];
@@ -21,6 +20,7 @@ export function problemTable(problems, fleet, ui) {
     { title: "problem", cell: (it) => [
       opener(summary(it).title, isOpen(it)),
       it.kind?.startsWith("target_") && h("small", {}, " ", name(shortUrl(it.target))),
+      !isOpen(it) && it.causes && h("small", { class: "cause" }, withCode(visible(it.causes[0]))),
     ] },
     { title: "affected req/s", kind: "number", cell: (it) => count(it.affected || null) },
     { title: "since", kind: "number", cell: ({ firstSeen, since = firstSeen }) => (since ? time(since) : UNKNOWN) },

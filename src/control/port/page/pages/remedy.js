@@ -4,7 +4,6 @@ import { next } from "../base/commands.js";
 import { actionButton } from "../base/dialog.js";
 import { h, name, withCode } from "../base/dom.js";
 import { isKnown, time, visible } from "../base/format.js";
-import { summary } from "../base/headlines.js";
 import { mayOperate } from "../base/rights.js";
 import { currentRoute, urlOf } from "../base/routes.js";
 
@@ -12,17 +11,17 @@ import { currentRoute, urlOf } from "../base/routes.js";
 const UNDO_COMMAND = /^tradewind rule (?:rollback|delete) ([\w.-]+)(?: --to (\d+))?$/;
 /** If only one node or region has such a problem, its visitors are better served elsewhere. */
 const DRAINING_HELPS = ["rule_fails", "rule_hangs", "rule_slow", "rejections_rose", "connections_fail"];
+const URGENCIES = { low: "not urgent", muted: "never posted, because of `notify: false`" };
 
 export const generalActions = (fleet) => h("div", { class: "buttons" },
   ["purge", "drainRegion", "beginMaintenance"].map((action) => actionButton(action, {}, fleet)));
 
 export function remedy(problem, fleet) {
   const { silence, ended } = problem;
-  const cause = visible(problem.text).split("; ").filter((part) => part !== summary(problem).headline);
   const link = (page, subject, text) => subject && subject !== currentRoute().subject
     && h("a", { href: urlOf(page, subject) }, text);
   return h("div", { class: "remedy", "data-key": "remedy" },
-    h("p", {}, withCode(cause.join("; "))),
+    fields(problem),
     commit(problem, fleet),
     silence && h("p", { class: "off" }, `silenced until ${time(silence.until)} by `, name(visible(silence.author)),
       ": ", name(visible(silence.reason))),
@@ -30,6 +29,19 @@ export function remedy(problem, fleet) {
     h("div", { class: "advice" }, !ended && [cure(problem, fleet), silenceButton(problem, fleet)],
       link("rules", problem.rule, "Open the rule"), link("targets", problem.target, "Open the target"),
       link("nodes", problem.node, "Open the node")));
+}
+
+function fields({ what, title, places = [], causes = [], evidence = [], severity, urgency, resolution }) {
+  const rows = [
+    ["What", [what !== title && what]],
+    ["Where", places],
+    ["Cause", causes],
+    ["Evidence", evidence],
+    ["Urgency", [severity === "error" && URGENCIES[urgency]]],
+    ["End", [resolution === "no_traffic" && "there was no traffic any more"]],
+  ];
+  return h("dl", {}, rows.filter(([, texts]) => texts[0]).map(([term, texts]) =>
+    [h("dt", {}, term), h("dd", {}, texts.map((text) => h("div", {}, withCode(visible(text)))))]));
 }
 
 function cure({ kind, command = "", revision, node, region }, fleet) {

@@ -33,7 +33,7 @@ export function targetPage(url, fleet, ui) {
         && h("span", { class: isTrouble(tone) && tone }, targetReason(target))],
       ["Region", h("a", { href: regionTargetsUrl(target.region ?? "") }, name(regionName(target.region)))],
       ["Requests/s", count(target.requestsPerSecond)],
-      ["Failed", failures(target.failedShare)],
+      ["Failed", failures(target)],
       ["p99", duration(target.p99Ms)],
     ]),
     problemTable((fleet.problems ?? []).filter((problem) => problem.target === url), fleet, ui),
@@ -74,6 +74,6 @@ function latencyTable({ estimatesMs = {}, requestsPerSecond }, flows, fleet) {
     } },
     { title: "p99", kind: "number", cell: (row) => duration(row.p99Ms) },
     { title: "share", kind: "number", cell: (row) => percent(row.requestsPerSecond / requestsPerSecond || 0) },
-    { title: "failed", kind: "number", cell: (row) => failures(row.failedShare) },
+    { title: "failed", kind: "number", cell: (row) => failures(row) },
   ], rows.sort((one, other) => latency(one) - latency(other)), { key: (row) => `from ${row.region}` });
 }

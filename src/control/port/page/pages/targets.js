@@ -43,6 +43,6 @@ const COLUMNS = [
   { title: "state", sort: "state", cell: targetState },
   { title: "rules", cell: users },
   { title: "req/s", kind: "number", sort: "requests", cell: (target) => count(target.requestsPerSecond) },
-  { title: "failed", kind: "number", sort: "failed", cell: (target) => failures(target.failedShare) },
+  { title: "failed", kind: "number", sort: "failed", cell: (target) => failures(target) },
   { title: "p99", kind: "number", sort: "p99", cell: (target) => duration(target.p99Ms) },
 ];

@@ -38,6 +38,9 @@ pub struct NodeEntry {
     pub p99_ms: Option<Option<f64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_share: Option<f64>,
+    /// Whether more than a handful of requests have failed, and at least 1 %.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
     /// `fed` if neighbours make up for its stream, `lost` for a missing node of a group, else `state`.
     pub condition: String,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem::{Finding, Role, Urgency};
+use tradewind_engine::problems::assessment::presentation::headline;
 use tradewind_model::moment::Moment;
 use tradewind_proto::codecs::AsIs;
 use tradewind_proto::convert::Field;
@@ -59,6 +60,33 @@ pub struct ProblemEntry {
     pub ended: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
+    /// `high` wakes somebody, `low` can wait, and `muted` is never posted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub urgency: Option<String>,
+    /// Whom it concerns, unless `title` names that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// What is wrong, in a few words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
+    /// The beginning of `text`. The places, the evidence and the causes are the rest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub what: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub places: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub evidence: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<String>,
+    /// The host, if only its requests go wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The id of the problem that includes this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub part_of: Option<String>,
+    /// Why it has ended: `recovered`, `no_traffic`, or `no_error` if it goes on without harm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolution: Option<String>,
 }
 
 /// Keeps problems out of alerts and notifications.
@@ -95,6 +123,16 @@ message!(ProblemEntry as proto::Problem {
     recurrences = AsIs,
     first_seen: first_seen_ms = IfGiven,
     ended: ended_ms = IfGiven,
+    urgency = IfGiven,
+    subject = IfGiven,
+    title = IfGiven,
+    what = IfGiven,
+    host = IfGiven,
+    part_of = IfGiven,
+    resolution = IfGiven,
+    places = AsIs,
+    evidence = AsIs,
+    causes = AsIs,
     silence,
 });
 message!(Silence {
@@ -118,10 +156,28 @@ codecs! {
 impl ProblemEntry {
     /// `wall_at` converts a moment to milliseconds since 1970.
     pub fn of(found: &Finding, wall_at: impl FnOnce(Moment) -> u64) -> ProblemEntry {
+        let (subject, title) = headline(found).unzip();
+        let clauses = |roles: &[Role]| {
+            found
+                .clauses
+                .iter()
+                .filter(|(role, _)| roles.contains(role))
+                .map(|(_, clause)| clause.clone())
+                .collect()
+        };
         ProblemEntry {
+            urgency: Some(found.urgency.as_str().to_owned()),
+            subject,
+            title: title.or_else(|| Some(found.what.clone())),
+            what: Some(found.what.clone()),
+            places: clauses(&[Role::Place]),
+            evidence: clauses(&[Role::Evidence, Role::Effect]),
+            causes: clauses(&[Role::Commit, Role::Cause]),
+            host: found.host.clone(),
+            part_of: found.part_of.clone(),
             severity: found.severity.as_str().to_owned(),
-            kind: Some(found.kind.to_owned()),
-            text: found.text.clone(),
+            kind: Some(found.kind.as_str().to_owned()),
+            text: found.text(),
             next: Some(found.next.clone()),
             node: found.node.to_wire(),
             region: found.region.clone(),
@@ -130,7 +186,7 @@ impl ProblemEntry {
             command: found.command.clone(),
             revision: found.revision.to_wire(),
             since: found.since.map(wall_at),
-            id: problem_id(found.kind, &found.subjects()[0]),
+            id: found.id(),
             rules: found.rules().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
             nodes: found.nodes().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
             affected: (found.affected.max(0.0) * 1e3).ceil() / 1e3,
@@ -145,6 +201,11 @@ impl ProblemEntry {
 
     pub fn is_error(&self) -> bool {
         self.severity == "error"
+    }
+
+    /// Releases up to 0.5.0 took every error for urgent.
+    pub fn is_urgent(&self) -> bool {
+        self.urgency.as_deref().map_or(self.is_error(), |it| it == Urgency::High.as_str())
     }
 
     /// Whether it is about this rule, alone or among others.
@@ -168,9 +229,4 @@ impl ProblemEntry {
         }
         entry
     }
-}
-
-/// The identity of a problem.
-pub fn problem_id(kind: &str, subject: &str) -> String {
-    if subject.is_empty() { kind.to_owned() } else { format!("{kind}:{subject}") }
 }

@@ -16,6 +16,9 @@ pub struct Figures {
     pub requests_per_second: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_share: Option<f64>,
+    /// Whether more than a handful of requests have failed, and at least 1 %.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_share: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,6 +42,9 @@ pub struct TargetEntry {
     pub requests_per_second: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_share: Option<f64>,
+    /// Whether more than a handful of requests have failed, and at least 1 %.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<f64>,
     pub state: String,
@@ -112,6 +118,9 @@ pub struct Flow {
     pub share: f64,
     pub requests_per_second: f64,
     pub failed_share: f64,
+    /// Whether more than a handful of requests have failed, and at least 1 %.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latency_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -126,6 +135,9 @@ pub struct RegionFlow {
     pub to: String,
     pub requests_per_second: f64,
     pub failed_share: f64,
+    /// Whether more than a handful of requests have failed, and at least 1 %.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
 }
 
 /// The last hour of the fleet, or a period of a rule or a node, with `null` for each step without reports.

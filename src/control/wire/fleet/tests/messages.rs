@@ -33,7 +33,8 @@ fn pages_hold_every_node_once_and_stay_small() {
     let followers = fleet(2_500, "eu", &"x".repeat(1_000));
     let (mut token, mut names, mut pages) = (String::new(), Vec::new(), 0);
     loop {
-        let request = proto::ListNodesRequest { page_size: 5_000, page_token: token };
+        let request =
+            proto::ListNodesRequest { page_size: 5_000, page_token: token, ..Default::default() };
         let page = NodePage::of(&request);
         assert_eq!(page.is_first(), names.is_empty());
         let (rows, next) = node_rows(&followers, &page, &seen(&followers));

@@ -177,6 +177,8 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
     let (rule, counts) = (samples::id("shop"), Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]));
     let outcomes = OutcomeSummary {
         has_waiting_rules: true,
+        lacks_cpu: true,
+        cut_off_relays: vec![("sin1".to_owned(), "sin".to_owned())],
         accepted: Some(7),
         more_rules: Vec::new(),
         more_refusals: Vec::new(),

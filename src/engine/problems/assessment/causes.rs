@@ -1,0 +1,137 @@
+//! One cause makes one problem: the findings that only follow from an error become parts of it.
+
+use std::collections::BTreeSet;
+
+use tradewind_model::ids::RuleId;
+
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Role};
+use crate::fleet::problem_kind::ProblemKind::{self, *};
+
+/// The kinds that can explain others, with the kinds of those. Those closer to the root come first.
+const CAUSES: [(&[ProblemKind], &[ProblemKind]); 6] = [
+    (&[RelayMissing, RelayUnreachable, RelayRefuses, RelayNeedsCertificate], &[RuleFails]),
+    (&[AuthUnavailable], &[RuleFails, RuleHangs, TargetUnreachable, NoTargets]),
+    (&[NoTargets], &[RuleFails, NotReady]),
+    (&[ClientCaExpires], &[CredentialsRefused]),
+    (&[CertificateExpires, CertificateNotRenewed], &[CertificateRejected]),
+    (&[RuleFails, TargetUnreachable], &[NotReady]),
+];
+/// The effects that the text of their cause names.
+const NAMED_EFFECTS: usize = 2;
+
+/// Makes each finding a part of the error that explains it.
+pub(super) fn link_effects(found: &mut [Finding]) {
+    for (causes, effects) in CAUSES {
+        let of_kinds = |kinds: &[ProblemKind]| {
+            Vec::from_iter(
+                (0..found.len())
+                    .filter(|at| kinds.contains(&found[*at].kind) && found[*at].part_of.is_none()),
+            )
+        };
+        let mut effects = of_kinds(effects);
+
+        for index in of_kinds(causes) {
+            if effects.is_empty() || found[index].severity != Severity::Error {
+                continue;
+            }
+
+            let mut cause = found[index].clone().about(found[index].subject());
+            let rules = found[index].rules();
+            for at in
+                Vec::from_iter(effects.extract_if(.., |at| explains(&cause, &rules, &found[*at])))
+            {
+                let effect = &mut found[at];
+                effect.part_of = Some(cause.id());
+                include(&mut cause, effect);
+                name_effect(&mut cause, &effect.group.as_deref().unwrap_or(effect).what);
+            }
+            found[index] = cause;
+        }
+    }
+}
+
+fn explains(cause: &Finding, rules: &BTreeSet<&RuleId>, effect: &Finding) -> bool {
+    let rules_of_effect = || effect.rule.iter().chain(&effect.rules);
+    let has_its_rules = || rules_of_effect().all(|id| rules.contains(id));
+    // A target that fails is a cause of its own.
+    let is_unexplained = effect.target.is_none();
+    match cause.kind {
+        RelayMissing | RelayUnreachable | RelayRefuses | RelayNeedsCertificate => {
+            is_unexplained && effect.cut_off == cause.region
+        }
+        AuthUnavailable => {
+            let is_of_service = rules_of_effect().all(|id| cause.subject() == id.as_str());
+            let is_of_clients =
+                effect.kind == RuleHangs || effect.kind == RuleFails && is_unexplained;
+            is_of_service || is_of_clients && has_its_rules()
+        }
+        CertificateExpires | CertificateNotRenewed => effect.subject() == cause.subject(),
+        _ => has_its_rules(),
+    }
+}
+
+/// Adds the rules, the requests and the commit of a part to the whole.
+pub(super) fn include(whole: &mut Finding, part: &Finding) {
+    whole.rules.extend(part.rules().into_iter().cloned());
+    whole.affected += part.affected;
+    whole.since = whole.since.or(part.since);
+
+    if whole.revision.is_none() && part.revision.is_some() {
+        // The part knows the commit, and how to undo it.
+        whole.revision = part.revision;
+        whole.next.clone_from(&part.next);
+        whole.command.clone_from(&part.command);
+        whole.clauses.extend(
+            part.clauses
+                .iter()
+                .filter(|(role, _)| *role == Role::Commit)
+                .map(|(_, it)| (Role::Cause, it.clone())),
+        );
+    }
+}
+
+pub(super) fn name_effect(cause: &mut Finding, effect: &str) {
+    let mut named = cause.clauses.iter().filter(|(role, _)| *role == Role::Effect);
+    if named.clone().count() < NAMED_EFFECTS && named.all(|(_, known)| known != effect) {
+        cause.clauses.push((Role::Effect, effect.to_owned()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ids::RuleId;
+
+    use super::*;
+
+    fn error(kind: ProblemKind, rule: &str, target: Option<&str>) -> Finding {
+        let found = Finding::new(Severity::Error, kind, format!("{rule}: {}", kind.as_str()), "")
+            .with(Role::Cause, ["why"]);
+        Finding { target: target.map(str::to_owned), ..found.with_rule(RuleId::parse(rule)) }
+    }
+
+    fn merged(mut problems: Vec<Finding>) -> Vec<String> {
+        link_effects(&mut problems);
+        problems.iter().filter(|it| it.part_of.is_none()).map(|it| it.text()).collect()
+    }
+
+    #[test]
+    fn an_auth_service_that_is_down_is_one_error() {
+        let auth = error(AuthUnavailable, "wiki", None).about("sso");
+        let all = vec![error(RuleFails, "wiki", None), error(RuleFails, "sso", Some("a")), auth];
+        assert_eq!(merged(all), ["wiki: auth_unavailable; why; wiki: rule_fails; sso: rule_fails"]);
+    }
+
+    #[test]
+    fn an_error_hides_neither_another_rule_nor_a_second_cause() {
+        for other in [
+            error(RuleFails, "shop", None),
+            error(RuleFails, "wiki", Some("a")),
+            error(TargetUnreachable, "wiki", Some("a")),
+        ] {
+            let auth = error(AuthUnavailable, "wiki", None).about("sso");
+            let relay = error(RelayMissing, "wiki", None).with_region("sin".to_owned());
+            assert_eq!(merged(vec![other, auth, relay]).len(), 3);
+        }
+    }
+}

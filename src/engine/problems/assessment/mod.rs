@@ -1,0 +1,69 @@
+//! The step from single findings to the state of the fleet: which follow from others, and which are urgent.
+
+mod causes;
+pub mod presentation;
+mod urgency;
+
+use std::collections::BTreeSet;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::{HostPattern, Rule};
+
+use self::causes::link_effects;
+use self::presentation::worst_first;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Role};
+use crate::fleet::problem_kind::ProblemKind;
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::Rules;
+
+/// What the urgency of findings depends on.
+pub struct Circumstances<'a> {
+    /// The traffic in which they were found.
+    pub traffic: &'a FleetTraffic,
+    /// The rules of the findings.
+    pub rules: &'a Rules,
+    /// The hosts in maintenance, with `*` for all.
+    pub maintenance: &'a BTreeSet<String>,
+    /// The present moment.
+    pub now: Moment,
+}
+
+/// Links findings to their causes, decides their urgency, and sorts the worst first.
+pub fn assess(found: &mut [Finding], circumstances: &Circumstances<'_>) {
+    for finding in found.iter_mut().filter(|it| is_under_maintenance(it, circumstances)) {
+        finding.severity = Severity::Warning;
+        finding.clauses.push((Role::Evidence, "its hosts are in maintenance".to_owned()));
+    }
+    link_effects(found);
+    urgency::decide(found, circumstances.traffic, circumstances.rules, circumstances.now);
+    worst_first(found);
+}
+
+/// Whether a finding is about missing targets that no request needs.
+fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) -> bool {
+    let Circumstances { rules, maintenance, .. } = *circumstances;
+    if maintenance.is_empty()
+        || !matches!(finding.kind, ProblemKind::TargetUnreachable | ProblemKind::NoTargets)
+    {
+        return false;
+    }
+
+    let is_covered = |host: &HostPattern| {
+        let host = host.text();
+        maintenance.contains(&host)
+            || host
+                .match_indices('.')
+                .any(|(at, _)| maintenance.contains(&format!("*{}", &host[at..])))
+    };
+    // TCP rules have no hosts, and maintenance does not stop them.
+    let rests = |rule: &Rule| {
+        if maintenance.contains("*") {
+            RuleExtensions::of(rule).ports.is_empty()
+        } else {
+            !rule.hosts.is_empty() && rule.hosts.iter().all(is_covered)
+        }
+    };
+    finding.rules().into_iter().all(|id| rules.get(id).is_some_and(|(_, rule)| rests(rule)))
+}

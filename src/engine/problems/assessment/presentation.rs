@@ -1,0 +1,134 @@
+//! Groups, ranks and words findings for people. The journal and silences see each finding by itself.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tradewind_model::ids::{NodeId, RuleId};
+
+use super::causes::{include, name_effect};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Role, Urgency};
+use crate::fleet::problem_kind::{KindFacts, ProblemKind, Topic};
+
+/// From this share on, the rest are requests from before the problem.
+const ALL_SHARE: f64 = 0.97;
+/// A warning that affects so many requests a second is worse than an error that affects none.
+const HARMFUL_RATE: f64 = 1.0;
+
+/// One problem as it is shown, and the findings that it stands for.
+pub struct Line<'a> {
+    /// What people see.
+    pub shown: Finding,
+    /// At least one.
+    pub members: Vec<&'a Finding>,
+}
+
+/// One line for each group, without the findings that are part of others.
+pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Line<'a>> {
+    let mut lines: Vec<Vec<&Finding>> = Vec::new();
+    let mut line_of_group = BTreeMap::new();
+    // Released scripts look for `node_fails`, which only programs get to see.
+    for finding in
+        findings.into_iter().filter(|it| it.part_of.is_none() || it.kind == ProblemKind::NodeFails)
+    {
+        let index = match &finding.group {
+            Some(group) => *line_of_group.entry(Arc::as_ptr(group)).or_insert(lines.len()),
+            None => lines.len(),
+        };
+        lines.resize(lines.len().max(index + 1), Vec::new());
+        lines[index].push(finding);
+    }
+    lines.into_iter().map(|members| Line { shown: together(&members), members }).collect()
+}
+
+/// What people see of these findings.
+pub fn shown(findings: &[Finding]) -> Vec<Finding> {
+    lines(findings).into_iter().map(|line| line.shown).collect()
+}
+
+fn together(members: &[&Finding]) -> Finding {
+    let [Finding { group: Some(group), .. }, _, ..] = members else { return members[0].clone() };
+
+    let mut line = Finding {
+        severity: Severity::Notice,
+        urgency: Urgency::Muted,
+        affected: 0.0,
+        ..Finding::clone(group)
+    };
+    for member in members {
+        line.severity = line.severity.min(member.severity);
+        line.urgency = line.urgency.min(member.urgency);
+        include(&mut line, member);
+        for (_, effect) in member.clauses.iter().filter(|(role, _)| *role == Role::Effect) {
+            name_effect(&mut line, effect);
+        }
+    }
+    line
+}
+
+/// Sorts the worst harm first.
+pub fn worst_first(findings: &mut [Finding]) {
+    findings.sort_by_key(|it| rank(it, false));
+}
+
+/// The lower, the worse. Slow requests are still served, so they come after lost ones.
+pub fn rank(finding: &Finding, is_silenced: bool) -> impl Ord + use<> {
+    let is_slow = finding.kind == ProblemKind::RuleSlow;
+    let harm = match finding.severity {
+        Severity::Error if is_slow => 2,
+        Severity::Error if finding.affected > 0.0 => 0,
+        Severity::Error => 3,
+        _ if finding.affected >= HARMFUL_RATE && !is_slow => 1,
+        _ => 4,
+    };
+    let is_quiet = is_silenced || finding.urgency == Urgency::Muted;
+    (
+        finding.part_of.is_some(),
+        finding.severity == Severity::Notice,
+        is_quiet,
+        harm,
+        Reverse((finding.affected * 1e3) as u64),
+    )
+}
+
+/// A problem in a few words: whom it concerns, and what that means for visitors. A kind without a title
+/// has none.
+pub fn headline(finding: &Finding) -> Option<(String, String)> {
+    let KindFacts { topic, titles } = finding.kind.facts()?;
+    let names: Vec<&str> = match topic {
+        Topic::Refusals => vec![finding.subject()],
+        Topic::Requests | Topic::Targets => {
+            finding.rules().into_iter().map(RuleId::as_str).collect()
+        }
+        Topic::Node => finding.nodes().into_iter().map(NodeId::as_str).collect(),
+    };
+    let subject = match names[..] {
+        [] => return None,
+        [_] | [_, _] => names.join(" and "),
+        [first, second, ..] => format!("{first}, {second} and {} more", names.len() - 2),
+    };
+
+    let rest = match (topic, &finding.target, &finding.region) {
+        (Topic::Requests | Topic::Refusals, ..) => format!(" {}", victims(finding)),
+        (Topic::Targets, Some(_), Some(region)) => format!(" in {region}"),
+        _ => String::new(),
+    };
+    Some((subject, format!("{}{rest}", titles[usize::from(names.len() > 1)])))
+}
+
+fn victims(finding: &Finding) -> String {
+    if let Some(path) = finding.path.as_ref().or(finding.host.as_ref()) {
+        return if path.ends_with('*') { format!("some paths ({path})") } else { path.clone() };
+    }
+
+    let (who, preposition) = match finding.share {
+        Some(ALL_SHARE..) => ("all visitors".to_owned(), "of"),
+        Some(share @ 0.01..) => (format!("{:.0}\u{a0}% of the requests", 100.0 * share), "at"),
+        _ => ("some of the requests".to_owned(), "at"),
+    };
+    match finding.node.as_ref().map(NodeId::as_str).or(finding.region.as_deref()) {
+        Some(place) => format!("{who} {preposition} {place}"),
+        None => who,
+    }
+}

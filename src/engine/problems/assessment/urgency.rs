@@ -1,0 +1,96 @@
+//! Decides which errors wake somebody. An error is urgent unless this file exempts it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::extensions::RuleExtensions;
+
+use crate::detector::harm::Harm;
+use crate::detector::second;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Urgency};
+use crate::fleet::problem_kind::ProblemKind;
+use crate::problems::lost_visitors::may_have_stranded_visitors;
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::Rules;
+
+/// Shorter harm, as from the restart of a server, is over before anybody could act.
+const MIN_DURATION: Duration = Duration::from_secs(20);
+/// Fewer bad requests are a handful, and so are those of fewer seconds, such as two loads of a page.
+const MIN_REQUESTS: f64 = 7.0;
+const MIN_ACTIVE_SECONDS: u32 = 4;
+/// Harm has ended after this time and so many of its usual gaps.
+const MIN_PAUSE: Duration = Duration::from_secs(5);
+const MISSED_GAPS: u32 = 4;
+
+pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rules, now: Moment) {
+    let is_dead = |it: &Finding| matches!(it.kind, ProblemKind::NodeGone | ProblemKind::NodeSilent);
+    for finding in found.iter_mut() {
+        let is_urgent = match (finding.harm, &finding.node, finding.since) {
+            _ if finding.severity != Severity::Error => false,
+            (Some(harm), ..) => {
+                finding.has_lasted = true;
+                is_harmful(harm, now)
+                    && (finding.kind != ProblemKind::TargetUnreachable || finding.is_of_last_target)
+            }
+            (None, Some(node), Some(since)) if is_dead(finding) => {
+                finding.has_lasted = true;
+                now.since(since) >= MIN_DURATION
+                    && may_have_stranded_visitors(traffic, node, second(since), now)
+            }
+            // A dead target that costs requests is a part of its rule's problem.
+            _ if finding.kind == ProblemKind::TargetUnreachable => finding.is_of_last_target,
+            _ => finding.kind != ProblemKind::NodeFails,
+        };
+
+        finding.has_lasted &= is_urgent;
+        finding.urgency = if is_muted(finding, rules) {
+            Urgency::Muted
+        } else if is_urgent {
+            Urgency::High
+        } else {
+            Urgency::Low
+        };
+    }
+    pass_to_wholes(found);
+}
+
+/// Whether more than a handful of requests have gone wrong, for a while, and still do.
+fn is_harmful(harm: Harm, now: Moment) -> bool {
+    !harm.is_of_one_client
+        && harm.requests >= MIN_REQUESTS
+        && harm.active_seconds >= MIN_ACTIVE_SECONDS
+        && harm.duration >= MIN_DURATION
+        && now.since(harm.last) <= MIN_PAUSE + harm.duration / harm.active_seconds * MISSED_GAPS
+}
+
+fn is_muted(finding: &Finding, rules: &Rules) -> bool {
+    let is_marked = |id| rules.get(id).is_some_and(|(_, rule)| RuleExtensions::of(rule).is_muted);
+    finding.kind.is_failure_of_rules()
+        && finding.rule.is_some()
+        && finding.rules().into_iter().all(is_marked)
+}
+
+/// A part is not posted, so its whole takes on its urgency. An urgent part of a warning stands alone.
+fn pass_to_wholes(found: &mut [Finding]) {
+    let errors = (0..found.len()).filter(|at| {
+        found[*at].severity == Severity::Error && found[*at].urgency != Urgency::Muted
+    });
+    let errors: BTreeMap<String, usize> = errors.map(|at| (found[at].id(), at)).collect();
+
+    for part in 0..found.len() {
+        let Some(whole) = &found[part].part_of else { continue };
+        if found[part].urgency != Urgency::High {
+            continue;
+        }
+
+        match errors.get(whole) {
+            Some(&whole) => {
+                found[whole].urgency = Urgency::High;
+                found[whole].has_lasted |= found[part].has_lasted;
+            }
+            None => found[part].part_of = None,
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Nodes that lack CPU time. All targets seem slow to them, so they are named instead of those.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::places::Dimension;
+
+use crate::detector::second;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Role, named};
+use crate::fleet::problem_kind::ProblemKind;
+use crate::places::locator::Location;
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+pub(super) const ADVICE: &str = "give the node more cores or a higher CPU limit, or add nodes";
+
+/// Such as `fra1 lacks CPU time`, if the bad requests of a rule are at such nodes.
+pub(super) fn of_rule(
+    traffic: &FleetTraffic,
+    id: &RuleId,
+    location: &Location<'_>,
+    now: Moment,
+) -> Option<String> {
+    // A lack of CPU time hits all paths and targets alike.
+    if location.requests().is_some() || location.server().is_some() {
+        return None;
+    }
+
+    let is_at_place = |node: &NodeId| {
+        location.value(Dimension::Node).is_none_or(|it| it == node.as_str())
+            && location
+                .value(Dimension::Region)
+                .is_none_or(|it| traffic.nodes.get(node).is_some_and(|row| row.last.region == it))
+    };
+    let origins = traffic.recent_origins(id, now).into_iter().filter(|(node, _)| is_at_place(node));
+    let starved = if_prevailing(traffic, origins.map(|(node, it)| (node, it.requests)), now);
+    (!starved.is_empty()).then(|| text(&starved))
+}
+
+/// The starved nodes that have most requests of their regions, and so decide the latencies from there.
+pub(super) fn by_region(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, Vec<&NodeId>> {
+    let mut regions: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (node, last) in traffic.nodes(now) {
+        regions.entry(&last.region).or_default().push((node, last.requests.answered + 1));
+    }
+
+    let starved =
+        regions.into_iter().map(|(region, nodes)| (region, if_prevailing(traffic, nodes, now)));
+    starved.filter(|(_, nodes)| !nodes.is_empty()).collect()
+}
+
+pub(super) fn finding(nodes: &[&NodeId]) -> Finding {
+    Finding::new(Severity::Warning, ProblemKind::NodeLacksCpu, text(nodes), ADVICE)
+        .with(
+            Role::Evidence,
+            ["a traffic thread is always busy or waits for a core, so targets seem slow"],
+        )
+        .with_nodes(nodes.iter().copied())
+}
+
+/// The starved ones of these nodes, if they have at least half of these requests.
+fn if_prevailing<'a>(
+    traffic: &FleetTraffic,
+    nodes: impl IntoIterator<Item = (&'a NodeId, u64)>,
+    now: Moment,
+) -> Vec<&'a NodeId> {
+    let is_starved =
+        |node| traffic.nodes.get(node).is_some_and(|row| row.watch.lacks_cpu(second(now)));
+    let (starved, others): (Vec<_>, Vec<_>) =
+        nodes.into_iter().partition(|(node, _)| is_starved(*node));
+
+    let requests =
+        |nodes: &[(&NodeId, u64)]| nodes.iter().map(|(_, requests)| requests).sum::<u64>();
+    if requests(&starved) < requests(&others) {
+        return Vec::new();
+    }
+    starved.into_iter().map(|(node, _)| node).collect()
+}
+
+fn text(nodes: &[&NodeId]) -> String {
+    let verb = if nodes.len() == 1 { "lacks" } else { "lack" };
+    format!(
+        "{} {verb} CPU time",
+        named(&Vec::from_iter(nodes.iter().map(|it| it.as_str())), "nodes")
+    )
+}

@@ -1,0 +1,150 @@
+//! Turns the faults of targets into findings, with the rules that they concern.
+
+use std::cell::LazyCell;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::traffic::TargetCondition;
+use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::target::{Target, TargetAddress};
+
+use super::target_problems::{Fault, FaultKind, TargetFaults};
+use crate::detector::harm::Harm;
+use crate::fleet::problem::{Finding, Role, named};
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::Rules;
+use crate::traffic::rule_target::TargetPlace;
+
+/// From this many targets on, those with the same fault are shown as one problem.
+const MANY: usize = 3;
+
+/// The problems of the targets. Those that are `blamed` are parts of the problems with those ids.
+pub(super) fn findings(
+    faults: &TargetFaults<'_>,
+    blamed: &BTreeMap<&TargetAddress, String>,
+    traffic: &FleetTraffic,
+    rules: &Rules,
+    now: Moment,
+) -> Vec<Finding> {
+    if faults.is_empty() {
+        return Vec::new();
+    }
+
+    let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (address, fault) in faults {
+        let detail = (fault.kind != FaultKind::Slow).then_some(&fault.text);
+        alike.entry((fault.kind, detail, blamed.get(address))).or_default().push((*address, fault));
+    }
+
+    let users = users(faults, traffic, rules, now);
+    let mut found = Vec::new();
+    for ((.., whole), mut same) in alike {
+        // The text is about the first one, and the latest is the news.
+        same.sort_by_key(|(_, fault)| Reverse(fault.since));
+        for group in same.chunks(if same.len() < MANY { 1 } else { same.len() }) {
+            found.extend(Finding::each(group, |some| Finding {
+                part_of: whole.cloned(),
+                ..finding(some, &users)
+            }));
+        }
+    }
+    found
+}
+
+/// The rules of a target with a fault, and what it does to them.
+#[derive(Default)]
+struct Users<'a> {
+    rules: Vec<&'a RuleId>,
+    region: Option<&'a String>,
+    /// Whether one of them, which is not muted, has no other target that works.
+    is_last_target: bool,
+    fails_check: bool,
+    /// The failed attempts of the rule that has had the most.
+    harm: Harm,
+}
+
+fn users<'a>(
+    faults: &TargetFaults<'a>,
+    traffic: &FleetTraffic,
+    rules: &'a Rules,
+    now: Moment,
+) -> BTreeMap<&'a TargetAddress, Users<'a>> {
+    let mut all: BTreeMap<_, _> =
+        faults.keys().map(|address| (*address, Users::default())).collect();
+    let works = |it: &Target| {
+        it.weight > 0 && faults.get(&it.address).is_none_or(|it| it.kind != FaultKind::Unreachable)
+    };
+
+    for (id, (version, rule)) in rules {
+        let is_stranded = LazyCell::new(|| {
+            !RuleExtensions::of(rule).is_muted && !rule.targets().iter().any(works)
+        });
+        for (index, target) in rule.targets().iter().enumerate() {
+            let Some(users) = all.get_mut(&target.address) else { continue };
+            users.rules.push(id);
+            users.is_last_target |= *is_stranded;
+            if !target.region.is_empty() {
+                users.region.get_or_insert(&target.region);
+            }
+
+            let key = TargetPlace {
+                rule: id.clone(),
+                version: Some(*version),
+                place: rule.place_of(index),
+            };
+            let Some(evidence) = traffic.rule_target(&key) else { continue };
+            users.fails_check |=
+                evidence.refused(now).is_some_and(|it| it.state == TargetCondition::Down);
+            if evidence.harm().requests > users.harm.requests {
+                users.harm = evidence.harm();
+            }
+        }
+    }
+    all
+}
+
+fn finding(
+    same: &[(&TargetAddress, &Fault<'_>)],
+    all_users: &BTreeMap<&TargetAddress, Users<'_>>,
+) -> Finding {
+    let (address, fault) = same[0];
+    let users = &all_users[address];
+    let (severity, kind, mut next) = fault.kind.problem(address);
+    if let Some(advice) = &fault.hot_key {
+        next = format!("{next}; {advice}");
+    }
+
+    let colon = if fault.kind == FaultKind::Slow { ":" } else { "" };
+    let mut found = Finding::new(severity, kind, format!("{address}{colon} {}", fault.text), next);
+    if same.len() > 1 {
+        let others: Vec<String> =
+            same[1..].iter().map(|(address, _)| address.to_string()).collect();
+        let others: Vec<&str> = others.iter().map(String::as_str).collect();
+        found =
+            found.with(Role::Evidence, [format!("likewise {}", named(&others, "more targets"))]);
+    }
+
+    let in_region = users.region.map(|region| format!(" in region {region}")).unwrap_or_default();
+    if let FaultKind::Rejects(id) = fault.kind {
+        found.what.push_str(&in_region);
+        found.rule = Some(id.clone());
+    } else {
+        let ids: Vec<&str> = users.rules.iter().map(|id| id.as_str()).collect();
+        found = found
+            .with(Role::Place, [format!("it is a target of {}{in_region}", named(&ids, "rules"))]);
+        found.rule = users.rules.first().copied().cloned();
+    }
+
+    found.target = Some(address.to_string());
+    found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
+    found.is_of_last_target = users.is_last_target;
+    found.harm = (fault.kind == FaultKind::Unreachable && !users.fails_check).then_some(users.harm);
+    let rules = same.iter().flat_map(|(address, _)| &all_users[address].rules);
+    found
+        .with_rules(rules.copied())
+        .with_region(users.region.cloned())
+        .with_since(fault.since)
+        .about(address)
+}

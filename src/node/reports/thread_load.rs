@@ -1,0 +1,86 @@
+//! Whether the traffic threads lack CPU time, by the scheduler's statistics. Only Linux has those.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+
+/// A thread that runs or waits for a core for this share of the time delays its requests.
+const SATURATED_SHARE: f64 = 0.9;
+/// A burst is over sooner.
+const PERIOD: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct ThreadLoad {
+    /// The statistics file of each traffic thread, and its last reading.
+    threads: Vec<(PathBuf, Option<Duration>)>,
+    read_at: Moment,
+    is_saturated: bool,
+}
+
+impl ThreadLoad {
+    /// Whether a thread was saturated in the last period.
+    pub(super) fn is_saturated(&mut self, now: Moment) -> bool {
+        let elapsed = now.since(self.read_at);
+        if elapsed < PERIOD {
+            return self.is_saturated;
+        }
+        if self.threads.is_empty() {
+            self.threads = traffic_threads().map(|file| (file, None)).collect();
+        }
+
+        self.read_at = now;
+        self.is_saturated = false;
+        for (file, last) in &mut self.threads {
+            let reading = fs::read_to_string(file).ok().and_then(|text| runnable_time(&text));
+            if let Some((after, before)) = reading.zip(std::mem::replace(last, reading)) {
+                self.is_saturated |=
+                    after.saturating_sub(before) >= elapsed.mul_f64(SATURATED_SHARE);
+            }
+        }
+        self.is_saturated
+    }
+}
+
+fn traffic_threads() -> impl Iterator<Item = PathBuf> {
+    let all =
+        fs::read_dir("/proc/self/task").into_iter().flatten().flatten().map(|entry| entry.path());
+    all.filter(|task| {
+        fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim() == "traffic")
+    })
+    .map(|task| task.join("schedstat"))
+}
+
+/// The first two numbers are the nanoseconds on a core, and those in its queue.
+fn runnable_time(schedstat: &str) -> Option<Duration> {
+    schedstat
+        .split_whitespace()
+        .take(2)
+        .map(|number| number.parse().ok().map(Duration::from_nanos))
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::samples::s;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_is_saturated_if_it_always_runs_or_waits_for_a_core() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut load =
+            ThreadLoad { threads: vec![(file.path().to_owned(), None)], ..Default::default() };
+        for (second, running, waiting, expected) in [
+            (10, 50, 0, false),
+            (20, 57, 1, false),
+            (30, 67, 1, true),
+            (40, 68, 10, true),
+            (50, 69, 10, false),
+        ] {
+            fs::write(&file, format!("{running}000000000 {waiting}000000000 7\n")).unwrap();
+            assert_eq!(load.is_saturated(s(second)), expected, "{second}");
+        }
+    }
+}
