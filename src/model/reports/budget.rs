@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The summaries that a fleet sends in a second, unless that would exceed `MAX_INTERVAL`.
-const FLEET_SUMMARIES: usize = 1_000;
+const FLEET_SUMMARIES: usize = 500;
 /// Rates cover ten seconds, which have to include a summary of each node.
 const MAX_INTERVAL: Duration = Duration::from_secs(8);
 /// The rules in one summary of a small fleet, and of a large one.
@@ -43,13 +43,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fleet_of_up_to_8000_nodes_keeps_its_budget() {
-        for nodes in 0..=8_000 {
+    fn a_fleet_of_up_to_4000_nodes_keeps_its_budget() {
+        for nodes in 0..=4_000 {
             let budget = SummaryBudget::among(nodes);
             let summaries = nodes / budget.interval.as_secs() as usize;
             assert!(summaries <= FLEET_SUMMARIES && summaries * budget.rules <= 51_200, "{nodes}");
         }
-        assert_eq!(SummaryBudget::among(1_000).interval, Duration::from_secs(1));
+        assert_eq!(SummaryBudget::among(1_000).interval, Duration::from_secs(2));
         assert_eq!(SummaryBudget::among(16_000).interval, MAX_INTERVAL);
     }
 }

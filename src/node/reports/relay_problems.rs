@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
-use tradewind_proxy::routes::active::TargetState;
+use tradewind_proxy::routes::active::{TargetState, Upstreams};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::upstream::relays::Relay;
 
@@ -130,6 +130,10 @@ impl RelayProblems {
         self.searched = Arc::downgrade(routes);
         self.targets.clear();
         for route in routes.routes() {
+            if matches!(&route.payload.upstreams, Upstreams::Many(list, _) if !list.has_relayed) {
+                continue;
+            }
+
             for upstream in route.payload.upstreams.iter().filter(|it| it.weight > 0) {
                 let via = upstream.known.endpoint.address.via.as_ref();
                 if let Some(region) = via.filter(|via| ***via != *self.access.region) {

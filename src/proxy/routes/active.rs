@@ -87,6 +87,8 @@ pub struct TargetList {
     pub(super) names: Box<[ResolvedName]>,
     /// In their own order, each once.
     pub(super) addresses: Box<[Arc<TargetAddress>]>,
+    /// Whether any target has `via: region`.
+    pub has_relayed: bool,
 }
 
 /// A name and its replicas at some time.

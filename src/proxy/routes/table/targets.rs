@@ -77,6 +77,7 @@ impl RoutesState {
         addresses.sort();
         addresses.dedup();
         TargetList {
+            has_relayed: addresses.iter().any(|it| it.via.is_some()),
             upstreams: upstreams.into(),
             steering: steering.map(Box::new),
             joined: None,
