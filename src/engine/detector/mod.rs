@@ -281,12 +281,13 @@ impl Detector {
             return Verdict::Certain;
         }
         // A quiet rule has too few good requests to miss them. But for a minute, bad ones have come in their
-        // place, at about their pace.
+        // place, at about their pace. A redirect loop is faster, so more good ones have to be missing then.
+        let missing = self.usual.good_rate() * run.all.seconds / self.usual.good_burst();
+        let has_their_pace = run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR;
         let is_replaced = run.all.good == 0.0
             && (self.second - run.since) as f64 >= BASELINE_SECONDS
             && run.all.bad >= MIN_BASELINE
-            && self.usual.good_rate() * run.all.seconds >= CERTAIN * self.usual.good_burst()
-            && run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR
+            && missing >= if has_their_pace { CERTAIN } else { MAX_SCORE }
             && has_risen(&self.usual, &run.all);
         match (compare(&self.usual, &run.all), self.norm) {
             _ if is_baseline || !self.is_comparable(run) => run.verdict,

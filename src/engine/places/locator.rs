@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place, SoleClient};
+use tradewind_model::reports::places::{Dimension, Place, Senders};
 use tradewind_model::rule::target::TargetAddress;
 
 use super::contrast::Counts;
@@ -138,11 +138,15 @@ impl Locator {
         let mut location = Location { values: agreed.collect(), share: None };
 
         // Nodes may differ in whether they have had other clients meanwhile.
-        let sole_clients: Vec<_> =
-            self.reported(symptom, second).filter(|it| it.dimension == Dimension::Client).collect();
-        location.values.remove(&Dimension::Client);
-        if sole_clients.len() == voters
-            && let Some(first) = sole_clients.iter().min_by_key(|it| SoleClient::parse(&it.value))
+        let senders: Vec<_> = self
+            .reported(symptom, second)
+            .filter(|it| it.dimension == Dimension::Client && it.value != Senders::Many.as_str())
+            .collect();
+        if location.senders() != Some(Senders::Many) {
+            location.values.remove(&Dimension::Client);
+        }
+        if senders.len() == voters
+            && let Some(first) = senders.iter().min_by_key(|it| Senders::parse(&it.value))
         {
             location.values.insert(Dimension::Client, &first.value);
         }
@@ -217,8 +221,8 @@ impl<'a> Location<'a> {
         self.value(Dimension::Path).or(self.value(Dimension::Host))
     }
 
-    pub(crate) fn sole_client(&self) -> Option<SoleClient> {
-        SoleClient::parse(self.value(Dimension::Client)?)
+    pub(crate) fn senders(&self) -> Option<Senders> {
+        Senders::parse(self.value(Dimension::Client)?)
     }
 
     /// The place in words, without a target that is `named` elsewhere.

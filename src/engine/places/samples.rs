@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use tradewind_model::moment::Moment;
 use tradewind_model::network::is_private;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place, RequestSample, SoleClient};
+use tradewind_model::reports::places::{Dimension, Place, RequestSample, Senders};
 
 use super::contrast::Counts;
 use super::paths::Paths;
@@ -44,7 +44,7 @@ struct Window<'a> {
     bad: usize,
     /// How many of the bad ones are from the last seconds.
     recent: usize,
-    sole_client: Option<SoleClient>,
+    senders: Option<Senders>,
 }
 
 impl RuleSamples {
@@ -108,15 +108,19 @@ impl RuleSamples {
             samples: self.samples.range(first..).map(|(_, it)| it).collect(),
             bad: bad.len(),
             recent,
-            sole_client: self.sole_client(symptom, &bad),
+            senders: self.senders(symptom, &bad),
         })
     }
 
-    /// Whether one client has nearly all of the bad requests with these indexes, as a bot does.
-    fn sole_client(&self, symptom: Symptom, bad: &[(usize, u64)]) -> Option<SoleClient> {
+    /// Whether one client has nearly all of the bad requests with these indexes, as a bot does, or none has many.
+    fn senders(&self, symptom: Symptom, bad: &[(usize, u64)]) -> Option<Senders> {
         let mut clients: Vec<IpAddr> =
             bad.iter().map(|(index, _)| self.samples[*index].1.client).collect();
         clients.sort_unstable();
+        if clients.chunk_by(PartialEq::eq).all(|same| same.len() * MIN_BAD <= clients.len()) {
+            return Some(Senders::Many);
+        }
+
         let client = clients[clients.len() / 2];
         if (clients.iter().filter(|it| **it == client).count() as f64)
             < clients.len() as f64 * COMMON_PART
@@ -131,8 +135,8 @@ impl RuleSamples {
         let failed = others.filter(|it| it.symptom == Some(symptom)).count();
         match served {
             _ if failed as f64 > served as f64 * MIN_SHARE => None,
-            0 => (!is_private(client)).then_some(SoleClient::Alone),
-            _ => Some(SoleClient::AmongOthers),
+            0 => (!is_private(client)).then_some(Senders::OneAlone),
+            _ => Some(Senders::OneAmongOthers),
         }
     }
 }
@@ -151,16 +155,16 @@ impl Window<'_> {
             return places;
         }
 
-        if let Some(sole) = self.sole_client {
+        if let Some(senders) = self.senders {
             places.push(Place {
                 symptom: self.symptom,
                 dimension: Dimension::Client,
-                value: sole.as_str().to_owned(),
+                value: senders.as_str().to_owned(),
                 is_mostly_bad: false,
             });
         }
         let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected)
-            || self.sole_client == Some(SoleClient::AmongOthers);
+            || self.senders == Some(Senders::OneAmongOthers);
         for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {
             let Some((value, count)) = self.commonest(dimension) else { continue };
             if dimension != Dimension::Network

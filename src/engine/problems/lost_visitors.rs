@@ -28,6 +28,9 @@ const SUDDEN_DRIFT: f64 = 0.02;
 const VISITED_STEPS: u32 = 90;
 /// The fleet's figures from before an earlier death are gone. Whoever had to be woken has been by then.
 const MOVED_SECONDS: u64 = 3_000;
+/// Fewer requests do not show whether the visitors of a dead node have moved, so it is judged after this time.
+const TELLING_REQUESTS: f64 = 40.0;
+const QUIET_NODE_SECONDS: u64 = 70;
 
 /// The nodes that get no visitors on purpose. `is_drained` also gets the region of a node.
 pub fn drained_nodes(
@@ -125,6 +128,11 @@ pub(super) fn may_have_stranded_visitors(
     }
 
     let rate = rate_in(COMPARED_STEPS as u32).unwrap_or(lately);
+    let seconds = second(now).saturating_sub(died);
+    if seconds < QUIET_NODE_SECONDS && rate * (seconds as f64) < TELLING_REQUESTS {
+        return false;
+    }
+
     fleet_decrease(traffic, died, SUDDEN_DRIFT, now)
         .is_none_or(|decrease| decrease >= rate * MISSING_SHARE)
 }

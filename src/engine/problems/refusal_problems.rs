@@ -13,7 +13,7 @@ use std::time::Duration;
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::Dimension;
+use tradewind_model::reports::places::{Dimension, Senders};
 use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
@@ -88,7 +88,7 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
 pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
     let reasons = traffic.refusal_reasons();
     let mut findings: Vec<Judged<'_>> = reasons
-        .filter_map(|(rule, history, reason)| judge(rule, history, reason, versions, now))
+        .filter_map(|(rule, history, reason)| judge(traffic, rule, history, reason, versions, now))
         .collect();
     findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
     let mut groups: BTreeMap<(&RuleId, ProblemKind, Option<Revision>), Vec<usize>> =
@@ -112,6 +112,7 @@ fn subject<'a>(rule: &'a RuleId, reason: &'a RefusalReason) -> Option<&'a RuleId
 }
 
 fn judge<'a>(
+    traffic: &FleetTraffic,
     rule: &'a RuleId,
     history: &RuleHistory,
     reason: &'a RefusalReason,
@@ -159,8 +160,18 @@ fn judge<'a>(
         }
         _ => Some(Verdict::NearlyAll),
     };
-    let rise =
-        find_rise((history, incident.as_ref()), cause, &ongoing, &changes, now).map(Verdict::Rise);
+    let senders = traffic
+        .watch(rule)
+        .and_then(|it| it.locator.locate(Symptom::Refused, second(now)).senders());
+    let rise = find_rise(
+        (history, incident.as_ref()),
+        senders == Some(Senders::Many),
+        cause,
+        &ongoing,
+        &changes,
+        now,
+    )
+    .map(Verdict::Rise);
     let verdict = match (rise, without_commit) {
         // The limit remains an error for as long as it refuses most clients.
         (Some(Verdict::Rise(rise)), Some(Verdict::MostClientsLimited))

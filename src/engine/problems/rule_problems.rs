@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
-use tradewind_model::reports::places::{Dimension, SoleClient};
+use tradewind_model::reports::places::{Dimension, Senders};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
@@ -16,7 +16,7 @@ use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
 use super::target_problems::TargetFaults;
 use super::{auth_problems, moved_traffic, starved_nodes};
-use crate::detector::{Incident, NEARLY_ALL, second};
+use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, Role, named, problem_id};
 use crate::fleet::problem_kind::ProblemKind;
@@ -156,11 +156,16 @@ impl<'a> Facts<'a> {
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.clauses.is_empty();
         let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
-        let is_outage = incident.is_collapse()
+        let was_serving =
+            watch.last_served.is_some_and(|last| last.abs_diff(incident.since) <= MIN_SILENCE);
+        let is_outage = (incident.is_collapse() || incident.is_lasting_loss() && was_serving)
             && incident.lost >= NEARLY_ALL
-            && location.sole_client().is_none()
+            && matches!(location.senders(), None | Some(Senders::Many))
             && self.now.since(incident.began()) < BLAME_PERIOD;
         let is_broken_path = watch.locator.broken_path(symptom, second(self.now)).is_some();
+        // That rules out a scanner. But each sign-in begins with a 401.
+        let hits_many = location.senders() == Some(Senders::Many)
+            && location.value(Dimension::Status) != Some("401");
         let is_loss = is_massive || incident.is_lasting_loss() || is_broken_path;
 
         // Clients cause most of these symptoms themselves, and services choose the others.
@@ -184,17 +189,18 @@ impl<'a> Facts<'a> {
                 .then_some(Severity::Warning)?,
             Symptom::Slow if !is_massive || slowest(watch).0 < UNBEARABLE_MS => Severity::Warning,
             _ if incident.is_certain => Severity::Error,
+            Symptom::Abandoned | Symptom::Rejected if hits_many => Severity::Error,
             _ => Severity::Warning,
         };
 
         // On a quiet site, the others may have been served at another node, or may not have come yet.
         incident.harm.is_of_one_client = !is_broken_path
-            && match location.sole_client() {
-                Some(SoleClient::AmongOthers) => true,
-                Some(SoleClient::Alone) => {
+            && match location.senders() {
+                Some(Senders::OneAmongOthers) => true,
+                Some(Senders::OneAlone) => {
                     watch.last_served > Some(incident.since) || incident.is_additional
                 }
-                None => false,
+                Some(Senders::Many) | None => false,
             };
         Some(Trouble {
             id,

@@ -36,8 +36,10 @@ pub(crate) struct Rise<'v> {
 }
 
 /// The change that has led to these refusals, if there is one. `changes` has the newest first.
+/// `are_many` says that no single client has a large part of the refusals.
 pub(crate) fn find_rise<'v>(
     (history, incident): (&RuleHistory, Option<&Incident>),
+    are_many: bool,
     cause: RefusalCause,
     ongoing: &Ongoing,
     changes: &[Change<'v>],
@@ -67,7 +69,7 @@ pub(crate) fn find_rise<'v>(
             change,
             onset,
             share_before: Some(share_before),
-            is_certain,
+            is_certain: is_certain || are_many,
         })
     };
     let unproven = without_verdict(history, cause, ongoing, &suspects, now);

@@ -33,18 +33,20 @@ words! {
         Network = "network",
         /// The host that they were for.
         Host = "host",
-        /// A `SoleClient`, if one client has sent nearly all of them.
+        /// A `Senders`, if one client has sent nearly all of them.
         Client = "client",
         /// A path that used to work, and now has the symptom for all of its callers.
         BrokenPath = "broken_path",
     }
 
-    /// What else a node has seen while one client had the bad requests.
-    pub enum SoleClient {
-        /// Other clients were served.
-        AmongOthers = "among_others",
-        /// Nobody else came. The address is public, so it is no load balancer.
-        Alone = "alone",
+    /// Who has sent the bad requests at a node.
+    pub enum Senders {
+        /// One client, while others were served.
+        OneAmongOthers = "among_others",
+        /// One client, and nobody else came. Its address is public, so it is no load balancer.
+        OneAlone = "alone",
+        /// Many clients, unlike the requests of a scanner.
+        Many = "many",
     }
 
     /// Why a node does not use a replica.

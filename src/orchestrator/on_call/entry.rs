@@ -7,13 +7,15 @@ use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Urgency, named, problem_id};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_model::moment::Moment;
+use tradewind_model::moment::{Moment, millis};
 
 /// An error that is over sooner, such as the restart of a node, wakes nobody.
 pub(super) const LASTING_MS: u64 = 20_000;
 /// A problem ends when it has been absent for this long. One that keeps returning gets more time.
 pub(super) const MIN_HOLD_MS: u64 = 30_000;
 const MAX_HOLD_MS: u64 = 600_000;
+/// An urgent problem with few requests is also held for so many of the gaps between them.
+const HELD_GAPS: u64 = 20;
 /// The rules and nodes that an entry keeps after its end.
 pub(super) const MAX_NAMES: usize = 100;
 
@@ -203,6 +205,13 @@ impl Entry {
         }
         if self.is_part {
             self.part_ms += elapsed;
+        }
+
+        if let Some(harm) = finding.harm
+            && finding.urgency == Urgency::High
+        {
+            let gap_ms = millis(harm.duration / harm.active_seconds.max(1));
+            self.hold_ms = self.hold_ms.max(gap_ms * HELD_GAPS).min(MAX_HOLD_MS);
         }
     }
 
