@@ -2,6 +2,7 @@
 //! the relays that lead to them, or what nodes lack to authenticate. Rules with the same cause are one
 //! problem.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
@@ -23,7 +24,7 @@ use crate::fleet::problem_kind::ProblemKind;
 use crate::places::locator::Location;
 use crate::refusals::changes::{BLAME_PERIOD, Change, Versions, blamed, edits};
 use crate::traffic::fleet_traffic::FleetTraffic;
-use crate::traffic::overview::Rules;
+use crate::traffic::overview::{Rules, recoveries};
 use crate::traffic::rule_watch::RuleWatch;
 
 /// What rules are judged by.
@@ -78,8 +79,15 @@ impl<'a> Facts<'a> {
     /// The problems, and the targets that they name as a cause, each with the id of one such problem.
     pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
         let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
+        let recoveries = LazyCell::new(|| recoveries(self.traffic, self.rules));
         for (id, watch) in self.traffic.watches() {
             let own = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
+                let is_untried =
+                    symptom == Symptom::Failed && watch.last_served < Some(incident.last);
+                if is_untried && self.has_target_back(id, &incident, &recoveries) {
+                    return None;
+                }
+
                 let change = self.edit_before(id, watch, symptom, &incident);
                 self.trouble((id, watch), symptom, incident, change)
             });
@@ -122,6 +130,22 @@ impl<'a> Facts<'a> {
             found.extend(Finding::each(&group, finding));
         }
         (found, blamed)
+    }
+
+    /// Whether a target has failed other rules along with this one, and has since served them for a while. A
+    /// quiet rule would otherwise remain an error until its next request.
+    fn has_target_back(
+        &self,
+        id: &RuleId,
+        incident: &Incident,
+        recoveries: &BTreeMap<&TargetAddress, (Moment, Moment)>,
+    ) -> bool {
+        let targets = self.rules.get(id).map_or(&[][..], |(_, rule)| rule.targets());
+        targets.iter().filter_map(|it| recoveries.get(&it.address)).any(|(failure, answer)| {
+            let failed = second(*failure);
+            incident.last <= failed + MIN_SILENCE
+                && second(*answer) >= failed.max(incident.last) + MIN_SILENCE / 2
+        })
     }
 
     /// The edit of the rule or of its pools that has probably caused an incident.

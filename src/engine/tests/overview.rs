@@ -492,3 +492,44 @@ fn a_node_without_cpu_time_is_named_only_if_its_targets_seem_slow() {
         assert_eq!(texts(&traffic, &shop(&[1]), 90).last().map(|it| &it[..10]), expected);
     }
 }
+
+/// Three rules with one target. `report` returns the failures and the milliseconds of a rule in a second.
+fn of_shared_target(seconds: u64, report: impl Fn(&str, u64) -> Option<(u64, u64)>) -> Vec<String> {
+    let rule = shop(&[1]).pop_first().unwrap().1;
+    let rules =
+        Rules::from(["a", "b", "quiet"].map(|id| (RuleId::parse(id).unwrap(), rule.clone())));
+    let mut traffic = FleetTraffic::default();
+    for now in 0..seconds {
+        for id in rules.keys() {
+            let Some((failed, ms)) = report(id.as_str(), now) else { continue };
+            let mut summary = second(0, failed, TargetCondition::Used);
+            summary.rules[0].rule = id.clone();
+            summary.rules[0].targets[0]
+                .latencies
+                .add(Latencies::bucket(Duration::from_millis(ms)), 10 - failed);
+            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, None, at(now));
+        }
+    }
+    texts(&traffic, &rules, seconds)
+}
+
+#[test]
+fn a_quiet_rule_recovers_with_the_others_of_its_target() {
+    for (of_others, problems) in [(10, 0), (0, 1)] {
+        let found = of_shared_target(80, |id, now| match id {
+            "quiet" => [30, 55].contains(&now).then_some((10, 1)),
+            _ => Some((if (30..60).contains(&now) { of_others } else { 0 }, 1)),
+        });
+        assert_eq!(found.len(), problems, "{found:?}");
+    }
+}
+
+#[test]
+fn a_shared_target_is_slow_only_if_it_is_for_most_of_its_rules() {
+    for (slow, problems) in [(&["quiet"][..], 0), (&["a", "b"], 1)] {
+        let found = of_shared_target(90, |id, now| {
+            Some((0, if now > 60 && slow.contains(&id) { 150 } else { 1 }))
+        });
+        assert_eq!(found.len(), problems, "{found:?}");
+    }
+}

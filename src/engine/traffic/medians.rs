@@ -22,7 +22,7 @@ pub struct Median {
     pub last_ms: f64,
     /// What it was over a longer time.
     pub usual_ms: f64,
-    at: Moment,
+    pub(super) at: Moment,
     /// When it was last not slow.
     timely: Moment,
 }
@@ -80,6 +80,21 @@ impl Medians {
     fn position(&self, region: Region) -> Result<usize, usize> {
         self.0.binary_search_by_key(&region, |(region, _)| *region)
     }
+}
+
+/// The last and the usual latency of a target, from its medians for each rule. One late request of a quiet rule
+/// must not decide them.
+pub(super) fn of_most_rules(mut medians: Vec<&Median>) -> Option<(f64, f64)> {
+    medians.sort_by(|one, other| one.usual_ms.total_cmp(&other.usual_ms));
+    let usual_ms = medians[medians.len().checked_sub(1)? / 2].usual_ms;
+
+    let newest = medians.iter().map(|it| it.at).max()?;
+    medians.retain(|it| it.at == newest);
+    if !medians.iter().any(|it| is_slow(it.last_ms, it.usual_ms)) {
+        return Some((usual_ms, usual_ms));
+    }
+    medians.sort_by(|one, other| one.last_ms.total_cmp(&other.last_ms));
+    Some((medians[medians.len() / 2].last_ms, usual_ms))
 }
 
 /// Whether a latency is much higher than the usual one.

@@ -17,7 +17,7 @@ use tradewind_model::words;
 use super::disputes::Disputes;
 use super::fleet_traffic::FleetTraffic;
 use super::flows::{Flow, Flows};
-use super::medians::is_slow;
+use super::medians::{is_slow, of_most_rules};
 use super::rule_row::RuleSums;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::suspects::suspects;
@@ -255,16 +255,16 @@ impl Overview {
         }
 
         for (address, uses) in by_address {
-            // For each region, the highest last median of any rule, and the lowest usual one.
-            let mut medians = BTreeMap::new();
+            let mut medians: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (region, median) in uses.iter().flat_map(|it| it.medians.iter()) {
-                let (last, usual) = medians.entry(region).or_insert((0.0, f64::MAX));
-                *last = median.last_ms.max(*last);
-                *usual = median.usual_ms.min(*usual);
+                medians.entry(region).or_default().push(median);
             }
 
             // The closest region shows best how fast a target is.
-            let closest = medians.into_values().min_by(|one, other| one.1.total_cmp(&other.1));
+            let closest = medians
+                .into_values()
+                .filter_map(of_most_rules)
+                .min_by(|one, other| one.1.total_cmp(&other.1));
             if let Some((last_ms, usual_ms)) = closest
                 && is_slow(last_ms, usual_ms)
             {
@@ -356,6 +356,23 @@ pub fn troubled_rules<'a>(
     for target_key in unused.chain(traffic.refused(now).map(|(target_key, _)| target_key)) {
         if let Some(address) = find(rules, target_key) {
             all.entry(address).or_default().insert(target_key.rule.clone());
+        }
+    }
+    all
+}
+
+/// The targets that answer a rule again after they have failed it, each with the last such failure and answer.
+pub(crate) fn recoveries<'a>(
+    traffic: &FleetTraffic,
+    rules: &'a Rules,
+) -> BTreeMap<&'a TargetAddress, (Moment, Moment)> {
+    let mut all = BTreeMap::new();
+    for target in traffic.rule_targets().filter(|it| it.last_answer > it.last_failure) {
+        if let Some((failure, answer)) = target.last_failure.zip(target.last_answer)
+            && let Some(address) = find(rules, &target.key)
+        {
+            let latest = all.entry(address).or_insert((failure, answer));
+            *latest = (failure.max(latest.0), answer.max(latest.1));
         }
     }
     all

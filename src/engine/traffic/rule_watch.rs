@@ -81,7 +81,11 @@ impl RuleWatch {
             // A scanner must not dilute a fault. Failures have no baseline, and for some services a 404 is
             // the usual answer.
             let counts_rejections = matches!(symptom, Symptom::Failed | Symptom::Rejected);
+            // A service that always answers like this has not begun to do so when its outage ends.
+            let is_answer =
+                matches!(symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
             let ignored = ended[Symptom::Refused]
+                + if is_answer { ended[Symptom::Failed] } else { 0 }
                 + if counts_rejections { 0 } else { ended[Symptom::Rejected] };
             detector.count(second, ended.requests.saturating_sub(ignored), ended[*symptom]);
         }

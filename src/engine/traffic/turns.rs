@@ -44,6 +44,8 @@ pub struct Turns {
     accepted: u64,
     /// The number of the next summary.
     number: u64,
+    /// See `SummaryBudget::needs_rules`.
+    pub needs_rules: bool,
 }
 
 /// What has happened at one rule since the last summary.
@@ -106,9 +108,12 @@ impl Turns {
         let mut waiting: Vec<_> = self.rules.values_mut().filter(|it| it.since.is_some()).collect();
         let mut further = Vec::new();
         let mut unlisted = Vec::new();
-        for rule in choose(&mut waiting, room, number) {
+        for rule in choose(&mut waiting, room, number, self.needs_rules) {
             further.extend(rule.list(summary, outcomes));
             unlisted.append(&mut rule.take_targets());
+        }
+        if self.needs_rules {
+            further.extend(waiting.iter_mut().filter_map(|it| it.list_attempts()));
         }
         summary.rules.extend(further.into_iter().take(room));
         if let Some(refusals) = &mut summary.refusals {
@@ -201,6 +206,24 @@ impl PendingRule {
         self.news.outcomes.outcomes.requests
     }
 
+    fn attempts(&self) -> u64 {
+        self.news.targets.iter().map(|(_, it)| it.attempts.total()).sum()
+    }
+
+    /// An entry with the attempts of the last interval, while the requests wait.
+    fn list_attempts(&mut self) -> Option<RuleTraffic> {
+        let targets: Vec<_> =
+            self.take_targets().into_iter().take(MAX_LISTED_TARGETS).map(|(_, it)| it).collect();
+        let rule = self.news.outcomes.rule.clone();
+        (!targets.is_empty()).then_some(RuleTraffic {
+            rule,
+            version: self.news.version,
+            requests: Default::default(),
+            failed_with: 0,
+            targets,
+        })
+    }
+
     fn symptoms(&self) -> u64 {
         let unmatched = self.refusals.as_ref().map_or(0, |it| it.unmatched());
         self.news.outcomes.outcomes.symptoms.iter().sum::<u64>() + self.slow + unmatched
@@ -273,6 +296,7 @@ fn choose<'a>(
     waiting: &mut Vec<&'a mut PendingRule>,
     room: usize,
     number: u64,
+    needs_rules: bool,
 ) -> Vec<&'a mut PendingRule> {
     for rule in waiting.iter_mut().filter(|it| it.has_trouble()) {
         rule.troubled_until = number + TROUBLE_SUMMARIES;
@@ -289,7 +313,12 @@ fn choose<'a>(
 
     let for_busiest = room - room / 8 - chosen.len();
     chosen.extend(take_first(waiting, for_busiest, |it| {
-        (Reverse(it.requests() + SYMPTOM_WEIGHT * it.symptoms()), it.since)
+        let weight = if needs_rules && it.attempts() > 0 {
+            (it.attempts(), it.requests())
+        } else {
+            (0, it.requests() + SYMPTOM_WEIGHT * it.symptoms())
+        };
+        (Reverse(weight), it.since)
     }));
     chosen.extend(take_first(waiting, room / 8, |it| it.since));
     chosen

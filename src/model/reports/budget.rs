@@ -17,6 +17,8 @@ pub struct SummaryBudget {
     pub interval: Duration,
     /// The rules in one summary.
     pub rules: usize,
+    /// Whether the orchestrator reads attempts only together with their rules, as those up to 0.5.0 do.
+    pub needs_rules: bool,
 }
 
 impl SummaryBudget {
@@ -29,12 +31,16 @@ impl SummaryBudget {
             201..=400 => MAX_RULES / 2,
             _ => MIN_RULES,
         };
-        SummaryBudget { interval: Duration::from_secs(seconds).min(MAX_INTERVAL), rules }
+        SummaryBudget {
+            interval: Duration::from_secs(seconds).min(MAX_INTERVAL),
+            rules,
+            needs_rules: false,
+        }
     }
 
     /// The budget under an orchestrator that has named only the interval, as those up to 0.5.0 do.
     pub fn of_interval(interval: Duration) -> SummaryBudget {
-        SummaryBudget { interval, rules: MIN_RULES }
+        SummaryBudget { interval, rules: MIN_RULES, needs_rules: true }
     }
 }
 

@@ -173,8 +173,9 @@ impl Summarizer {
             file_certificates: Some(self.certificates.files()),
             cache: cache_summary::summarize(&busy, self.node.cache_store.statistics()),
         };
-        let room = self.node.view.load().summary_budget.rules.min(budget::MAX_RULES);
-        self.turns.fill(room, &mut summary, &mut outcomes, now);
+        let allowed = self.node.view.load().summary_budget;
+        self.turns.needs_rules = allowed.needs_rules;
+        self.turns.fill(allowed.rules.min(budget::MAX_RULES), &mut summary, &mut outcomes, now);
 
         for (figures, of_stage) in self.rollouts(&routes, &mut summary.rules) {
             outcomes.rollouts.push((figures.rule.clone(), of_stage));
