@@ -41,6 +41,8 @@ words! {
         Recovered = "recovered",
         /// No request has shown whether the fault is gone.
         NoTraffic = "no_traffic",
+        /// A path or host no longer fails. The good requests of its rule may all be for others.
+        NoFailures = "no_failures",
         /// It goes on, but is no error any more.
         NoError = "no_error",
     }

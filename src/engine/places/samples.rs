@@ -115,7 +115,7 @@ impl RuleSamples {
     /// Whether one client has nearly all of the bad requests with these indexes, as a bot does, or none has many.
     fn senders(&self, symptom: Symptom, bad: &[(usize, u64)]) -> Option<Senders> {
         let mut clients: Vec<IpAddr> =
-            bad.iter().map(|(index, _)| self.samples[*index].1.client).collect();
+            bad.iter().map(|(index, _)| sender(&self.samples[*index].1)).collect();
         clients.sort_unstable();
         if clients.chunk_by(PartialEq::eq).all(|same| same.len() * MIN_BAD <= clients.len()) {
             return Some(Senders::Many);
@@ -129,8 +129,8 @@ impl RuleSamples {
         }
 
         let all = self.samples.iter().map(|(_, sample)| sample);
-        let since_then = all.skip_while(|it| it.client != client || it.symptom != Some(symptom));
-        let others = since_then.filter(|it| it.client != client);
+        let since_then = all.skip_while(|it| sender(it) != client || it.symptom != Some(symptom));
+        let others = since_then.filter(|it| sender(it) != client);
         let served = others.clone().filter(|it| it.symptom.is_none()).count();
         let failed = others.filter(|it| it.symptom == Some(symptom)).count();
         match served {
@@ -255,5 +255,14 @@ fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
         Dimension::Node | Dimension::Region | Dimension::Client | Dimension::BrokenPath => {
             Vec::new()
         }
+    }
+}
+
+/// The client of a request. A crawler has several addresses in one public network.
+fn sender(sample: &RequestSample) -> IpAddr {
+    match sample.client.to_canonical() {
+        address if is_private(address) => address,
+        IpAddr::V4(it) => (it & Ipv4Addr::from_bits(!0 << 8)).into(),
+        IpAddr::V6(it) => (it & Ipv6Addr::from_bits(!0 << 64)).into(),
     }
 }

@@ -38,7 +38,7 @@ impl Fleet {
                         ..RequestSample::new(
                             "POST",
                             &format!("/api/{path}/{number}"),
-                            [1, 1, 1, client].into(),
+                            [10, 1, 1, client].into(),
                         )
                     }
                 };

@@ -24,13 +24,12 @@ const DRIFT: f64 = 0.1;
 const COMPARED_STEPS: usize = 6;
 /// The growth that may hide the death of a node, whose time is known exactly.
 const SUDDEN_DRIFT: f64 = 0.02;
+/// The part of a dead node's requests by which the fleet may have more than before.
+const SURPLUS_SHARE: f64 = 0.75;
 /// A node had no visitors if it served none in so many steps.
 const VISITED_STEPS: u32 = 90;
 /// The fleet's figures from before an earlier death are gone. Whoever had to be woken has been by then.
 const MOVED_SECONDS: u64 = 3_000;
-/// Fewer requests do not show whether the visitors of a dead node have moved, so it is judged after this time.
-const TELLING_REQUESTS: f64 = 40.0;
-const QUIET_NODE_SECONDS: u64 = 70;
 
 /// The nodes that get no visitors on purpose. `is_drained` also gets the region of a node.
 pub fn drained_nodes(
@@ -128,13 +127,10 @@ pub(super) fn may_have_stranded_visitors(
     }
 
     let rate = rate_in(COMPARED_STEPS as u32).unwrap_or(lately);
-    let seconds = second(now).saturating_sub(died);
-    if seconds < QUIET_NODE_SECONDS && rate * (seconds as f64) < TELLING_REQUESTS {
-        return false;
-    }
 
+    // A larger gain has another cause, such as a crawler, and may hide the loss.
     fleet_decrease(traffic, died, SUDDEN_DRIFT, now)
-        .is_none_or(|decrease| decrease >= rate * MISSING_SHARE)
+        .is_none_or(|decrease| !(-rate * SURPLUS_SHARE..rate * MISSING_SHARE).contains(&decrease))
 }
 
 /// By how many requests a second the traffic of the whole fleet may have fallen in this second.

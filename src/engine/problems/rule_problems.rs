@@ -9,6 +9,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
 use tradewind_model::reports::places::{Dimension, Senders};
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
@@ -114,7 +115,10 @@ impl<'a> Facts<'a> {
 
         let all = || groups.values().flatten();
         let mut blamed = BTreeMap::new();
-        for trouble in all() {
+        let is_muted = |trouble: &Trouble<'_>| {
+            self.rules.get(trouble.id).is_some_and(|(_, rule)| RuleExtensions::of(rule).is_muted)
+        };
+        for trouble in all().filter(|it| !is_muted(it)).chain(all()) {
             for address in trouble.causes.targets.iter().chain(&trouble.causes.partial) {
                 blamed
                     .entry(*address)
@@ -126,7 +130,7 @@ impl<'a> Facts<'a> {
         let mut found = moved_traffic::ended(self, &explained);
         for mut group in groups.into_values() {
             // Not by their rates: rules with similar traffic would take turns in the text.
-            group.sort_by_key(|it| (it.severity, it.id));
+            group.sort_by_key(|it| (it.severity, is_muted(it), it.id));
             found.extend(Finding::each(&group, finding));
         }
         (found, blamed)
@@ -180,13 +184,13 @@ impl<'a> Facts<'a> {
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.clauses.is_empty();
         let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
-        let was_serving =
-            watch.last_served.is_some_and(|last| last.abs_diff(incident.since) <= MIN_SILENCE);
-        let is_outage = (incident.is_collapse() || incident.is_lasting_loss() && was_serving)
-            && incident.lost >= NEARLY_ALL
-            && matches!(location.senders(), None | Some(Senders::Many))
-            && self.now.since(incident.began()) < BLAME_PERIOD;
-        let is_broken_path = watch.locator.broken_path(symptom, second(self.now)).is_some();
+        let broken_path = watch.locator.broken_path(symptom, second(self.now));
+        let is_broken_path = broken_path.is_some();
+        let is_outage = self.now.since(incident.began()) < BLAME_PERIOD
+            && (is_total_loss(watch, &incident, &location, is_broken_path)
+                || symptom == Symptom::Rejected
+                    && broken_path
+                        .is_some_and(|path| is_rejected_write(path, watch.rejected_with)));
         // That rules out a scanner. But each sign-in begins with a 401.
         let hits_many = location.senders() == Some(Senders::Many)
             && location.value(Dimension::Status) != Some("401");
@@ -321,6 +325,30 @@ impl<'a> Facts<'a> {
             causes.next.get_or_insert_with(|| auth.next_step().into());
         }
     }
+}
+
+/// Whether many clients have suddenly lost nearly all of their good responses.
+fn is_total_loss(
+    watch: &RuleWatch,
+    incident: &Incident,
+    location: &Location<'_>,
+    is_broken_path: bool,
+) -> bool {
+    let was_serving =
+        watch.last_served.is_some_and(|last| last.abs_diff(incident.since) <= MIN_SILENCE);
+    let is_sudden = incident.is_collapse() || incident.is_lasting_loss() && was_serving;
+    // A health check may still succeed. A path without a good past may be a new link that is meant to redirect.
+    let is_total = if is_broken_path {
+        incident.lost >= MASSIVE_SHARE
+    } else {
+        incident.lost >= NEARLY_ALL && location.value(Dimension::Path).is_none()
+    };
+    is_sudden && is_total && matches!(location.senders(), None | Some(Senders::Many))
+}
+
+/// Whether a broken path is one like a payment hook, and has not been removed or limited on purpose.
+fn is_rejected_write(path: &str, status: u16) -> bool {
+    path.starts_with("POST ") && !matches!(status, 404 | 410 | 429)
 }
 
 /// The problem of rules with the same cause.

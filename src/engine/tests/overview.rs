@@ -13,7 +13,8 @@ use tradewind_model::samples::{address, forwarding, hello};
 use super::*;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::Urgency;
+use crate::fleet::problem::{Finding, Urgency};
+use crate::fleet::problem_kind::ProblemKind;
 use crate::problems::assessment::presentation::shown;
 use crate::problems::assessment::{Circumstances, assess};
 use crate::problems::relay_regions::RelayRegions;
@@ -531,5 +532,48 @@ fn a_shared_target_is_slow_only_if_it_is_for_most_of_its_rules() {
             Some((0, if now > 60 && slow.contains(&id) { 150 } else { 1 }))
         });
         assert_eq!(found.len(), problems, "{found:?}");
+    }
+}
+
+#[test]
+fn a_dead_node_is_urgent_unless_the_others_gain_about_its_requests() {
+    let [dead, other] = ["a", "b"].map(|name| NodeId::parse(name).unwrap());
+    let summary = |answered| TrafficSummary {
+        window: Duration::from_secs(1),
+        total: Requests { answered, failed: 0 },
+        ..TrafficSummary::default()
+    };
+    for (had, gained, expected) in [
+        (10, 0, Urgency::High),
+        (10, 10, Urgency::Low),
+        (10, 20, Urgency::High),
+        (0, 0, Urgency::Low),
+    ] {
+        let mut traffic = FleetTraffic::default();
+        for now in 0..122 {
+            traffic.add_summary(
+                &other,
+                "",
+                &summary(if now < 100 { 10 } else { 10 + gained }),
+                None,
+                at(now),
+            );
+            if now < 100 {
+                traffic.add_summary(&dead, "", &summary(had), None, at(now));
+            }
+        }
+
+        let gone = Finding::new(Severity::Error, ProblemKind::NodeGone, String::new(), "");
+        let mut found = [gone.with_node(dead.clone()).with_since(at(100))];
+        assess(
+            &mut found,
+            &Circumstances {
+                traffic: &traffic,
+                rules: &Rules::new(),
+                maintenance: &BTreeSet::new(),
+                now: at(122),
+            },
+        );
+        assert_eq!(found[0].urgency, expected, "{had} {gained}");
     }
 }

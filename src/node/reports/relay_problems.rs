@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
@@ -14,6 +15,9 @@ use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::upstream::relays::Relay;
 
 use crate::traffic::relays::FleetRelays;
+
+/// After an outage of the targets, it takes this long until each relay has been tried again.
+const RETRIAL_TIME: Duration = Duration::from_secs(100);
 
 /// What decides whether this node can use the relays of other regions.
 pub(crate) struct RelayAccess {
@@ -31,6 +35,8 @@ pub(crate) struct RelayProblems {
     targets: BTreeMap<Arc<str>, Vec<(RuleId, Arc<TargetState>)>>,
     /// The regions that no request reached at the last update.
     blocked: BTreeMap<String, RelayFault>,
+    /// When no relay of a region last reached its targets.
+    outages: BTreeMap<Arc<str>, Moment>,
 }
 
 impl RelayAccess {
@@ -72,6 +78,7 @@ impl RelayProblems {
             searched: Weak::new(),
             targets: BTreeMap::default(),
             blocked: BTreeMap::default(),
+            outages: BTreeMap::default(),
         }
     }
 
@@ -93,8 +100,9 @@ impl RelayProblems {
     }
 
     /// The relays that fail at all targets which this node reaches through others, each with its region.
-    pub(crate) fn cut_off_relays(&self, now: Moment) -> Vec<(String, String)> {
+    pub(crate) fn cut_off_relays(&mut self, now: Moment) -> Vec<(String, String)> {
         let all = self.access.relays.current();
+        self.outages.retain(|_, at| now.since(*at) < RETRIAL_TIME);
         let mut found = Vec::new();
         for (region, targets) in &self.targets {
             let relays =
@@ -108,6 +116,15 @@ impl RelayProblems {
                     && relays.clone().any(|relay| !fails(relay, target))
             });
             if reached.clone().next().is_none() {
+                if targets
+                    .iter()
+                    .any(|(_, target)| relays.clone().any(|relay| fails(relay, target)))
+                {
+                    self.outages.insert(region.clone(), now);
+                }
+                continue;
+            }
+            if self.outages.contains_key(region) {
                 continue;
             }
 

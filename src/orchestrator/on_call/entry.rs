@@ -45,6 +45,8 @@ pub(super) struct Entry {
     urgent_ms: u64,
     /// For how long it has been a part of another problem.
     pub(super) part_ms: u64,
+    /// A part that outlasts its whole by a few seconds is no new problem.
+    part_until: u64,
     hold_ms: u64,
     /// When its last bad request was reported, if it is known through those.
     #[serde(skip)]
@@ -117,7 +119,10 @@ impl Entry {
 
     /// Whether it has been urgent since it became an error. Alerts keep that label until the error ends.
     pub(super) fn was_urgent(&self) -> bool {
-        self.urgent_ms > 0
+        // A restart makes these urgent for some seconds.
+        let may_pass =
+            |kind: ProblemKind| kind.is_failure_of_rules() || kind == ProblemKind::NodeSilent;
+        self.wakes() || self.urgent_ms > 0 && !ProblemKind::parse(self.kind()).is_some_and(may_pass)
     }
 
     /// Whether it is only open because this process was not running. It may have ended long ago.
@@ -167,7 +172,10 @@ impl Entry {
             }
         }
 
-        self.is_part = finding.part_of.is_some();
+        if finding.part_of.is_some() {
+            self.part_until = now + LASTING_MS;
+        }
+        self.is_part = now < self.part_until;
         self.is_muted = finding.urgency == Urgency::Muted;
         self.last_failure = finding.harm.map(|it| it.last);
         self.subjects = [(finding.subject().to_owned(), now)].into();
@@ -210,7 +218,7 @@ impl Entry {
         if let Some(harm) = finding.harm
             && finding.urgency == Urgency::High
         {
-            let gap_ms = millis(harm.duration / harm.active_seconds.max(1));
+            let gap_ms = millis(harm.duration.div_f64(harm.requests.max(1.0)));
             self.hold_ms = self.hold_ms.max(gap_ms * HELD_GAPS).min(MAX_HOLD_MS);
         }
     }

@@ -102,7 +102,13 @@ impl Journal {
             let is_served = entry.last_failure.is_none()
                 || rules.peek().is_none()
                 || rules.any(|id| traffic.last_served(&id) > entry.last_failure);
-            let resolution = if is_served { Resolution::Recovered } else { Resolution::NoTraffic };
+            let resolution = if !is_served {
+                Resolution::NoTraffic
+            } else if entry.problem.path.is_some() || entry.problem.host.is_some() {
+                Resolution::NoFailures
+            } else {
+                Resolution::Recovered
+            };
             entry.problem.resolution = Some(resolution.as_str().to_owned());
         }
     }

@@ -113,6 +113,9 @@ fn line(cluster: &str, problem: &ProblemEntry) -> String {
     if problem.ended.is_some() {
         let how = match problem.resolution.as_deref().and_then(Resolution::parse) {
             Some(Resolution::NoTraffic) => ", but only because there is no traffic any more",
+            Some(Resolution::NoFailures) => {
+                ", where these requests succeed again or no longer come"
+            }
             Some(Resolution::NoError) => ", where it is no longer an error",
             Some(Resolution::Recovered) | None => "",
         };

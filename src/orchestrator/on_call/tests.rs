@@ -423,3 +423,17 @@ fn the_open_problems_of_an_earlier_release_continue_without_a_second_message() {
     let failures = bed.history().into_iter().filter(|it| it.id.starts_with("rule_fails"));
     assert_eq!(Vec::from_iter(failures.map(|it| it.rules)), [["blog", "shop"]]);
 }
+
+#[test]
+fn alerts_see_neither_a_short_urgency_nor_a_part_that_ends_just_after_its_whole() {
+    let mut bed = Bed::new(1);
+    let mut dead = of_rules(TargetUnreachable, &["shop"]);
+    dead[0].part_of = Some("rule_fails:shop".to_owned());
+    bed.run(12, &[shop(), dead.clone()].concat());
+    assert!(!bed.metrics().contains(r#"urgency="high""#));
+
+    bed.run(60, &[shop(), dead.clone()].concat());
+    dead[0].part_of = None;
+    bed.run(10, &dead);
+    assert!(!bed.metrics().contains(r#"problem_open_seconds{kind="target_unreachable""#));
+}

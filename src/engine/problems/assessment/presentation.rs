@@ -88,6 +88,7 @@ pub fn rank(finding: &Finding, is_silenced: bool) -> impl Ord + use<> {
         finding.severity == Severity::Notice,
         is_quiet,
         harm,
+        finding.urgency,
         Reverse((finding.affected * 1e3) as u64),
     )
 }

@@ -35,8 +35,9 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
                     && (finding.kind != ProblemKind::TargetUnreachable || finding.is_of_last_target)
             }
             (None, Some(node), Some(since)) if is_dead(finding) => {
-                finding.has_lasted = true;
-                now.since(since) >= MIN_DURATION
+                // The short silences of an overloaded node add up in the journal.
+                finding.has_lasted = now.since(since) >= MIN_DURATION;
+                (finding.has_lasted || finding.kind == ProblemKind::NodeSilent)
                     && may_have_stranded_visitors(traffic, node, second(since), now)
             }
             // A dead target that costs requests is a part of its rule's problem.

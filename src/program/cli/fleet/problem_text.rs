@@ -22,6 +22,9 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     {
         text.push_str(&format!("\n  next: {}", one_line(next)));
     }
+    if problem.is_error() && !problem.is_urgent() && problem.silence.is_none() {
+        text.push_str("\n  not urgent");
+    }
     if let Some(Silence { until, author, reason, .. }) = &problem.silence {
         let (author, reason) = (one_line(author), one_line(reason));
         text.push_str(&format!("\n  silenced until {} by {author}: {reason}", time(*until)));

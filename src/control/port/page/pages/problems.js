@@ -15,7 +15,8 @@ export function problemTable(rows, fleet, ui) {
   const isOpen = (problem) => ui.open.get(key(problem)) ?? problem === first;
   return table("problems", [
     { title: "severity", kind: "narrow", cell: (it) =>
-      (it.silence ? state("off", "silenced") : state(problemTone(it), visible(it.severity))) },
+      [it.silence ? state("off", "silenced") : state(problemTone(it), visible(it.severity)),
+        it.severity === "error" && it.urgency && it.urgency !== "high" && h("small", { class: "cause" }, "not urgent")] },
     { title: "subject", kind: "subject", cell: subjectLink },
     { title: "problem", cell: (it) => [
       opener(summary(it).title, isOpen(it)),

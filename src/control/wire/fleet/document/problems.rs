@@ -84,7 +84,7 @@ pub struct ProblemEntry {
     /// The id of the problem that includes this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_of: Option<String>,
-    /// Why it has ended: `recovered`, `no_traffic`, or `no_error` if it goes on without harm.
+    /// Why it has ended: `recovered`, `no_traffic`, `no_failures`, or `no_error` if it goes on without harm.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolution: Option<String>,
 }
