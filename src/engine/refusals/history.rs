@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::clients::{ClientSample, ClientSet};
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals, RuleRefusals};
 
 use crate::detector::{Detector, Incident, MIN_BASELINE, MIN_SILENCE, NEARLY_ALL};
-use crate::traffic::arrival::{Arrival, RuleReport};
 
 /// The seconds with requests that are kept of a rule.
 const STEPS: usize = 30;
@@ -66,23 +66,21 @@ pub(crate) struct Ongoing {
 }
 
 impl RuleHistory {
-    pub(crate) fn add(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
-        // A long poll that its client has ended was let in, too.
-        let mut admitted = report.unanswered();
-        if let Some(rule) = report.refusals {
-            self.summary_seconds = (arrival.summary.window.as_secs_f64().round() as u64).max(1);
-            self.count(arrival.second, rule.answered + rule.unmatched(), rule.refused());
-            self.add_details(rule);
-        } else {
-            admitted += report.answered();
-        }
+    /// Counts the requests of a summary that has refusals, and covers this time.
+    pub(crate) fn add(&mut self, rule: &RuleRefusals, window: Duration, second: u64) {
+        self.summary_seconds = (window.as_secs_f64().round() as u64).max(1);
+        self.count(second, rule.answered + rule.unmatched(), rule.refused());
+        self.add_details(rule);
+    }
 
-        if admitted > 0 {
-            self.count(arrival.second, admitted, 0);
+    pub(crate) fn add_admitted(&mut self, requests: u64, second: u64) {
+        if requests > 0 {
+            self.count(second, requests, 0);
         }
-        if let Some(reason) = report.auth_failure {
-            self.auth_failure = Some(reason.to_owned());
-        }
+    }
+
+    pub(crate) fn set_auth_failure(&mut self, reason: &str) {
+        self.auth_failure = Some(reason.to_owned());
     }
 
     /// The reasons for which the rule had refusals lately.

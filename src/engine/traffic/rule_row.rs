@@ -234,7 +234,15 @@ impl RuleRow {
     }
 
     fn add_refusals(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
-        self.refusals.add(report, arrival);
+        match report.refusals {
+            Some(rule) => self.refusals.add(rule, arrival.summary.window, arrival.second),
+            None => self.refusals.add_admitted(report.answered(), arrival.second),
+        }
+        // A long poll that its client has ended was let in, too.
+        self.refusals.add_admitted(report.unanswered(), arrival.second);
+        if let Some(reason) = report.auth_failure {
+            self.refusals.set_auth_failure(reason);
+        }
 
         let share = match report.refusals {
             Some(it) => {
