@@ -3197,7 +3197,7 @@ components:
           - string
           - "null"
         resolution:
-          description: "Why it has ended: `recovered`, `no_traffic`, or `no_error` if it goes on without harm."
+          description: "Why it has ended: `recovered`, `no_traffic`, `no_failures`, or `no_error` if it goes on without harm."
           type:
           - string
           - "null"

@@ -341,7 +341,8 @@ fn is_total_loss(
     let is_total = if is_broken_path {
         incident.lost >= MASSIVE_SHARE
     } else {
-        incident.lost >= NEARLY_ALL && location.value(Dimension::Path).is_none()
+        incident.lost >= NEARLY_ALL
+            && watch.last_served.is_none_or(|last| last + 2 * MIN_SILENCE <= incident.last)
     };
     is_sudden && is_total && matches!(location.senders(), None | Some(Senders::Many))
 }
