@@ -177,13 +177,15 @@ impl Driver {
             }
             Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
             Message::Settled(done) => return self.activator.notify_settled(done),
-            Message::SummaryBudget(budget) => {
-                self.summary_budget = budget;
-                return self.publish();
-            }
+            Message::SummaryBudget(budget) => return self.set_summary_budget(budget),
             Message::KeepDrain | Message::End(..) => return,
         };
         self.process_input(input);
+    }
+
+    fn set_summary_budget(&mut self, budget: SummaryBudget) {
+        self.summary_budget = budget;
+        self.publish();
     }
 
     fn process_input(&mut self, input: Input) {

@@ -172,10 +172,10 @@ fn a_key_that_an_earlier_release_reports_is_replaced_by_its_digest() {
     }
 }
 
-#[test]
-fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neighbours() {
-    let (rule, counts) = (samples::id("shop"), Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]));
-    let outcomes = OutcomeSummary {
+fn full_outcomes() -> OutcomeSummary {
+    let rule = samples::id("shop");
+    let counts = Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]);
+    OutcomeSummary {
         has_waiting_rules: true,
         lacks_cpu: true,
         cut_off_relays: vec![("sin1".to_owned(), "sin".to_owned())],
@@ -242,7 +242,12 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
             misses: 7,
             dropped: Some("cart".to_owned()),
         }],
-    };
+    }
+}
+
+#[test]
+fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neighbours() {
+    let outcomes = full_outcomes();
     let mut sent = message(&summary(1_000));
     sent.outcomes = Some(outcomes.to_wire());
     assert!(sent.encoded_len() > SUMMARY_BYTES && read(&sent).is_ok());
