@@ -41,11 +41,14 @@ pub fn assess(found: &mut [Finding], circumstances: &Circumstances<'_>) {
     worst_first(found);
 }
 
-/// Whether a finding is about missing targets that no request needs.
+/// Whether a finding is about missing targets that no request needs, or about the last streams that end.
 fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) -> bool {
     let Circumstances { rules, maintenance, .. } = *circumstances;
     if maintenance.is_empty()
-        || !matches!(finding.kind, ProblemKind::TargetUnreachable | ProblemKind::NoTargets)
+        || !matches!(
+            finding.kind,
+            ProblemKind::TargetUnreachable | ProblemKind::NoTargets | ProblemKind::RuleHangs
+        )
     {
         return false;
     }
