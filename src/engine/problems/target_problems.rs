@@ -11,7 +11,7 @@ use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Target, TargetAddress};
 
 use super::relay_problems::is_hidden_by_relays;
-use crate::detector::{MIN_SILENCE, second};
+use crate::detector::{MIN_BASELINE, MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::named;
 use crate::fleet::problem_kind::ProblemKind;
@@ -316,6 +316,11 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED)) else {
                 continue;
             };
+            // Among thousands of quiet rules, some have a few rejections in a row by chance.
+            if own.harm.requests < MIN_BASELINE {
+                continue;
+            }
+
             let Some(target) = rule.target_at(index) else { continue };
             let is_sibling =
                 |index| rule.target_at(index).is_some_and(|it| it.region == target.region);
