@@ -142,7 +142,7 @@ impl TargetAttempt<'_> {
                     out.insert(TRAILER, trailers);
                 }
             }
-            // hyper adds it.
+            // The exchange adds the length.
             BodyFraming::Length(_) | BodyFraming::Nothing => {}
         }
         let mut request = Request::new(body);

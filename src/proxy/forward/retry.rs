@@ -12,7 +12,7 @@ use crate::exchange::grpc;
 use crate::routes::active::ActiveRule;
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::replay::Replay;
-use crate::upstream::http2::connection::Exchange as Stream;
+use crate::upstream::http2::exchange::Exchange as Stream;
 use crate::upstream::pool::Lease;
 
 /// The body of a request between its sends.

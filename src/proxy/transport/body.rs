@@ -1,7 +1,7 @@
 //! Request bodies on their way to targets: streamed frame by frame with an idle timeout, never
 //! buffered as a whole. Also the parts that response bodies share.
 //!
-//! Backpressure comes from hyper, which polls a frame only when the receiver can take it.
+//! Backpressure comes from the connection, which polls a frame only when the receiver can take it.
 
 use std::cell::Cell;
 use std::pin::Pin;

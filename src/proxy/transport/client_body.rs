@@ -45,7 +45,9 @@ impl Body for ClientBody {
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         match self.get_mut() {
             ClientBody::Empty | ClientBody::EmptyStream(_) => Poll::Ready(None),
-            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(ExchangeError::Hyper),
+            ClientBody::Http1(body) => {
+                Pin::new(body).poll_frame(cx).map_err(|_| ExchangeError::Request)
+            }
             ClientBody::Http2(stream) => stream.poll_frame(cx),
             ClientBody::Http3(upload) => upload.poll_frame(cx),
         }

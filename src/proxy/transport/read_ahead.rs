@@ -16,7 +16,7 @@ use crate::transport::body::{BodyError, RequestBody};
 use crate::transport::replay::Replay;
 
 /// Whether reading ahead helps for a body that is received over this version of HTTP. Over HTTP/2
-/// hyper already has the received bytes.
+/// h2 already has the received bytes.
 pub(crate) fn is_useful(body: &RequestBody, version: Version) -> bool {
     let may_be_short = body.size_hint().lower() <= BYTES_MAX as u64;
     version < Version::HTTP_2 && may_be_short && !body.is_end_stream()

@@ -2,10 +2,8 @@
 //!
 //! h2 handles frames and their limits. This module accepts streams, closes a connection without any,
 //! and closes the connection of a client that resets streams too quickly. `stream` serves one stream,
-//! `keep_alive` pings a silent client, `cork` joins frames into one write, and
-//! `transport::flow_control` decides how much a client may send ahead.
+//! `keep_alive` pings a silent client, and `transport::flow_control` decides how much a client may send ahead.
 
-mod cork;
 mod keep_alive;
 mod stream;
 mod tunnel;
@@ -27,7 +25,6 @@ use tokio::time::{Instant, timeout};
 use super::drain::ACCEPT_GRACE;
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::frame_guard::FrameGuard;
-use crate::downstream::http2::cork::Corkable;
 use crate::downstream::http2::keep_alive::KeepAlive;
 use crate::downstream::lingering::linger_http2;
 use crate::downstream::service::ConnectionService;
@@ -35,6 +32,7 @@ use crate::downstream::streams::{CANCEL_FLOOD, OpenStream, Streams};
 use crate::exchange::client::Client;
 use crate::phases::auth::CertificateWatch;
 use crate::transport::cuts::{self, Cut};
+use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::streams::{
     CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,

@@ -56,7 +56,7 @@ impl OpenBody {
         let undecided = self.undecided.as_mut()?;
         // When its target breaks off, a relay resets only the stream.
         let has_lost_relay = undecided.is_over_relay
-            && matches!(polled, Poll::Ready(Some(Err(error @ ExchangeError::Hyper(_)))) if error.ends_connection());
+            && matches!(polled, Poll::Ready(Some(Err(error @ ExchangeError::Http2(_)))) if error.ends_connection());
         if undecided.observation.attempt.times_body() && !has_lost_relay {
             undecided.time(polled.is_pending());
         }

@@ -1,114 +1,154 @@
 //! The received data of one stream that its reader has not taken yet.
 //!
-//! h2 needs some 250 bytes for each frame, and each keeps the buffer alive into which it was read. A window
-//! full of small messages would take many times its size. So a connection that receives many small
-//! frames moves them out of h2, and joins them here. Other streams pass straight through.
+//! Small frames that have arrived together are joined, for two reasons. Passing a piece on costs about the
+//! same at any size. And h2 needs some 250 bytes for each frame, which also keeps its read buffer alive, so a
+//! window full of small messages would take many times its size.
+//!
+//! Invariant: no piece waits for the next one. A single small frame and all large ones are not copied.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
+use h2::RecvStream;
 
 /// A smaller payload is joined with others.
 pub(super) const SMALL_FRAME: usize = 4 << 10;
-const JOINED_BYTES: usize = 16 << 10;
-
-/// A stream as h2 or hyper delivers it.
-pub(crate) trait Source {
-    /// What follows the data: trailers, an error, or nothing.
-    type End;
-
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Self::End>>;
-
-    fn has_ended(&self) -> bool;
-}
-
-/// A backlog as its connection sees it.
-pub(super) trait Compact {
-    /// Takes everything that h2 holds of the stream.
-    fn compact(&self);
-}
+const MAX_JOINED_BYTES: usize = 16 << 10;
 
 /// A stream, and what was taken from it ahead of its reader.
-pub(crate) struct Backlog<S: Source> {
-    pub(crate) source: S,
+pub(super) struct Backlog {
+    pub(super) stream: RecvStream,
     pieces: VecDeque<Bytes>,
-    /// Follows the pieces.
+    /// The small frames that follow `pieces`.
     joined: BytesMut,
-    bytes: usize,
-    end: Option<Box<S::End>>,
-    /// h2 wakes only the task that has polled last.
+    /// Whether h2 has delivered all data of the stream, or an error.
+    is_exhausted: bool,
+    error: Option<Box<h2::Error>>,
+    /// Bytes that were taken from h2, and still count towards the window of the connection.
+    unreleased: usize,
+    /// The task of the reader. h2 wakes only the task that has polled last.
     reader: Waker,
-    /// Remembered, because asking h2 takes a lock.
+    /// The result of `has_ended`, remembered because asking h2 takes a lock.
     has_ended: Cell<bool>,
 }
 
-impl<S: Source> Backlog<S> {
-    pub(super) fn new(source: S) -> Backlog<S> {
-        let (pieces, joined, reader) = (VecDeque::new(), BytesMut::new(), Waker::noop().clone());
-        Backlog { source, pieces, joined, bytes: 0, end: None, reader, has_ended: Cell::new(false) }
+impl Backlog {
+    pub(super) fn new(stream: RecvStream) -> Backlog {
+        Backlog {
+            stream,
+            pieces: VecDeque::new(),
+            joined: BytesMut::new(),
+            is_exhausted: false,
+            error: None,
+            unreleased: 0,
+            reader: Waker::noop().clone(),
+            has_ended: Cell::new(false),
+        }
     }
 
-    /// The bytes that the source no longer has.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn poll_data(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, h2::Error>>> {
+        if let Some(piece) = self.pop().or_else(|| self.join_received(cx)) {
+            self.release();
+            return Poll::Ready(Some(Ok(piece)));
+        }
+        if self.is_exhausted {
+            return Poll::Ready(self.error.take().map(|error| Err(*error)));
+        }
+
+        self.reader.clone_from(cx.waker());
+        Poll::Pending
+    }
+
+    /// Whether neither data nor trailers are left to be read.
+    pub(super) fn has_ended(&self) -> bool {
+        let is_drained = self.pieces.is_empty() && self.joined.is_empty() && self.error.is_none();
+        self.has_ended.update(|had_ended| had_ended || is_drained && self.stream.is_end_stream());
+        self.has_ended.get()
+    }
+
+    /// Takes all data that h2 holds of the stream.
+    pub(super) fn compact(&mut self) {
+        let reader = self.reader.clone();
+        while let Some(data) = self.next_frame(&mut Context::from_waker(&reader)) {
+            self.push(data);
+        }
+        self.release();
+    }
+
+    /// Makes one piece of the next frames that h2 holds.
+    fn join_received(&mut self, cx: &mut Context<'_>) -> Option<Bytes> {
+        let first = self.next_frame(cx)?;
+        if first.len() >= SMALL_FRAME {
+            return Some(first);
+        }
+        let second = match self.next_frame(cx) {
+            Some(second) if !second.is_empty() => second,
+            _ => return Some(first),
+        };
+
+        self.push(first);
+        self.push(second);
+        while self.pieces.is_empty()
+            && let Some(data) = self.next_frame(cx)
+        {
+            self.push(data);
+        }
+        self.pop()
+    }
+
+    /// The payload of the next DATA frame, if one has arrived.
+    fn next_frame(&mut self, cx: &mut Context<'_>) -> Option<Bytes> {
+        if self.is_exhausted {
+            return None;
+        }
+        match self.stream.poll_data(cx) {
+            Poll::Ready(Some(Ok(data))) => {
+                self.unreleased += data.len();
+                return Some(data);
+            }
+            Poll::Ready(end) => {
+                self.is_exhausted = true;
+                self.error = end.and_then(Result::err).map(Box::new);
+            }
+            Poll::Pending => {}
+        }
+        None
+    }
+
+    fn release(&mut self) {
+        if self.unreleased > 0 {
+            // This fails only for more than was received.
+            let _ =
+                self.stream.flow_control().release_capacity(std::mem::take(&mut self.unreleased));
+        }
     }
 
     fn push(&mut self, data: Bytes) {
-        self.bytes += data.len();
         let is_small = data.len() < SMALL_FRAME;
-        if !self.joined.is_empty() && (!is_small || self.joined.len() + data.len() > JOINED_BYTES) {
+        if !self.joined.is_empty()
+            && (!is_small || self.joined.len() + data.len() > MAX_JOINED_BYTES)
+        {
             // A copy has no spare capacity.
             self.pieces.push_back(Bytes::copy_from_slice(&self.joined));
             self.joined.clear();
         }
+
         if is_small {
             self.joined.extend_from_slice(&data);
         } else {
             self.pieces.push_back(data);
         }
     }
-}
 
-impl<S: Source> Source for Backlog<S> {
-    type End = S::End;
-
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, S::End>> {
-        if self.bytes > 0 {
-            let piece = self
-                .pieces
-                .pop_front()
-                .unwrap_or_else(|| std::mem::take(&mut self.joined).freeze());
-            self.bytes -= piece.len();
-            return Poll::Ready(Ok(piece));
+    fn pop(&mut self) -> Option<Bytes> {
+        if self.pieces.is_empty() && !self.joined.is_empty() {
+            return Some(std::mem::take(&mut self.joined).freeze());
         }
-        if let Some(end) = self.end.take() {
-            return Poll::Ready(Err(*end));
-        }
-        let polled = self.source.poll_piece(cx);
-        if polled.is_pending() {
-            self.reader.clone_from(cx.waker());
-        }
-        polled
-    }
-
-    fn has_ended(&self) -> bool {
-        let is_drained = self.bytes == 0 && self.end.is_none();
-        self.has_ended.update(|had_ended| had_ended || is_drained && self.source.has_ended());
-        self.has_ended.get()
-    }
-}
-
-impl<S: Source> Compact for RefCell<Backlog<S>> {
-    fn compact(&self) {
-        let backlog = &mut *self.borrow_mut();
-        while backlog.end.is_none() && !backlog.source.has_ended() {
-            match backlog.source.poll_piece(&mut Context::from_waker(&backlog.reader)) {
-                Poll::Ready(Ok(data)) => backlog.push(data),
-                Poll::Ready(Err(end)) => backlog.end = Some(Box::new(end)),
-                Poll::Pending => return,
-            }
-        }
+        self.pieces.pop_front()
     }
 }

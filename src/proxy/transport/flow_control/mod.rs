@@ -8,11 +8,12 @@
 //!
 //! `window` sizes the window of one stream within the memory budget of the thread. `streams`
 //! connects the readers of bodies with their connection. `io` wraps the connection below h2, and
-//! `output` replaces the frames with which h2 announces stream windows. `receiver` reads the stream
-//! of a request. `backlog` keeps the memory of unread frames near their payload, and `wear` says when a
-//! connection has to be replaced.
+//! `output` replaces the frames with which h2 announces stream windows. `cork` joins frames into one write.
+//! `receiver` reads the body of a stream, and `backlog` joins its small frames. `wear` says when a connection
+//! has to be replaced.
 
-pub(crate) mod backlog;
+mod backlog;
+pub(crate) mod cork;
 pub(crate) mod io;
 mod output;
 pub(crate) mod receiver;

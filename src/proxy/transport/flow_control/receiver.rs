@@ -1,4 +1,4 @@
-//! The receiving side of a request's stream, which opens its window as it is read.
+//! The receiving side of a stream, which opens its window as it is read.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,18 +8,18 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http::HeaderMap;
 
-use super::backlog::{Backlog, Source};
+use super::backlog::Backlog;
 use super::streams::{FlowControl, StreamWindow};
 
-/// What a client or another node sends on one stream after the request head.
+/// What a peer sends on one stream after the head of its message.
 pub(crate) struct StreamReceiver {
-    stream: Rc<RefCell<Backlog<RecvStream>>>,
+    stream: Rc<RefCell<Backlog>>,
     /// `None` once all data was read, so that a slow response does not hold a part of the budget.
     window: Option<Box<StreamWindow>>,
 }
 
 impl StreamReceiver {
-    /// Wraps a stream of this connection. `length` returns the announced length of its body.
+    /// Wraps the stream of a request. `length` returns the announced length of its body.
     pub(crate) fn new(
         stream: RecvStream,
         connection: &Rc<FlowControl>,
@@ -28,6 +28,14 @@ impl StreamReceiver {
         let window = (!stream.is_end_stream()).then(|| {
             Box::new(StreamWindow::of_request(connection, stream.stream_id().as_u32(), length()))
         });
+        StreamReceiver::with_window(stream, window)
+    }
+
+    /// Wraps a stream with its window. Only a stream that has ended needs none.
+    pub(crate) fn with_window(
+        stream: RecvStream,
+        window: Option<Box<StreamWindow>>,
+    ) -> StreamReceiver {
         let stream = match &window {
             Some(window) => window.backlog(stream),
             None => Rc::new(RefCell::new(Backlog::new(stream))),
@@ -40,8 +48,7 @@ impl StreamReceiver {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, h2::Error>>> {
-        let next = ready!(self.stream.borrow_mut().poll_piece(cx));
-        let next = next.map_or_else(|error| error.map(Err), |data| Some(Ok(data)));
+        let next = ready!(self.stream.borrow_mut().poll_data(cx));
         match (&next, &self.window) {
             (Some(Ok(data)), Some(window)) if !self.is_end_stream() => {
                 window.consumed(data.len());
@@ -56,26 +63,11 @@ impl StreamReceiver {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
-        self.stream.borrow_mut().source.poll_trailers(cx)
+        self.stream.borrow_mut().stream.poll_trailers(cx)
     }
 
     /// Whether nothing is left to be read.
     pub(crate) fn is_end_stream(&self) -> bool {
         self.stream.borrow().has_ended()
-    }
-}
-
-impl Source for RecvStream {
-    type End = Option<h2::Error>;
-
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Self::End>> {
-        let data = ready!(self.poll_data(cx)).ok_or(None)?.map_err(Some)?;
-        // For the window of the connection. Fails only for more than was received.
-        let _ = self.flow_control().release_capacity(data.len());
-        Poll::Ready(Ok(data))
-    }
-
-    fn has_ended(&self) -> bool {
-        self.is_end_stream()
     }
 }

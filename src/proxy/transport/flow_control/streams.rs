@@ -10,9 +10,10 @@ use std::rc::{Rc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
+use h2::RecvStream;
 use tokio::time::Instant;
 
-use super::backlog::{Backlog, Compact, SMALL_FRAME, Source};
+use super::backlog::{Backlog, SMALL_FRAME};
 use super::wear::Wear;
 use super::window::{BASE_WINDOW, BUDGET, ClientShare, Window};
 use crate::transport::http2_frames::{ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS};
@@ -61,8 +62,6 @@ pub(crate) struct FlowControl {
     message_frames: Cell<u64>,
     /// The highest stream that was opened.
     newest: Cell<u32>,
-    /// The stream that h2 assigns to the next request that is handed to it.
-    next_request: Cell<u32>,
     /// The increments that were not sent yet, by stream.
     updates: RefCell<Vec<(u32, u32)>>,
     /// The task that writes to the connection.
@@ -75,14 +74,13 @@ struct Receiving {
     /// The bytes that the peer was allowed to send and has not sent.
     credit: u32,
     has_small_frames: bool,
-    backlog: Option<Weak<dyn Compact>>,
+    backlog: Option<Weak<RefCell<Backlog>>>,
 }
 
 /// The receive window of one body. The peer can send more only after the reader reports `consumed`.
 pub(crate) struct StreamWindow {
     connection: Rc<FlowControl>,
-    /// Zero while the request has no stream.
-    stream: Cell<u32>,
+    stream: u32,
     /// Consumed bytes that `window` does not know of; fewer than `STEP`.
     uncounted: Cell<usize>,
     window: RefCell<Window>,
@@ -109,7 +107,6 @@ impl FlowControl {
             receiving: RefCell::default(),
             message_frames: Cell::new(0),
             newest: Cell::new(0),
-            next_request: Cell::new(1),
             updates: RefCell::default(),
             writer: RefCell::new(Waker::noop().clone()),
         })
@@ -188,7 +185,7 @@ impl FlowControl {
         for open in self.receiving.borrow_mut().iter_mut().filter(|open| open.has_small_frames) {
             if let Some(backlog) = open.backlog.as_ref().and_then(Weak::upgrade) {
                 open.has_small_frames = false;
-                backlog.compact();
+                backlog.borrow_mut().compact();
             }
         }
     }
@@ -256,9 +253,11 @@ impl FlowControl {
 }
 
 impl StreamWindow {
-    /// The window for the response to a request that is about to be sent; see `request_sent`.
-    pub(crate) fn of_response(connection: &Rc<FlowControl>) -> StreamWindow {
-        StreamWindow::new(connection, 0, MAX_RESPONSE_GROWTH)
+    /// The window for the response to the request that h2 has just accepted on this stream.
+    pub(crate) fn of_response(connection: &Rc<FlowControl>, stream: u32) -> StreamWindow {
+        let window = StreamWindow::new(connection, stream, MAX_RESPONSE_GROWTH);
+        window.open_in_advance(u32::MAX);
+        window
     }
 
     /// The window for the body of a received request, with its `length` if that is known.
@@ -278,23 +277,12 @@ impl StreamWindow {
         window
     }
 
-    /// Records that the request is handed to h2; later calls are ignored. It must be called for
-    /// every request of the connection, in their order: hyper does not report the stream of a
-    /// request, and h2 assigns the next odd number to each one, even to one that it then rejects.
-    pub(crate) fn request_sent(&self) {
-        if self.stream.get() == 0 {
-            let next = &self.connection.next_request;
-            self.stream.set(next.replace(next.get().saturating_add(2)));
-            self.open_in_advance(u32::MAX);
-        }
-    }
-
     /// The data of this window's stream.
-    pub(crate) fn backlog<S: Source + 'static>(&self, source: S) -> Rc<RefCell<Backlog<S>>> {
-        let backlog = Rc::new(RefCell::new(Backlog::new(source)));
+    pub(super) fn backlog(&self, stream: RecvStream) -> Rc<RefCell<Backlog>> {
+        let backlog = Rc::new(RefCell::new(Backlog::new(stream)));
         let mut receiving = self.connection.receiving.borrow_mut();
-        if let Some(open) = receiving.iter_mut().find(|open| open.stream == self.stream.get()) {
-            open.backlog = Some(Rc::downgrade(&backlog) as Weak<dyn Compact>);
+        if let Some(open) = receiving.iter_mut().find(|open| open.stream == self.stream) {
+            open.backlog = Some(Rc::downgrade(&backlog));
         }
         backlog
     }
@@ -308,13 +296,13 @@ impl StreamWindow {
         let bytes = u32::try_from(self.uncounted.take()).unwrap_or(u32::MAX);
         let round_trip = self.connection.round_trip();
         let increment = self.window.borrow_mut().consume(bytes, round_trip, Instant::now());
-        self.connection.update(self.stream.get(), increment);
+        self.connection.update(self.stream, increment);
     }
 
     fn new(connection: &Rc<FlowControl>, stream: u32, max_growth: u32) -> StreamWindow {
         StreamWindow {
             connection: connection.clone(),
-            stream: Cell::new(stream),
+            stream,
             uncounted: Cell::new(0),
             window: RefCell::new(Window::new(max_growth, connection.client.clone())),
         }
@@ -323,7 +311,7 @@ impl StreamWindow {
     fn open_in_advance(&self, wanted: u32) {
         if self.connection.round_trip() > NEAR_ROUND_TRIP {
             let increment = self.window.borrow_mut().open_in_advance(wanted);
-            self.connection.update(self.stream.get(), increment);
+            self.connection.update(self.stream, increment);
         }
     }
 }

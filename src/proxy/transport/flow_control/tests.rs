@@ -161,8 +161,7 @@ fn only_stream_windows_are_replaced_however_the_bytes_are_split() {
     let expected = [preface, settings(BASE_WINDOW), update(0, 5), block, update(1, GROWTH), data];
     for size in [1, 2] {
         let flow_control = FlowControl::new();
-        let window = StreamWindow::of_response(&flow_control);
-        window.request_sent();
+        let _window = StreamWindow::of_response(&flow_control, 1);
         let (mut output, mut sent) = (Output::new(written[0].len()), Vec::new());
         for piece in written.iter().flat_map(|frame| frame.chunks(size)) {
             output.push(piece, &flow_control);

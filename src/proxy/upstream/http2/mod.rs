@@ -1,20 +1,23 @@
 //! The client side of HTTP/2.
 //!
-//! The pool keeps each `connection`. `upload` sends the body of a request, `writer` keeps the order
-//! of requests, `observed`, `settings` and `streams` provide what hyper and h2 do not report.
+//! The pool keeps each `connection`, which a `driver` reads and writes. An `exchange` sends one request
+//! with its `upload`, and yields what is `received`. `observed`, `settings` and `streams` provide what h2
+//! does not report, and `pings` asks a silent target.
 //! `liveness` decides when a silent connection is reset, which `resettable` makes possible.
 
 pub(crate) mod connection;
+mod driver;
+pub(crate) mod exchange;
 mod liveness;
 mod observed;
+mod pings;
 mod received;
 mod resettable;
 mod settings;
 mod streams;
 mod upload;
-mod writer;
 
-use http::header::{HOST, HeaderMap, HeaderValue, TE, TRANSFER_ENCODING};
+use http::header::{HOST, HeaderMap, HeaderName, HeaderValue, TE};
 use http::uri::{self, Authority};
 use http::{Request, Uri, Version};
 use tradewind_model::rule::Scheme;
@@ -22,7 +25,7 @@ use tradewind_model::rule::Scheme;
 use crate::transport::headers;
 
 /// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1): Host becomes the
-/// authority, and there is no Transfer-Encoding. TE may only accept trailers, and does so if the
+/// authority, and there are no connection fields. TE may only accept trailers, and does so if the
 /// client does.
 pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target: Scheme) {
     let host = request.headers_mut().remove(HOST);
@@ -35,8 +38,19 @@ pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target:
     *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
     *request.version_mut() = Version::HTTP_2;
     let out = request.headers_mut();
-    out.remove(TRANSFER_ENCODING);
+    while let Some((name, _)) = out.iter().find(|(name, value)| is_connection_field(name, value)) {
+        out.remove(name.clone());
+    }
     if headers::lists(received, &TE, "trailers") {
         out.insert(TE, HeaderValue::from_static("trailers"));
+    }
+}
+
+/// Whether h2 would refuse a request for this field (RFC 9113, section 8.2.2).
+fn is_connection_field(name: &HeaderName, value: &HeaderValue) -> bool {
+    match name.as_str() {
+        "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade" => true,
+        "te" => value != "trailers",
+        _ => false,
     }
 }

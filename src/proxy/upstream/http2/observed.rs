@@ -1,5 +1,4 @@
-//! A connection to a target whose frames are observed in both directions, for what hyper and h2 do
-//! not report.
+//! A connection to a target whose frames are observed in both directions, for what h2 does not report.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};

@@ -1,4 +1,4 @@
-//! A stream that hyper drives, and that an exchange can reset at once, during its own turn.
+//! A stream that h2 drives, and that an exchange can reset at once, during its own turn.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::upstream::stream::Stream;
 
-/// The stream for hyper. Dropping it resets the connection, unless it was shut down in order.
+/// The stream for h2. Dropping it resets the connection, unless it was shut down in order.
 pub(super) struct Resettable {
     handle: Rc<ResetHandle>,
     is_shut_down: bool,

@@ -1,11 +1,11 @@
 //! How many streams a target allows over a connection: its first SETTINGS frame says so (RFC 9113,
 //! section 3.4).
-//!
-//! hyper does not report that frame. So everything that is read from the target wakes the task that
-//! drives the connection, which asks hyper for the limit then.
 
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Poll, Waker};
+
+/// What h2 returns as the limit before the target's settings have arrived. No target can send this value.
+pub(super) const UNKNOWN_LIMIT: usize = usize::MAX - 1;
 
 /// The stream limit of a target, once it is known.
 #[derive(Default)]
@@ -21,13 +21,9 @@ impl PeerSettings {
     /// Something was read from the target.
     pub(super) fn read(&self) {
         self.reads.set(self.reads.get().wrapping_add(1));
-        if self.max_streams.get().is_none() {
-            self.wake();
-        }
     }
 
-    /// Ready once the limit is known or the connection is closed. Until then each read wakes the
-    /// task.
+    /// Ready once the limit is known or the connection is closed.
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.max_streams.get().is_some() || self.closed.get() {
             return Poll::Ready(());
@@ -70,28 +66,14 @@ impl PeerSettings {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
-    use std::rc::Rc;
 
     use super::*;
 
     #[tokio::test]
-    async fn each_read_wakes_those_who_wait_until_the_limit_is_known() {
-        let settings = Rc::<PeerSettings>::default();
-        // Polled in turns on one thread: both wait before anything is read.
-        let driver = poll_fn(|cx| {
-            if settings.reads() == 2 {
-                settings.set_max_streams(7);
-            }
-            settings.poll(cx)
-        });
-        let other = poll_fn(|cx| settings.poll(cx));
-        let reads = async {
-            for _ in 0..2 {
-                settings.read();
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::join!(other, driver, reads);
+    async fn all_who_wait_are_woken_when_the_limit_is_known() {
+        let settings = PeerSettings::default();
+        let wait = || poll_fn(|cx| settings.poll(cx));
+        tokio::join!(wait(), wait(), async { settings.set_max_streams(7) });
         assert_eq!(settings.max_streams(), Some(7));
     }
 

@@ -53,6 +53,11 @@ impl Streams {
         }
     }
 
+    /// Whether h2 has written the head of this stream's request.
+    pub(super) fn was_opened(&self, id: u32) -> bool {
+        id <= self.newest
+    }
+
     /// Whether the target serves no new streams (RFC 9113, section 6.8).
     pub(super) fn is_going_away(&self) -> bool {
         self.going_away

@@ -1,83 +1,65 @@
-//! The body of a request to an HTTP/2 target, kept so that a failed request can be sent again.
+//! Sends the body of a request to an HTTP/2 target, and keeps it so that a failed request can be sent again.
 //!
-//! hyper owns the bodies that it sends, and drops them when a stream fails. So this module owns the
-//! body and gives hyper a handle to it. It also finds out which of hyper's tasks sends the body, to
-//! cancel it.
+//! The request's own task hands over what is ready. Only an unfinished body gets a task.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use http_body::{Body, Frame, SizeHint};
-use hyper::rt::Executor;
-use tokio::task::{AbortHandle, JoinHandle, spawn_local};
+use h2::{Reason, SendStream};
+use http_body::{Body, Frame};
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
-use super::writer::{Corked, Writer};
+use super::driver::Driver;
 use crate::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
-use crate::transport::flow_control::streams::StreamWindow;
 use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
+
+/// The payload that fits into one frame for every target (RFC 9113, section 4.2).
+const FRAME_BYTES: usize = 16 << 10;
 
 /// A request's body while it is sent. Its last piece, once h2 has it, cannot be cancelled:
 /// `Multiplexed` stops reusing a connection that does not send it.
 pub(super) struct Upload {
     progress: Rc<Progress>,
-    /// `None` once it is not sent any more.
+    /// None once the body is neither being sent nor needed for another attempt.
     body: RefCell<Option<RequestBody>>,
     /// The sent part; `None` once the target has responded, or where it is too large to keep.
     sent: RefCell<Option<Replay>>,
-    /// Whether hyper has dropped its handle.
-    dropped: Cell<bool>,
-    /// The task that sends the body; `None` where hyper sent it at once, or has not begun.
+    /// The task that sends the body, unless all of it was ready.
     task: RefCell<Option<JoinHandle<()>>>,
-    /// Whether its exchange was dropped.
-    cancelled: Cell<bool>,
-}
-
-/// A request's body as hyper sends it, with the window of the response. hyper calls `is_end_stream`
-/// just before it hands the head to h2, which is when the request gets its stream.
-pub(super) enum Outgoing {
-    Empty(RequestBody, Tasks, Rc<StreamWindow>),
-    Body(Handle),
-}
-
-/// hyper's handle to a body. It registers the body with the executor, whose next task sends it.
-pub(super) struct Handle {
-    upload: Rc<Upload>,
-    tasks: Tasks,
-    window: Rc<StreamWindow>,
-    registered: Cell<bool>,
-    /// Whether h2 has encoded the head of its request.
-    head_encoded: Cell<bool>,
-}
-
-/// Starts hyper's tasks on this thread. The first one drives the connection. Each later one sends
-/// the body that was registered last: hyper calls `is_end_stream` on a body, sends the available
-/// part, and starts the task before it handles another request.
-#[derive(Clone, Default)]
-pub(super) struct Tasks(Rc<TaskState>);
-
-#[derive(Default)]
-struct TaskState {
-    connection: OnceCell<AbortHandle>,
-    writer: Rc<Writer>,
-    next: RefCell<Option<Rc<Upload>>>,
 }
 
 impl Upload {
-    fn of(body: RequestBody) -> Upload {
-        Upload {
+    /// Sends what is ready of the body, and starts a task for the rest.
+    pub(super) fn begin(
+        body: RequestBody,
+        to: SendStream<Bytes>,
+        driver: Rc<Driver>,
+    ) -> Rc<Upload> {
+        let upload = Rc::new(Upload {
             progress: body.progress().clone(),
             sent: RefCell::new(Some(Replay::of(&body))),
             body: RefCell::new(Some(body)),
-            dropped: Cell::new(false),
             task: RefCell::default(),
-            cancelled: Cell::new(false),
+        });
+
+        let shared = upload.clone();
+        let mut sending = Box::pin(async move {
+            // The response reports a stream that has failed.
+            let _ = shared.send(to, &driver).await;
+            if shared.sent.borrow().is_none() {
+                shared.body.take();
+            }
+        });
+        if sending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            upload.task.replace(Some(spawn_local(sending)));
         }
+        upload
     }
 
     pub(super) fn is_in_progress(&self) -> bool {
@@ -87,7 +69,7 @@ impl Upload {
     /// Drops the sent part once the target has responded: the request is never sent again.
     pub(super) fn forget_sent(&self) {
         self.sent.take();
-        if self.dropped.get() {
+        if !self.is_in_progress() {
             self.body.take();
         }
     }
@@ -119,14 +101,64 @@ impl Upload {
         .await;
     }
 
-    /// Cancels the upload. Without its task and the response, hyper resets the stream.
+    /// Cancels the upload. Without its task and the response, h2 resets the stream.
     pub(super) fn cancel(&self) {
-        self.cancelled.set(true);
         self.sent.take();
         self.body.take();
         if let Some(task) = self.task.take() {
             task.abort();
         }
+    }
+
+    async fn send(&self, mut to: SendStream<Bytes>, driver: &Driver) -> Result<(), h2::Error> {
+        let mut pieces = 0_usize;
+        loop {
+            let frame = self.next_frame(&mut to).await?;
+            pieces += 1;
+            // Until its head is encoded, a stream has no window, and a reset would wait behind its data.
+            if pieces == 2 {
+                driver.encode();
+            }
+            driver.queued(pieces);
+
+            let data = match frame.map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(data))) => data,
+                Some(Ok(Err(frame))) => {
+                    return to.send_trailers(frame.into_trailers().unwrap_or_default());
+                }
+                Some(Err(_)) => {
+                    to.send_reset(Reason::INTERNAL_ERROR);
+                    return Ok(());
+                }
+                None => return to.send_data(Bytes::new(), true),
+            };
+            let is_last = self.body.borrow().as_ref().is_some_and(Body::is_end_stream);
+            if data.is_empty() && !is_last {
+                continue;
+            }
+
+            // The first piece takes the same memory in h2 as here.
+            if pieces > 1 && !data.is_empty() {
+                wait_for_room(&mut to).await?;
+            }
+            driver.queued(data.len().div_ceil(FRAME_BYTES));
+            to.send_data(data, is_last)?;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The next frame of the body. Fails if the target resets the stream before that has arrived.
+    async fn next_frame(
+        &self,
+        to: &mut SendStream<Bytes>,
+    ) -> Result<Option<Result<Frame<Bytes>, BodyError>>, h2::Error> {
+        poll_fn(|cx| match self.poll_frame(cx) {
+            Poll::Ready(frame) => Poll::Ready(Ok(frame)),
+            Poll::Pending => to.poll_reset(cx).map(|reason| Err(reason?.into())),
+        })
+        .await
     }
 
     fn poll_frame(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
@@ -142,137 +174,12 @@ impl Upload {
     }
 }
 
-impl Outgoing {
-    /// Wraps a body for hyper; also returns its upload, unless it is empty.
-    pub(super) fn of(
-        body: RequestBody,
-        tasks: &Tasks,
-        window: Rc<StreamWindow>,
-    ) -> (Outgoing, Option<Rc<Upload>>) {
-        if body.is_end_stream() {
-            return (Outgoing::Empty(body, tasks.clone(), window), None);
-        }
-        let upload = Rc::new(Upload::of(body));
-        let handle = Handle {
-            upload: upload.clone(),
-            tasks: tasks.clone(),
-            window,
-            registered: Cell::new(false),
-            head_encoded: Cell::new(false),
-        };
-        (Outgoing::Body(handle), Some(upload))
+/// Waits until the target lets more be sent. Reserves a single byte, so that a stream that waits takes nothing
+/// of the window that it shares with others.
+async fn wait_for_room(to: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
+    to.reserve_capacity(1);
+    while to.capacity() == 0 {
+        poll_fn(|cx| to.poll_capacity(cx)).await.ok_or(Reason::STREAM_CLOSED)??;
     }
-
-    /// Returns the body of a request that hyper did not send.
-    pub(super) fn into_unsent(self) -> Option<RequestBody> {
-        match self {
-            Outgoing::Empty(body, ..) => Some(body),
-            Outgoing::Body(handle) => handle.upload.body.take(),
-        }
-    }
-}
-
-impl Body for Outgoing {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        match self.get_mut() {
-            Outgoing::Empty(..) => Poll::Ready(None),
-            Outgoing::Body(handle) => handle.poll_frame(cx),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        let handle = match self {
-            Outgoing::Empty(_, tasks, window) => {
-                window.request_sent();
-                tasks.0.writer.encode_bodies();
-                return true;
-            }
-            Outgoing::Body(handle) => handle,
-        };
-        handle.window.request_sent();
-        let ended = handle.upload.body.borrow().as_ref().is_some_and(Body::is_end_stream);
-        if !ended {
-            handle.register();
-        }
-        ended
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Outgoing::Empty(body, ..) => body.size_hint(),
-            Outgoing::Body(handle) => {
-                let body = handle.upload.body.borrow();
-                body.as_ref().map_or_else(SizeHint::default, Body::size_hint)
-            }
-        }
-    }
-}
-
-impl Handle {
-    fn poll_frame(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let frame = ready!(self.upload.poll_frame(cx));
-        let writer = &self.tasks.0.writer;
-        if !self.head_encoded.replace(true) {
-            writer.encode();
-        }
-        writer.has_body();
-        Poll::Ready(frame)
-    }
-
-    /// Registers the body once; hyper calls `is_end_stream` again after each piece.
-    fn register(&self) {
-        if !self.registered.replace(true) {
-            self.tasks.0.next.replace(Some(self.upload.clone()));
-        }
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.upload.dropped.set(true);
-        if self.upload.sent.borrow().is_none() {
-            self.upload.body.take();
-        }
-        // The body was sent at once, or never will be: no task follows.
-        let mut next = self.tasks.0.next.borrow_mut();
-        if next.as_ref().is_some_and(|upload| Rc::ptr_eq(upload, &self.upload)) {
-            *next = None;
-        }
-    }
-}
-
-impl Tasks {
-    /// The task that drives the connection, once it is started.
-    pub(super) fn connection(&self) -> Option<AbortHandle> {
-        self.0.connection.get().cloned()
-    }
-
-    /// Wraps the connection for hyper.
-    pub(super) fn cork<T>(&self, connection: T) -> Corked<T> {
-        self.0.writer.cork(connection)
-    }
-}
-
-impl<F: Future<Output = ()> + 'static> Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        if self.0.connection.get().is_none() {
-            let task = spawn_local(self.0.writer.run(task));
-            self.0.connection.get_or_init(|| task.abort_handle());
-            return;
-        }
-        // Boxed, because Tokio copies a task's future several times.
-        let task = spawn_local(Box::pin(task));
-        if let Some(upload) = self.0.next.take() {
-            upload.task.replace(Some(task));
-            if upload.cancelled.get() {
-                upload.cancel();
-            }
-        }
-    }
+    Ok(())
 }

@@ -1,24 +1,49 @@
 //! The number of exchanges over a connection, and when it is not reused.
 
+use std::pin::pin;
+
+use http::{Request, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
-use crate::transport::body::Progress;
+use crate::transport::body::{Progress, RequestBody};
+use crate::upstream::http2::exchange::Exchange;
+
+async fn open(stream: DuplexStream) -> Rc<Multiplexed> {
+    let Ok(connection) = Multiplexed::open(Box::new(stream), Remote::default()).await else {
+        panic!("no HTTP/2")
+    };
+    Rc::new(connection)
+}
+
+fn post(connection: &Rc<Multiplexed>, body: Vec<u8>) -> Exchange {
+    let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+    let body = if body.is_empty() {
+        RequestBody::empty(&progress)
+    } else {
+        RequestBody::own(body.into(), &progress)
+    };
+    let mut exchange = Exchange::begin(connection.clone());
+    exchange.ask(Request::post("http://a/").body(body).unwrap());
+    exchange
+}
 
 #[tokio::test(start_paused = true)]
 async fn an_unused_connection_ends_even_if_frames_are_left() {
     let local = tokio::task::LocalSet::new();
     let until_it_ends = async {
-        let exchanges = Rc::new(Cell::new(1));
-        let stuck = spawn_local(std::future::pending::<()>());
-        let leaving = end_when_unused(stuck.abort_handle(), &exchanges);
-        assert!(tokio::time::timeout(CLOSE_WAIT * 10, leaving).await.is_err(), "it is in use");
-        exchanges.set(0);
-        let begun = tokio::time::Instant::now();
-        end_when_unused(stuck.abort_handle(), &exchanges).await;
-        assert!((CLOSE_WAIT..=CLOSE_WAIT * 3).contains(&begun.elapsed()), "{:?}", begun.elapsed());
-        assert!(stuck.await.unwrap_err().is_cancelled());
+        let (near, _never_read) = tokio::io::duplex(1);
+        let connection = open(near).await;
+        let driver = connection.driver.clone();
+        tokio::time::sleep(CLOSE_WAIT * 10).await;
+        assert!(!driver.has_ended(), "it is in use");
+
+        drop(connection);
+        tokio::time::sleep(CLOSE_WAIT / 2).await;
+        assert!(!driver.has_ended(), "its last frames may still be read");
+        tokio::time::sleep(CLOSE_WAIT).await;
+        assert!(driver.has_ended());
     };
     local.run_until(until_it_ends).await;
 }
@@ -257,4 +282,68 @@ async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_r
     };
     let downloads = tokio::time::timeout(Duration::from_secs(60), downloads);
     tokio::task::LocalSet::new().run_until(downloads).await.expect("no download stalls");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_of_one_turn_are_completed_in_their_order() {
+    use crate::transport::http2_frames::{DATA, END_STREAM, FrameScanner, HEADERS};
+
+    let requests = async {
+        let (near, mut far) = tokio::io::duplex(1 << 20);
+        let connection = open(near).await;
+        let _exchanges =
+            [10, 10, 0, 40_000, 10, 20_000, 0].map(|bytes| post(&connection, vec![0; bytes]));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        let mut sent = Vec::with_capacity(1 << 20);
+        far.read_buf(&mut sent).await.unwrap();
+        let mut scanner = FrameScanner::of_client();
+        let mut at = 0;
+        let completed: Vec<_> = std::iter::from_fn(|| scanner.next_frame(&sent, &mut at).unwrap())
+            .filter(|frame| matches!(frame.kind, DATA | HEADERS) && frame.flags & END_STREAM != 0)
+            .map(|frame| frame.stream)
+            .collect();
+        assert_eq!(completed, [1, 3, 5, 7, 9, 11, 13]);
+    };
+    tokio::task::LocalSet::new().run_until(requests).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_request_that_was_never_written_is_returned_as_unsent() {
+    let requests = async {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connection = open(near).await;
+        let written = post(&connection, vec![1]);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        drop(far);
+        let unwritten = post(&connection, vec![1]);
+        for (mut exchange, is_unsent) in [(written, false), (unwritten, true)] {
+            assert!(poll_fn(|cx| exchange.poll_head(cx)).await.is_err());
+            assert_eq!(exchange.take_unsent().is_some(), is_unsent);
+        }
+    };
+    tokio::task::LocalSet::new().run_until(requests).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_frames_that_arrive_together_are_one_piece_and_none_waits() {
+    let messages = async {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let mut exchange = post(&open(near).await, Vec::new());
+        let mut target = h2::server::handshake(far).await.unwrap();
+        let (_, mut respond) = target.accept().await.unwrap().unwrap();
+        spawn_local(async move { target.accept().await });
+        let mut body = respond.send_response(Response::new(()), false).unwrap();
+        poll_fn(|cx| exchange.poll_head(cx)).await.unwrap();
+
+        let begun = tokio::time::Instant::now();
+        for count in [1, 50, 2, 1] {
+            (0..count).for_each(|byte| body.send_data(vec![byte].into(), false).unwrap());
+            let frame = poll_fn(|cx| exchange.poll_frame(cx)).await.unwrap().unwrap();
+            assert_eq!(frame.into_data().unwrap(), Vec::from_iter(0..count));
+        }
+        assert_eq!(begun.elapsed(), Duration::ZERO);
+    };
+    tokio::task::LocalSet::new().run_until(messages).await;
 }

@@ -1,8 +1,7 @@
 //! Joins the frames that an HTTP/2 connection has ready into one write.
 //!
 //! h2 flushes after each DATA frame, which costs a system call and a TLS record for each response.
-//! Invariant: bytes are held back only between `cork` and `poll_uncork`, which one poll of the
-//! connection's task calls in a row, so no response waits for another one.
+//! Invariant: each turn of the connection's task ends with `poll_uncork`, so no frame waits for another one.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -15,25 +14,25 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::transport::flow_control::io::FlowControlled;
 
 /// A connection that can be corked while h2 owns it. Its clones are the same connection.
-pub(super) struct Corkable<T>(Rc<RefCell<FlowControlled<T>>>);
+pub(crate) struct Corkable<T>(Rc<RefCell<FlowControlled<T>>>);
 
 impl<T: AsyncWrite + Unpin> Corkable<T> {
-    pub(super) fn new(inner: FlowControlled<T>) -> Corkable<T> {
+    pub(crate) fn new(inner: FlowControlled<T>) -> Corkable<T> {
         Corkable(Rc::new(RefCell::new(inner)))
     }
 
     /// From now on a flush sends nothing.
-    pub(super) fn cork(&self) {
+    pub(crate) fn cork(&self) {
         self.0.borrow_mut().cork();
     }
 
     /// Sends everything that was written.
-    pub(super) fn poll_uncork(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_uncork(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.borrow_mut().poll_uncork(cx)
     }
 
     /// The byte stream, if this is the last clone.
-    pub(super) fn into_inner(self) -> Option<T> {
+    pub(crate) fn into_inner(self) -> Option<T> {
         Rc::into_inner(self.0).map(|shared| shared.into_inner().into_inner())
     }
 }

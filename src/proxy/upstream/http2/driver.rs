@@ -1,0 +1,121 @@
+//! Drives an HTTP/2 connection to a target, and keeps the order of its requests.
+//!
+//! h2 writes the heads of all new requests first, and then one frame of each body in turn. So a request with
+//! fewer frames would overtake earlier ones. But a target may close the connection after the last complete
+//! request and never respond to earlier ones, which cannot be retried then: they may have been processed
+//! (RFC 9113, section 6.8). So h2 encodes its frames as soon as the order matters, during the turn of a
+//! request's task. The bytes are written during the connection's own turn, in one piece.
+
+use std::cell::{Cell, RefCell};
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use h2::client::Connection;
+
+use super::observed::Observed;
+use super::pings::Pings;
+use super::resettable::Resettable;
+use super::settings::{PeerSettings, UNKNOWN_LIMIT};
+use crate::transport::flow_control::cork::Corkable;
+use crate::transport::flow_control::streams::FlowControl;
+
+/// A connection that its own task and those of its requests can poll.
+pub(super) struct Driver {
+    /// None once the connection has ended.
+    driven: RefCell<Option<Driven>>,
+    /// The task that calls `run`.
+    task: RefCell<Waker>,
+    /// At most so many frames of one request's body wait in h2 to be encoded.
+    queued_frames: Cell<usize>,
+}
+
+/// The parts of an open connection that a turn needs.
+pub(super) struct Driven {
+    pub(super) connection: Connection<Observed<Corkable<Resettable>>>,
+    pub(super) transport: Corkable<Resettable>,
+    pub(super) pings: Pings,
+    pub(super) settings: Rc<PeerSettings>,
+    pub(super) flow_control: Rc<FlowControl>,
+    pub(super) exchanges: Rc<Cell<usize>>,
+}
+
+impl Driver {
+    pub(super) fn new(driven: Driven) -> Rc<Driver> {
+        Rc::new(Driver {
+            driven: RefCell::new(Some(driven)),
+            task: RefCell::new(Waker::noop().clone()),
+            queued_frames: Cell::new(0),
+        })
+    }
+
+    /// Reads and writes until the connection ends. Its exchanges get the error, if there is one.
+    pub(super) async fn run(self: Rc<Self>) {
+        poll_fn(|cx| {
+            self.task.borrow_mut().clone_from(cx.waker());
+            self.poll_corked(cx);
+
+            match self.driven.borrow().as_ref().map(|driven| driven.transport.poll_uncork(cx)) {
+                None | Some(Poll::Ready(Err(_))) => Poll::Ready(()),
+                Some(_) => Poll::Pending,
+            }
+        })
+        .await;
+        self.end();
+    }
+
+    /// Drops the connection, with whatever it has not sent.
+    pub(super) fn end(&self) {
+        if let Some(driven) = self.driven.take() {
+            driven.settings.close();
+            self.task.borrow().wake_by_ref();
+        }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.driven.borrow().is_none()
+    }
+
+    /// Records that h2 has got so many frames of one body.
+    pub(super) fn queued(&self, frames: usize) {
+        self.queued_frames.update(|most| most.max(frames));
+    }
+
+    /// Keeps the request that h2 gets next from overtaking earlier ones.
+    pub(super) fn prepare_request(&self, has_body: bool) {
+        if self.queued_frames.get() > usize::from(has_body) {
+            self.encode();
+        }
+    }
+
+    /// Lets h2 encode its frames now.
+    pub(super) fn encode(&self) {
+        let task = self.task.borrow();
+        self.poll_corked(&mut Context::from_waker(&task));
+        task.wake_by_ref();
+    }
+
+    fn poll_corked(&self, cx: &mut Context<'_>) {
+        self.queued_frames.set(0);
+        let has_ended = self.driven.borrow_mut().as_mut().is_some_and(|it| it.poll(cx).is_ready());
+        if has_ended {
+            self.end();
+        }
+    }
+}
+
+impl Driven {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.transport.cork();
+        self.pings.poll(self.exchanges.get() == 0, cx);
+        let polled = Pin::new(&mut self.connection).poll(cx);
+
+        self.pings.received(self.flow_control.message_frames());
+        let limit = self.connection.max_concurrent_send_streams();
+        if limit != UNKNOWN_LIMIT {
+            self.settings.set_max_streams(limit);
+        }
+        polled.map(drop)
+    }
+}

@@ -1,0 +1,357 @@
+//! One request and its response over an HTTP/2 connection to a target.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::client::ResponseFuture;
+use http::header::{CONTENT_LENGTH, HeaderMap};
+use http::{Method, Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use tokio::task::spawn_local;
+
+use super::connection::Multiplexed;
+use super::received::Received;
+use super::upload::Upload;
+use crate::transport::body::{BodyTimeouts, RequestBody};
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::flow_control::receiver::StreamReceiver;
+use crate::transport::flow_control::streams::StreamWindow;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers;
+use crate::upstream::idle_budget::IdleBudget;
+
+/// One exchange. When it is dropped the rest of its request is cancelled.
+pub(crate) struct Exchange {
+    pub(crate) connection: Rc<Multiplexed>,
+    awaited: Option<Awaited>,
+    /// The response head, while the end of an empty body is awaited.
+    head: Option<Response<HeaderPresence>>,
+    /// The request's body, if nothing of it was sent.
+    unsent: Option<RequestBody>,
+    body: Option<Received>,
+    /// The last piece of the response's body, and the trailers behind it, while the end is awaited.
+    last: Option<Bytes>,
+    trailers: Option<HeaderMap>,
+    /// `None` where the request has no body.
+    upload: Option<Rc<Upload>>,
+    /// Reads from the connection before this exchange.
+    reads_before: u64,
+    /// Requests that were abandoned on the connection before this exchange.
+    abandoned_before: u64,
+    is_repeatable: bool,
+    is_given_up: bool,
+}
+
+/// A request that h2 has accepted, until the head of its response arrives.
+struct Awaited {
+    response: ResponseFuture,
+    window: Box<StreamWindow>,
+    is_head: bool,
+    /// The body of a request that needs no upload, in case the request is never written.
+    empty_body: Option<RequestBody>,
+}
+
+impl Exchange {
+    /// Begins an exchange over this connection.
+    pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
+        connection.exchanges.set(connection.exchanges.get() + 1);
+        connection.counted.take();
+        let reads_before = connection.settings.reads();
+        Exchange {
+            abandoned_before: connection.liveness.abandoned(),
+            is_repeatable: false,
+            is_given_up: false,
+            connection,
+            awaited: None,
+            head: None,
+            unsent: None,
+            body: None,
+            last: None,
+            trailers: None,
+            upload: None,
+            reads_before,
+        }
+    }
+
+    /// Sends the request; an exchange has only one.
+    pub(crate) fn ask(&mut self, request: Request<RequestBody>) {
+        let (mut head, body) = request.into_parts();
+        if let Some(length) = body.size_hint().exact()
+            && (length > 0 || expects_content(&head.method))
+        {
+            head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+        }
+        let is_head = head.method == Method::HEAD;
+        let has_body = !body.is_end_stream();
+
+        let Multiplexed { sender, driver, flow_control, .. } = &*self.connection;
+        driver.prepare_request(has_body);
+        // A sender that is kept would keep its last stream from being cancelled.
+        let Ok((response, stream)) =
+            sender.clone().send_request(Request::from_parts(head, ()), !has_body)
+        else {
+            self.unsent = Some(body);
+            return;
+        };
+
+        let window =
+            Box::new(StreamWindow::of_response(flow_control, response.stream_id().as_u32()));
+        let awaited = self.awaited.insert(Awaited { response, window, is_head, empty_body: None });
+        if has_body {
+            self.upload = Some(Upload::begin(body, stream, driver.clone()));
+        } else {
+            awaited.empty_body = Some(body);
+        }
+    }
+
+    /// Waits for the response head.
+    pub(crate) fn poll_head(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
+        if let Some(awaited) = &mut self.awaited {
+            let result = ready!(Pin::new(&mut awaited.response).poll(cx));
+            let awaited = self.awaited.take().expect("the response was just polled");
+            self.set_expendable(false, false);
+
+            let head = match result {
+                Ok(response) => self.begin_response(response, awaited)?,
+                Err(error) => {
+                    self.keep_if_unsent(awaited);
+                    return Poll::Ready(Err(error.into()));
+                }
+            };
+            if !self.lacks_end() {
+                return Poll::Ready(Ok(head));
+            }
+            self.head = Some(head);
+        }
+
+        ready!(self.poll_end(cx))?;
+        Poll::Ready(self.head.take().ok_or(ExchangeError::Ended))
+    }
+
+    /// Separates the head of the response from its body, which `poll_frame` then yields.
+    fn begin_response(
+        &mut self,
+        response: Response<RecvStream>,
+        awaited: Awaited,
+    ) -> Result<Response<HeaderPresence>, ExchangeError> {
+        self.connection.liveness.answered(self.abandoned_before);
+        let (mut parts, stream) = response.into_parts();
+
+        // After an error, or the failure that a relay reports, the request may be sent again.
+        if let Some(upload) = &self.upload
+            && parts.status.as_u16() < 400
+            && !stream.is_end_stream()
+        {
+            upload.forget_sent();
+        }
+
+        headers::trim_values(&mut parts.headers);
+        let presence = HeaderPresence::of(&parts.headers);
+        // TE is only allowed in requests (RFC 9113, section 8.2.2).
+        if presence.te {
+            return Err(ExchangeError::Message);
+        }
+
+        let length =
+            if awaited.is_head { Some(0) } else { headers::content_length(&parts.headers) };
+        let stream = StreamReceiver::with_window(stream, Some(awaited.window));
+        self.body = Some(Received::new(stream, length));
+        Ok(Response::from_parts(parts, presence))
+    }
+
+    /// Keeps the body of a failed request for `take_unsent`, if the connection has ended before its head.
+    fn keep_if_unsent(&mut self, awaited: Awaited) {
+        let stream = awaited.response.stream_id().as_u32();
+        if self.connection.driver.has_ended()
+            && !self.connection.streams.borrow().was_opened(stream)
+        {
+            self.unsent = awaited.empty_body.or_else(|| self.take_body());
+        }
+    }
+
+    /// Returns the request's body if nothing of the request was sent.
+    pub(crate) fn take_unsent(&mut self) -> Option<RequestBody> {
+        self.unsent.take()
+    }
+
+    /// Whether a request that failed with this error was not processed: the target has refused it,
+    /// or closes the connection (RFC 9113, sections 6.8 and 8.7).
+    pub(crate) fn is_refused(&self, broken: &ExchangeError) -> bool {
+        let unsent = || self.unsent.is_some() && self.connection.streams.borrow().is_going_away();
+        broken.is_refusal() || unsent()
+    }
+
+    /// Returns the complete body of a request that has failed; `None` where it had none, or its sent
+    /// part was too large to be kept.
+    pub(crate) fn take_body(&mut self) -> Option<RequestBody> {
+        self.upload.take()?.take_back()
+    }
+
+    /// The next frame of the response's body.
+    pub(crate) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        if self.last.is_none() {
+            if let Some(trailers) = self.trailers.take() {
+                return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
+            }
+            let Some(body) = &mut self.body else { return Poll::Ready(None) };
+            let frame = match ready!(body.poll_frame(cx)) {
+                Some(Ok(frame)) => frame,
+                end => return Poll::Ready(end),
+            };
+            match frame.into_data() {
+                Ok(data) => self.last = Some(data),
+                Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+            }
+        }
+        if let Err(broken) = ready!(self.poll_end(cx)) {
+            return Poll::Ready(Some(Err(broken)));
+        }
+        Poll::Ready(self.last.take().map(|data| Ok(Frame::data(data))))
+    }
+
+    /// Whether all announced bytes of the response were received, but not the end of its stream.
+    fn lacks_end(&self) -> bool {
+        let lacks = |body: &Received| body.size_hint().exact() == Some(0) && !body.is_end_stream();
+        self.body.as_ref().is_some_and(lacks)
+    }
+
+    /// Waits for the end of such a stream. The next frame may still make the response malformed,
+    /// which must not be forwarded completely then (RFC 9113, section 8.1.1).
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ExchangeError>> {
+        while self.lacks_end()
+            && let Some(body) = &mut self.body
+        {
+            match ready!(body.poll_frame(cx)) {
+                Some(Err(broken)) if broken.is_malformed() || broken.is_reset() => {
+                    return Poll::Ready(Err(broken));
+                }
+                // The connection has ended after the complete response, which h2 reports as an
+                // error.
+                Some(Err(_)) => self.body = None,
+                Some(Ok(frame)) => self.trailers = frame.into_trailers().ok(),
+                None => self.body = None,
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// The size of the rest of the response's body.
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map_or(SizeHint::default(), Received::size_hint)
+    }
+
+    /// Whether the response's body is complete.
+    pub(crate) fn is_end_stream(&self) -> bool {
+        let nothing_kept = self.last.is_none() && self.trailers.is_none();
+        nothing_kept && self.body.as_ref().is_none_or(Received::is_end_stream)
+    }
+
+    /// Whether the whole request was handed to h2.
+    pub(crate) fn is_sent(&self) -> bool {
+        self.upload.as_ref().is_none_or(|upload| !upload.is_in_progress())
+    }
+
+    /// Whether nothing was received over the connection since this exchange began.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.connection.settings.reads() == self.reads_before
+    }
+
+    /// Whether the connection owes the answer to a PING.
+    pub(crate) fn misses_ping(&self) -> bool {
+        self.connection.liveness.misses_ping()
+    }
+
+    /// Whether the connection is the reason why there is no response.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.misses_ping() || self.is_silent() && self.connection.liveness.misses_acknowledgement()
+    }
+
+    /// Says whether the request would be repeated if the connection ended before its response.
+    pub(crate) fn set_repeatable(&mut self, is_repeatable: bool) {
+        self.set_expendable(is_repeatable, self.is_given_up);
+    }
+
+    /// Says whether the request only waits for a reset, which keeps it from arriving late.
+    pub(crate) fn set_given_up(&mut self, is_given_up: bool) {
+        self.set_expendable(self.is_repeatable, is_given_up);
+    }
+
+    fn set_expendable(&mut self, is_repeatable: bool, is_given_up: bool) {
+        let before = usize::from(self.is_repeatable || self.is_given_up);
+        let after = usize::from(is_repeatable || is_given_up);
+        self.connection.expendable.update(|count| count + after - before);
+        self.is_repeatable = is_repeatable;
+        self.is_given_up = is_given_up;
+    }
+
+    /// See `Lease::recall`.
+    pub(crate) fn recall(&self) -> bool {
+        let Multiplexed { liveness, expendable, exchanges, .. } = &*self.connection;
+        if !self.misses_ping() && !liveness.misses_acknowledgement() {
+            return true;
+        }
+        if expendable.get() < exchanges.get() {
+            return false;
+        }
+        liveness.reset();
+        true
+    }
+
+    /// Excludes the connection from new exchanges.
+    pub(crate) fn spoil(&self) {
+        self.connection.spoilt.set(true);
+        // Requests that wait for its limit use another connection.
+        self.connection.settings.close();
+    }
+
+    /// Sends the rest of the request after a complete response, and drops `counted` then. If this
+    /// times out only this stream is reset.
+    pub(crate) fn finish_in_background(
+        self,
+        timeouts: BodyTimeouts,
+        counted: impl Sized + 'static,
+    ) {
+        spawn_local(async move {
+            if let Some(upload) = &self.upload {
+                upload.sent(timeouts).await;
+            }
+            drop((self, counted));
+        });
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        if let Some(upload) = &self.upload {
+            upload.cancel();
+        }
+        self.connection.exchanges.set(self.connection.exchanges.get() - 1);
+        self.connection.idle_since.set(Instant::now());
+        self.set_expendable(false, false);
+        if self.awaited.is_some() {
+            self.connection.liveness.abandon();
+        }
+        if self.connection.exchanges.get() == 0 {
+            if self.connection.spoilt.get() {
+                self.connection.liveness.retire();
+            }
+            self.connection.counted.replace(self.connection.budget.as_ref().map(IdleBudget::guard));
+        }
+    }
+}
+
+/// Whether a request with this method announces even an empty body (RFC 9110, section 8.6).
+fn expects_content(method: &Method) -> bool {
+    !matches!(*method, Method::GET | Method::HEAD | Method::DELETE | Method::CONNECT)
+}

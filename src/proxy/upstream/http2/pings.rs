@@ -1,0 +1,64 @@
+//! Pings a target that has open requests and sends nothing. `upstream::silence` judges a missing answer.
+
+use std::task::Context;
+use std::time::Duration;
+
+use h2::{Ping, PingPong};
+use tokio::time::Instant;
+
+use crate::transport::reused_timer::Timer;
+
+/// By default, gRPC servers close a connection after three pings with intervals below five minutes
+/// (GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS).
+const TARGET_INTERVAL: Duration = Duration::from_secs(330);
+/// A relay that is gone is noticed while requests wait for it, and an early PING tells a silent connection
+/// from a slow target.
+const RELAY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pings of one connection.
+pub(super) struct Pings {
+    sender: PingPong,
+    interval: Duration,
+    timer: Timer,
+    /// When the last part of a response, or the last answer to a ping, was received.
+    silent_since: Instant,
+    message_frames: u64,
+    awaits_answer: bool,
+}
+
+impl Pings {
+    pub(super) fn new(sender: PingPong, is_relay: bool) -> Pings {
+        let interval = if is_relay { RELAY_INTERVAL } else { TARGET_INTERVAL };
+        let silent_since = Instant::now();
+        let timer = Timer::new(silent_since + interval);
+        Pings { sender, interval, timer, silent_since, message_frames: 0, awaits_answer: false }
+    }
+
+    /// Records how many DATA and HEADERS frames the connection has received.
+    pub(super) fn received(&mut self, message_frames: u64) {
+        if message_frames != self.message_frames {
+            self.message_frames = message_frames;
+            self.silent_since = Instant::now();
+        }
+    }
+
+    /// Hands a PING to h2 if one is due. An idle connection gets none.
+    pub(super) fn poll(&mut self, is_idle: bool, cx: &mut Context<'_>) {
+        if self.awaits_answer && self.sender.poll_pong(cx).is_ready() {
+            self.awaits_answer = false;
+            self.silent_since = Instant::now();
+        }
+        if self.awaits_answer || is_idle {
+            return;
+        }
+
+        let due = self.silent_since + self.interval;
+        if self.timer.poll_passed(|| due, cx).is_ready()
+            && self.sender.send_ping(Ping::opaque()).is_ok()
+        {
+            self.awaits_answer = true;
+            // The answer wakes this task.
+            let _ = self.sender.poll_pong(cx);
+        }
+    }
+}
