@@ -15,6 +15,10 @@ pub(crate) fn begin(exchange: &mut Exchange) {
     if !exchange.presence.request_id {
         let id: [u32; 4] = exchange.worker.rng.borrow_mut().random();
         exchange.generated_id = HeaderValue::from_bytes(id.map(hexadecimal).as_flattened()).ok();
+        if let Some(id) = &mut exchange.generated_id {
+            // No id occurs twice, so HPACK need not store it and compare it with later ones.
+            id.set_sensitive(true);
+        }
     }
     if let Some(port) = exchange.client.port {
         exchange.recorder.port(port);
