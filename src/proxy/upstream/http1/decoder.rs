@@ -66,6 +66,8 @@ enum State {
     DataLf,
     Trailers,
     Over,
+    /// Behind invalid framing, which is reported after the data before it.
+    Malformed,
 }
 
 impl Decoder {
@@ -108,39 +110,77 @@ impl Decoder {
     pub(super) fn step(&mut self, bytes: &mut Bytes) -> Result<Step, Malformed> {
         match self {
             Decoder::Length(0) => Ok(Step::End),
-            _ if bytes.is_empty() && !self.is_over() => Ok(Step::More),
+            Decoder::Chunked(chunked) => {
+                let step = chunked.step(bytes);
+                if bytes.is_empty() {
+                    // An empty slice would keep the read buffer for as long as the stream is quiet.
+                    *bytes = Bytes::new();
+                }
+                step
+            }
+            _ if bytes.is_empty() => Ok(Step::More),
             Decoder::Length(left) => Ok(Step::Data(take(bytes, left))),
             Decoder::UntilClose => Ok(Step::Data(std::mem::take(bytes))),
-            Decoder::Chunked(chunked) => chunked.step(bytes),
         }
     }
 }
 
 impl Chunked {
     fn step(&mut self, bytes: &mut Bytes) -> Result<Step, Malformed> {
-        loop {
-            match self.state {
-                State::Over => return Ok(Step::End),
-                State::Data if !bytes.is_empty() => {
-                    let data = take(bytes, &mut self.left);
-                    if self.left == 0 {
-                        self.state = State::DataCr;
-                    }
-                    return Ok(Step::Data(data));
-                }
-                State::Trailers if !bytes.is_empty() => {
-                    if let Some(trailers) = self.trailers(bytes)? {
-                        self.state = State::Over;
-                        let none = trailers.is_empty();
-                        return Ok(if none { Step::End } else { Step::Trailers(trailers) });
-                    }
-                }
-                _ => {}
+        self.skip_framing(bytes);
+        match self.state {
+            State::Over => Ok(Step::End),
+            State::Malformed => Err(Malformed),
+            State::Data if !bytes.is_empty() => Ok(Step::Data(self.data(bytes))),
+            State::Trailers => {
+                let Some(trailers) = self.trailers(bytes)? else { return Ok(Step::More) };
+                self.state = State::Over;
+                Ok(if trailers.is_empty() { Step::End } else { Step::Trailers(trailers) })
             }
-            if !bytes.has_remaining() {
-                return Ok(Step::More);
-            }
-            self.state = self.parse(bytes.get_u8())?;
+            _ => Ok(Step::More),
+        }
+    }
+
+    /// The data of the next chunk. Small chunks that were read together are joined, because passing a piece on
+    /// costs about the same at any size.
+    fn data(&mut self, bytes: &mut Bytes) -> Bytes {
+        let first = bytes.split_to(self.count_data(bytes.len()));
+        self.skip_framing(bytes);
+        if first.len() >= SMALL_CHUNK || !self.has_small_chunk(bytes) {
+            return first;
+        }
+
+        let mut joined = Vec::with_capacity(MAX_JOINED_BYTES.min(first.len() + bytes.len()));
+        joined.extend_from_slice(&first);
+        while self.has_small_chunk(bytes) && joined.len() + SMALL_CHUNK <= MAX_JOINED_BYTES {
+            let length = self.count_data(bytes.len());
+            joined.extend_from_slice(&bytes[..length]);
+            bytes.advance(length);
+            self.skip_framing(bytes);
+        }
+        joined.into_boxed_slice().into()
+    }
+
+    fn has_small_chunk(&self, bytes: &[u8]) -> bool {
+        self.state == State::Data && self.left < SMALL_CHUNK as u64 && !bytes.is_empty()
+    }
+
+    /// Returns how many of the available bytes belong to the current chunk, and counts them as consumed.
+    fn count_data(&mut self, available: usize) -> usize {
+        let length = usize::try_from(self.left).unwrap_or(usize::MAX).min(available);
+        self.left -= length as u64;
+        if self.left == 0 {
+            self.state = State::DataCr;
+        }
+        length
+    }
+
+    /// Consumes the bytes before the next data or the trailers.
+    fn skip_framing(&mut self, bytes: &mut Bytes) {
+        while !bytes.is_empty()
+            && !matches!(self.state, State::Data | State::Trailers | State::Over | State::Malformed)
+        {
+            self.state = self.parse(bytes.get_u8()).unwrap_or(State::Malformed);
         }
     }
 
@@ -196,6 +236,9 @@ fn take(bytes: &mut Bytes, left: &mut u64) -> Bytes {
     if most == bytes.len() { std::mem::take(bytes) } else { bytes.split_to(most) }
 }
 
+/// A smaller chunk is copied to join it with its neighbours.
+const SMALL_CHUNK: usize = 4 << 10;
+const MAX_JOINED_BYTES: usize = 16 << 10;
 /// Bytes of all chunk extensions of a body, which are ignored.
 const EXTENSION_BYTES_MAX: usize = 16 << 10;
 /// Whitespace behind a chunk size: some servers pad sizes to a fixed width.
@@ -323,5 +366,24 @@ mod tests {
         assert!(read(&mut Decoder::Length(5), b"abcd", || 4).is_err(), "it is incomplete");
         let (body, _, _) = read(&mut Decoder::UntilClose, b"abcd", || 3).unwrap();
         assert_eq!(body, b"abcd");
+    }
+
+    #[test]
+    fn small_chunks_are_joined_and_precede_a_later_error() {
+        let mut decoder = Decoder::chunked();
+        let mut bytes = Bytes::from_static(b"1\r\na\r\n2\r\nbc\r\n2\r\nd");
+        assert_eq!(decoder.step(&mut bytes), Ok(Step::Data("abcd".into())));
+
+        let mut bytes = Bytes::from_static(b"e\r\n1\r\nf\r\nx");
+        assert_eq!(decoder.step(&mut bytes), Ok(Step::Data("ef".into())));
+        assert_eq!(decoder.step(&mut bytes), Err(Malformed));
+    }
+
+    #[test]
+    fn a_buffer_is_released_with_its_last_chunk() {
+        let buffer = Bytes::from(b"1\r\na\r\n".to_vec());
+        let mut unread = buffer.clone();
+        assert_eq!(Decoder::chunked().step(&mut unread), Ok(Step::Data("a".into())));
+        assert!(buffer.is_unique());
     }
 }
