@@ -255,9 +255,7 @@ impl FlowControl {
 impl StreamWindow {
     /// The window for the response to the request that h2 has just accepted on this stream.
     pub(crate) fn of_response(connection: &Rc<FlowControl>, stream: u32) -> StreamWindow {
-        let window = StreamWindow::new(connection, stream, MAX_RESPONSE_GROWTH);
-        window.open_in_advance(u32::MAX);
-        window
+        StreamWindow::new(connection, stream, MAX_RESPONSE_GROWTH)
     }
 
     /// The window for the body of a received request, with its `length` if that is known.
@@ -266,15 +264,32 @@ impl StreamWindow {
         stream: u32,
         length: Option<u64>,
     ) -> StreamWindow {
-        let length = length.map(|length| u32::try_from(length).unwrap_or(u32::MAX));
-        // A client's stream without a length may be a tunnel or a gRPC call that is silent for hours.
-        let (max_growth, advance) = match connection.client {
-            Some(_) => (MAX_UPLOAD_GROWTH, length.unwrap_or(0)),
-            None => (MAX_RELAYED_GROWTH, length.unwrap_or(u32::MAX)),
-        };
+        let is_of_client = connection.client.is_some();
+        let max_growth = if is_of_client { MAX_UPLOAD_GROWTH } else { MAX_RELAYED_GROWTH };
         let window = StreamWindow::new(connection, stream, max_growth);
-        window.open_in_advance(advance);
+
+        match length {
+            Some(length) => window.open_for_length(length),
+            // A client's stream without a length may be a tunnel or a gRPC call that is silent for hours.
+            None if is_of_client => {}
+            None => window.open_on_guess(),
+        }
         window
+    }
+
+    /// Opens the window of a distant peer for a body whose length is not known.
+    pub(crate) fn open_on_guess(&self) {
+        if self.connection.round_trip() > NEAR_ROUND_TRIP {
+            self.connection.update(self.stream, self.window.borrow_mut().open_on_guess());
+        }
+    }
+
+    /// Opens the window of a distant peer for a body of this length.
+    pub(crate) fn open_for_length(&self, length: u64) {
+        let length = u32::try_from(length).unwrap_or(u32::MAX);
+        if length > BASE_WINDOW && self.connection.round_trip() > NEAR_ROUND_TRIP {
+            self.connection.update(self.stream, self.window.borrow_mut().open_for_length(length));
+        }
     }
 
     /// The data of this window's stream.
@@ -305,13 +320,6 @@ impl StreamWindow {
             stream,
             uncounted: Cell::new(0),
             window: RefCell::new(Window::new(max_growth, connection.client.clone())),
-        }
-    }
-
-    fn open_in_advance(&self, wanted: u32) {
-        if self.connection.round_trip() > NEAR_ROUND_TRIP {
-            let increment = self.window.borrow_mut().open_in_advance(wanted);
-            self.connection.update(self.stream, increment);
         }
     }
 }

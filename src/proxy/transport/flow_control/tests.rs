@@ -35,8 +35,15 @@ struct Download {
 impl Download {
     fn begin() -> Download {
         let mut window = Window::new(GROWTH, None);
-        let held = BASE_WINDOW + window.open_in_advance(u32::MAX);
+        let held = BASE_WINDOW + window.open_on_guess();
         Download { window, held, now: Instant::now() }
+    }
+
+    /// A download whose head has announced this length.
+    fn announced(length: u32) -> Download {
+        let mut download = Download::begin();
+        download.held += download.window.open_for_length(length);
+        download
     }
 
     /// Reads so many bytes as fast as they arrive; returns the number of round trips.
@@ -84,7 +91,20 @@ fn a_single_download_has_its_full_window_from_the_first_round_trip() {
 }
 
 #[test]
-fn long_polls_cost_a_download_two_round_trips() {
+fn an_announced_length_opens_the_window_beside_long_polls_and_within_the_budget() {
+    let polls = paused(2_000, 0);
+    assert_eq!(Download::announced(3 * MIB).held, 3 * MIB);
+
+    let unread: Vec<_> = (0..2_000).map(|_| Download::announced(3 * MIB)).collect();
+    assert_eq!(reserved(&polls) + reserved(&unread), 2 * ADVANCE_BUDGET);
+    drop((polls, unread));
+
+    let unread: Vec<_> = (0..2_000).map(|_| Download::announced(3 * MIB)).collect();
+    assert_eq!(reserved(&unread), ADVANCE_BUDGET, "the guesses were returned");
+}
+
+#[test]
+fn long_polls_cost_a_download_without_a_length_two_round_trips() {
     let polls = paused(2_000, 0);
     assert_eq!(reserved(&polls), ADVANCE_BUDGET);
     assert!(Download::begin().read(40 * MIB) <= 10 + 2);
@@ -161,7 +181,8 @@ fn only_stream_windows_are_replaced_however_the_bytes_are_split() {
     let expected = [preface, settings(BASE_WINDOW), update(0, 5), block, update(1, GROWTH), data];
     for size in [1, 2] {
         let flow_control = FlowControl::new();
-        let _window = StreamWindow::of_response(&flow_control, 1);
+        let window = StreamWindow::of_response(&flow_control, 1);
+        window.open_on_guess();
         let (mut output, mut sent) = (Output::new(written[0].len()), Vec::new());
         for piece in written.iter().flat_map(|frame| frame.chunks(size)) {
             output.push(piece, &flow_control);

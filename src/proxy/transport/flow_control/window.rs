@@ -21,7 +21,8 @@ pub(super) const BUDGET: u32 = 128 << 20;
 /// buffers are full, so such clients can exhaust this part, but they leave the rest to transfers
 /// that continue.
 pub(super) const COMMON_DIVISOR: u32 = 2;
-/// Streams may reserve a quarter of the budget before their first byte. Long polls never use it.
+/// Streams may reserve a quarter of the budget for bodies of an announced length before their first byte.
+/// Another quarter is for guesses, which long polls and quiet streams hold without ever using them.
 pub(super) const ADVANCE_DIVISOR: u32 = 4;
 /// The streams of one client's connection may reserve a quarter of the budget. Each of them may
 /// reserve half of what the others have left of that, so that a stalled upload leaves room.
@@ -36,6 +37,8 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 thread_local! {
     /// The sum of the reservations of this thread, in bytes.
     static RESERVED: Cell<u32> = const { Cell::new(0) };
+    /// The part of `RESERVED` that was reserved for bodies of an unknown length.
+    static GUESSED: Cell<u32> = const { Cell::new(0) };
     /// The most that `RESERVED` may be.
     static THREAD_BUDGET: Cell<u32> = const { Cell::new(BUDGET) };
 }
@@ -52,6 +55,8 @@ pub(super) struct ClientShare(Cell<u32>);
 /// The receive window of one stream. Dropping it returns its reservation to the budget.
 pub(super) struct Window {
     reserved: u32,
+    /// The part of `reserved` that counts in `GUESSED`.
+    guessed: u32,
     max_reserved: u32,
     /// `None` on a connection that carries the requests of many clients.
     client: Option<Rc<ClientShare>>,
@@ -78,6 +83,7 @@ impl Window {
     pub(super) fn new(max_reserved: u32, client: Option<Rc<ClientShare>>) -> Window {
         Window {
             reserved: 0,
+            guessed: 0,
             max_reserved,
             client,
             granted: BASE_WINDOW,
@@ -88,16 +94,28 @@ impl Window {
         }
     }
 
-    /// Opens the window to the `wanted` size before the first byte, as far as the budget allows,
-    /// which saves a large body the round trips of growing. Returns the increment for the peer,
-    /// which may be zero.
-    pub(super) fn open_in_advance(&mut self, wanted: u32) -> u32 {
-        let mut budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR;
+    /// Opens the window for a body that may be large, as far as the budget allows. Returns the increment for
+    /// the peer, which may be zero.
+    pub(super) fn open_on_guess(&mut self) -> u32 {
+        let increment = self.open(u32::MAX, THREAD_BUDGET.get() / ADVANCE_DIVISOR);
+        self.set_guessed(self.reserved);
+        increment
+    }
+
+    /// Opens the window for a body of this length before its first byte, as far as the budget allows, which
+    /// saves it the round trips of growing. Returns the increment for the peer, which may be zero.
+    pub(super) fn open_for_length(&mut self, length: u32) -> u32 {
+        self.set_guessed(0);
+        let mut budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR + GUESSED.get();
         if self.client.is_some() {
             // Most clients are too slow to use it, so each leaves half of what is left to others.
             budget = budget.midpoint(RESERVED.get());
         }
-        let increment = self.reserve(wanted, budget) - self.granted;
+        self.open(length, budget)
+    }
+
+    fn open(&mut self, wanted: u32, budget: u32) -> u32 {
+        let increment = self.reserve(wanted.max(self.granted), budget) - self.granted;
         self.granted += increment;
         increment
     }
@@ -146,6 +164,14 @@ impl Window {
             client.0.set(client.0.get() - self.reserved + reserved);
         }
         self.reserved = reserved;
+        if self.guessed > reserved {
+            self.set_guessed(reserved);
+        }
+    }
+
+    fn set_guessed(&mut self, guessed: u32) {
+        GUESSED.set(GUESSED.get() - self.guessed + guessed);
+        self.guessed = guessed;
     }
 }
 

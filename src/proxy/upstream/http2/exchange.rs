@@ -9,7 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::ResponseFuture;
-use http::header::{CONTENT_LENGTH, HeaderMap};
+use http::header::{ACCEPT, CONTENT_LENGTH, HeaderMap};
 use http::{Method, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use tokio::task::spawn_local;
@@ -88,6 +88,7 @@ impl Exchange {
         }
         let is_head = head.method == Method::HEAD;
         let has_body = !body.is_end_stream();
+        let wants_events = head.headers.get(ACCEPT).is_some_and(|it| it == "text/event-stream");
 
         let Multiplexed { sender, driver, flow_control, .. } = &*self.connection;
         driver.prepare_request(has_body);
@@ -101,6 +102,10 @@ impl Exchange {
 
         let window =
             Box::new(StreamWindow::of_response(flow_control, response.stream_id().as_u32()));
+        if !wants_events {
+            window.open_on_guess();
+        }
+
         let awaited = self.awaited.insert(Awaited { response, window, is_head, empty_body: None });
         if has_body {
             self.upload = Some(Upload::begin(body, stream, driver.clone()));
@@ -162,6 +167,9 @@ impl Exchange {
 
         let length =
             if awaited.is_head { Some(0) } else { headers::content_length(&parts.headers) };
+        if let Some(length) = length {
+            awaited.window.open_for_length(length);
+        }
         let stream = StreamReceiver::with_window(stream, Some(awaited.window));
         self.body = Some(Received::new(stream, length));
         Ok(Response::from_parts(parts, presence))
