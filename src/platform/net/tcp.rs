@@ -131,7 +131,7 @@ fn set_user_timeout(socket: impl AsFd, timeout: Duration) {
 
 /// Keeps the unsent part of the send buffer small. The node then notices that a slow client reads, and
 /// other HTTP/2 frames do not wait behind megabytes of a download. Bytes in flight are not limited.
-pub(crate) fn limit_unsent(socket: impl AsFd) {
+pub fn limit_unsent(socket: impl AsFd) {
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES);
 }
 

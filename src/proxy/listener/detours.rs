@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tradewind_model::lock::Locked;
+use tradewind_platform::net::tcp;
 use tradewind_routing::evidence::Finding;
 use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
@@ -129,7 +130,13 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
             continue;
         }
         match timeout(CONNECT_TIMEOUT, worker.relaying.link_to(region, relay.address)).await {
-            Ok(Ok(link)) => return Some(watched(link, worker)),
+            Ok(Ok(link)) => {
+                // The tunnel carries HTTP/2, whose requests would wait behind an upload.
+                if let Some(socket) = link.carrier() {
+                    tcp::limit_unsent(socket);
+                }
+                return Some(watched(link, worker));
+            }
             _ => relay.note_failure(),
         }
     }

@@ -13,4 +13,4 @@ mod messages;
 mod relays;
 mod rules;
 mod telemetry;
-mod upstream;
+pub(crate) mod upstream;

@@ -5,9 +5,10 @@
 //! connections stay within the `idle_budget`, none longer than `IDLE_AGE` or than the target
 //! announces. An HTTP/2 connection carries as many exchanges as the target allows. Only one is
 //! opened at a time, so that a burst does not open one per request. Connections to relays are
-//! opened in `background`.
+//! opened in `background`, and `bulk` keeps requests away from large transfers.
 
 mod background;
+mod bulk;
 mod silence;
 mod splicing;
 mod upkeep;
@@ -57,9 +58,12 @@ pub(crate) struct Pool {
 /// The state of a target that may speak HTTP/2.
 #[derive(Default)]
 struct SharedState {
+    /// The last connection is preferred.
     connections: Vec<Rc<Multiplexed>>,
     /// Held while a connection is opened.
     opening: Arc<Mutex<()>>,
+    /// Held while spare connections are opened. No request waits for those.
+    opening_spares: Arc<Mutex<()>>,
     /// Whether the target has negotiated HTTP/1.1.
     http1: bool,
 }
@@ -181,7 +185,7 @@ impl Pool {
         if opening.is_some()
             && let Some(connection) = self.with_capacity_soon(to).await
         {
-            // Released first, so that a spare connection can be opened.
+            // Released first, so that the next connection can be opened ahead.
             drop(opening);
             return Ok((self.lease_shared(connection, to), None));
         }
@@ -266,23 +270,27 @@ impl Pool {
         Some(held).filter(|_| !speaks_http1())
     }
 
-    fn share(&self, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
+    fn share(self: &Rc<Self>, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
         // Connections to relays are few, and a new one takes several round trips between regions.
         if !to.is_relay {
             connection.count_in(self.budget.clone());
         }
+        self.open_spares_when_occupied(&connection, to);
+
         let connection = Rc::new(connection);
         let mut shared = self.shared.borrow_mut();
         let known = shared.entry(to.clone()).or_default();
         known.http1 = false;
         known.connections.retain(|other| other.is_good());
-        known.connections.push(connection.clone());
+        // A spare comes last in the choice, because its congestion window is still small.
+        let position = if connection.is_spare { 0 } else { known.connections.len() };
+        known.connections.insert(position, connection.clone());
         connection
     }
 
     fn with_capacity(&self, to: &Endpoint) -> Option<Rc<Multiplexed>> {
         let shared = self.shared.borrow();
-        shared.get(to)?.connections.iter().rev().find(|it| it.has_capacity()).cloned()
+        shared.get(to)?.least_occupied().cloned()
     }
 
     /// The same; waits for the settings of a new connection, which say how many exchanges it
@@ -321,7 +329,7 @@ impl Pool {
         let has_limit = connection.max_streams().is_some();
         let lease = self.lease(Carrier::http2(connection), true, to);
         if to.is_relay && has_limit && self.with_capacity(to).is_none() {
-            self.open_spare(to);
+            self.open_ahead(to);
         }
         lease
     }
@@ -497,6 +505,7 @@ impl Lease {
         self.spoilt = true;
         if let Carrier::Http2(exchange) = &self.carrier {
             exchange.spoil();
+            self.pool.close_idle_spares(&self.endpoint);
         }
     }
 

@@ -95,7 +95,7 @@ fn a_probe_tells_an_open_port_from_a_closed_one_without_reaching_the_application
 }
 
 /// A target named `both`, and who finds these addresses for it.
-fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoint, Dialer) {
+pub(crate) fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoint, Dialer) {
     let policy =
         Arc::new(AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() });
     let dialer = Dialer {

@@ -1,7 +1,7 @@
 //! Connections to targets: dialling, reuse, protocols and TLS.
 
 mod connections;
-pub(super) mod dialling;
+pub(crate) mod dialling;
 mod health_checks;
 mod http2_closed_connections;
 mod http2_request_order;

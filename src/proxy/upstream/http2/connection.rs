@@ -12,7 +12,9 @@ use h2::client::{Builder, SendRequest};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
+use tradewind_platform::net::tcp;
 
+use super::bulk::BulkLoad;
 use super::driver::{Driven, Driver};
 use super::liveness::Liveness;
 use super::observed::Observed;
@@ -55,6 +57,9 @@ pub(crate) struct Multiplexed {
     /// Whether the connection must not be reused.
     pub(super) spoilt: Cell<bool>,
     pub(crate) remote: Remote,
+    pub(in crate::upstream) bulk: Rc<BulkLoad>,
+    /// Whether the connection was opened only because large transfers occupied the others.
+    pub(in crate::upstream) is_spare: bool,
 }
 
 impl Multiplexed {
@@ -63,6 +68,10 @@ impl Multiplexed {
         stream: Box<dyn Stream>,
         remote: Remote,
     ) -> Result<Multiplexed, Failure> {
+        if let Some(socket) = stream.carrier() {
+            tcp::limit_unsent(socket);
+        }
+
         let settings = Rc::<PeerSettings>::default();
         let streams = Rc::<RefCell<Streams>>::default();
         let flow_control = FlowControl::new();
@@ -93,6 +102,8 @@ impl Multiplexed {
             _in_use: spawn_tasks(driver.clone(), liveness.clone()),
             sender,
             driver,
+            bulk: BulkLoad::new(flow_control.clone()),
+            is_spare: false,
             settings,
             streams,
             flow_control,
@@ -153,7 +164,11 @@ impl Multiplexed {
 
     /// For how long the connection has carried no exchange.
     pub(crate) fn idle(&self) -> Duration {
-        if self.exchanges.get() > 0 { Duration::ZERO } else { self.idle_since.get().elapsed() }
+        self.idle_at(Instant::now())
+    }
+
+    pub(in crate::upstream) fn idle_at(&self, now: Instant) -> Duration {
+        if self.exchanges.get() > 0 { Duration::ZERO } else { now - self.idle_since.get() }
     }
 }
 

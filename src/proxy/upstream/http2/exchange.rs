@@ -108,7 +108,7 @@ impl Exchange {
 
         let awaited = self.awaited.insert(Awaited { response, window, is_head, empty_body: None });
         if has_body {
-            self.upload = Some(Upload::begin(body, stream, driver.clone()));
+            self.upload = Some(Upload::begin(body, stream, &self.connection));
         } else {
             awaited.empty_body = Some(body);
         }
@@ -171,7 +171,7 @@ impl Exchange {
             awaited.window.open_for_length(length);
         }
         let stream = StreamReceiver::with_window(stream, Some(awaited.window));
-        self.body = Some(Received::new(stream, length));
+        self.body = Some(Received::new(stream, length, &self.connection.bulk));
         Ok(Response::from_parts(parts, presence))
     }
 

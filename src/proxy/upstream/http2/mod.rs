@@ -2,9 +2,11 @@
 //!
 //! The pool keeps each `connection`, which a `driver` reads and writes. An `exchange` sends one request
 //! with its `upload`, and yields what is `received`. `observed`, `settings` and `streams` provide what h2
-//! does not report, and `pings` asks a silent target.
+//! does not report, and `pings` asks a silent target. `bulk` finds out whether large transfers occupy
+//! a connection.
 //! `liveness` decides when a silent connection is reset, which `resettable` makes possible.
 
+mod bulk;
 pub(crate) mod connection;
 mod driver;
 pub(crate) mod exchange;

@@ -1,10 +1,12 @@
 //! The body and the trailers of a response from an HTTP/2 target.
 
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
+use super::bulk::{BulkLoad, Transfer};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::headers;
@@ -14,11 +16,16 @@ pub(super) struct Received {
     stream: StreamReceiver,
     /// What is left of the announced length.
     left: Option<u64>,
+    transfer: Transfer,
 }
 
 impl Received {
-    pub(super) fn new(stream: StreamReceiver, length: Option<u64>) -> Received {
-        Received { stream, left: length }
+    pub(super) fn new(
+        stream: StreamReceiver,
+        length: Option<u64>,
+        load: &Rc<BulkLoad>,
+    ) -> Received {
+        Received { stream, left: length, transfer: Transfer::begin(load, length) }
     }
 
     pub(super) fn poll_frame(
@@ -27,6 +34,7 @@ impl Received {
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         if let Some(data) = ready!(self.stream.poll_data(cx)?) {
             self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
+            self.transfer.moved(data.len());
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
 

@@ -14,6 +14,8 @@ use http_body::{Body, Frame};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
+use super::bulk::Transfer;
+use super::connection::Multiplexed;
 use super::driver::Driver;
 use crate::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
 use crate::transport::replay::Replay;
@@ -39,8 +41,9 @@ impl Upload {
     pub(super) fn begin(
         body: RequestBody,
         to: SendStream<Bytes>,
-        driver: Rc<Driver>,
+        connection: &Multiplexed,
     ) -> Rc<Upload> {
+        let transfer = Transfer::begin(&connection.bulk, body.size_hint().exact());
         let upload = Rc::new(Upload {
             progress: body.progress().clone(),
             sent: RefCell::new(Some(Replay::of(&body))),
@@ -49,9 +52,10 @@ impl Upload {
         });
 
         let shared = upload.clone();
+        let driver = connection.driver.clone();
         let mut sending = Box::pin(async move {
             // The response reports a stream that has failed.
-            let _ = shared.send(to, &driver).await;
+            let _ = shared.send(to, transfer, &driver).await;
             if shared.sent.borrow().is_none() {
                 shared.body.take();
             }
@@ -110,7 +114,12 @@ impl Upload {
         }
     }
 
-    async fn send(&self, mut to: SendStream<Bytes>, driver: &Driver) -> Result<(), h2::Error> {
+    async fn send(
+        &self,
+        mut to: SendStream<Bytes>,
+        mut transfer: Transfer,
+        driver: &Driver,
+    ) -> Result<(), h2::Error> {
         let mut pieces = 0_usize;
         loop {
             let frame = self.next_frame(&mut to).await?;
@@ -142,6 +151,7 @@ impl Upload {
                 wait_for_room(&mut to).await?;
             }
             driver.queued(data.len().div_ceil(FRAME_BYTES));
+            transfer.moved(data.len());
             to.send_data(data, is_last)?;
             if is_last {
                 return Ok(());

@@ -32,7 +32,7 @@ impl Pool {
 
     /// Opens a connection before a request needs it, unless one is being opened. Otherwise long
     /// downloads that use all streams would cost the next request a handshake.
-    pub(super) fn open_spare(self: &Rc<Self>, to: &Endpoint) {
+    pub(super) fn open_ahead(self: &Rc<Self>, to: &Endpoint) {
         let opening = self.shared.borrow_mut().entry(to.clone()).or_default().opening.clone();
         if let Ok(opening) = opening.try_lock_owned() {
             // After a failure the next request opens a connection itself, and reports its error.

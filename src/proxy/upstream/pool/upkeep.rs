@@ -64,7 +64,7 @@ impl Pool {
     }
 
     /// Closes what `keep` closes, once.
-    pub(crate) fn sweep(&self, now: Instant) {
+    pub(crate) fn sweep(self: &Rc<Self>, now: Instant) {
         self.idle.borrow_mut().retain(|to, kept| {
             kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
             let unused = kept.partition_point(|idle| idle.idle_time(now) > SWEEP_INTERVAL);
@@ -74,6 +74,8 @@ impl Pool {
         self.shared.borrow_mut().retain(|to, known| {
             let longest = if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE };
             known.connections.retain(|it| it.is_good() && it.idle() < longest);
+            known.close_unused_spares(now);
+            self.open_spares(to, known);
             !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
         });
         self.budget.begin_period();

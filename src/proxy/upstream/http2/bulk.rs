@@ -1,0 +1,120 @@
+//! Whether large transfers occupy a connection to a distant peer.
+//!
+//! TCP delivers in order, so a small response waits for every lost packet of a download before it, and all
+//! downloads of a connection share one congestion window. The pool therefore avoids such a connection.
+//! Quiet streams and paused downloads occupy nothing, however much they have transferred.
+
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::transport::flow_control::streams::FlowControl;
+
+/// A body is large after so many bytes.
+const LARGE_BYTES: u64 = 64 << 10;
+/// A body that announces so many bytes is large from its beginning.
+const LARGE_LENGTH: u64 = 256 << 10;
+/// Large bodies occupy their connection while they move more bytes than this in a second. It is below what
+/// TCP reaches at 300 ms with 1 % of loss.
+const OCCUPYING_RATE: u64 = 32 << 10;
+/// The size of the leaky bucket. A connection stays occupied during a pause of up to three seconds.
+const MAX_LEVEL: u64 = 4 * OCCUPYING_RATE;
+/// With a shorter round trip, a lost packet delays other streams too little to be worth a connection.
+const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// The large transfers of one connection.
+pub(crate) struct BulkLoad {
+    flow_control: Rc<FlowControl>,
+    transfers: Cell<usize>,
+    /// A leaky bucket of the bytes of large bodies, as it was at `updated`.
+    level: Cell<u64>,
+    updated: Cell<Instant>,
+    on_occupied: OnceCell<Box<dyn Fn()>>,
+}
+
+/// Counts the bytes of one body, in either direction, until it is dropped.
+pub(super) struct Transfer {
+    load: Rc<BulkLoad>,
+    bytes: u64,
+}
+
+impl BulkLoad {
+    pub(super) fn new(flow_control: Rc<FlowControl>) -> Rc<BulkLoad> {
+        Rc::new(BulkLoad {
+            flow_control,
+            transfers: Cell::new(0),
+            level: Cell::new(0),
+            updated: Cell::new(Instant::now()),
+            on_occupied: OnceCell::new(),
+        })
+    }
+
+    /// Sets the function that is called whenever the connection becomes occupied.
+    pub(crate) fn on_occupied(&self, notify: impl Fn() + 'static) {
+        self.on_occupied.get_or_init(|| Box::new(notify));
+    }
+
+    /// How many large transfers occupy the connection.
+    pub(crate) fn occupants(&self) -> usize {
+        let transfers = self.transfers.get();
+        if transfers > 0 && self.level_at(Instant::now()) > OCCUPYING_RATE { transfers } else { 0 }
+    }
+
+    fn add(&self, bytes: u64) {
+        if self.flow_control.measured_round_trip() < Some(MIN_ROUND_TRIP) {
+            return;
+        }
+
+        let now = Instant::now();
+        let before = self.level_at(now);
+        self.level.set((before + bytes).min(MAX_LEVEL));
+        self.updated.set(now);
+
+        if before <= OCCUPYING_RATE
+            && self.level.get() > OCCUPYING_RATE
+            && let Some(notify) = self.on_occupied.get()
+        {
+            notify();
+        }
+    }
+
+    fn level_at(&self, now: Instant) -> u64 {
+        let leaked = (now - self.updated.get()).as_secs_f64() * OCCUPYING_RATE as f64;
+        self.level.get().saturating_sub(leaked as u64)
+    }
+}
+
+impl Transfer {
+    pub(super) fn begin(load: &Rc<BulkLoad>, length: Option<u64>) -> Transfer {
+        let mut transfer = Transfer { load: load.clone(), bytes: 0 };
+        if length >= Some(LARGE_LENGTH) {
+            transfer.moved(LARGE_LENGTH as usize);
+        }
+        transfer
+    }
+
+    pub(super) fn moved(&mut self, bytes: usize) {
+        let was_large = self.is_large();
+        self.bytes += bytes as u64;
+
+        if self.is_large() {
+            self.load.transfers.update(|count| count + usize::from(!was_large));
+            self.load.add(bytes as u64);
+        }
+    }
+
+    fn is_large(&self) -> bool {
+        self.bytes > LARGE_BYTES
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        if self.is_large() {
+            self.load.transfers.update(|count| count - 1);
+            self.load.level.update(|level| level.saturating_sub(self.bytes));
+        }
+    }
+}
