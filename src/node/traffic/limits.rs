@@ -16,7 +16,7 @@ use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_platform::dns;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
-use tradewind_proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
+use tradewind_proxy::exchange::bounds::{Bounds, DEFAULT_STREAMS, IDLE_CONNECTIONS, KEEP_ALIVE};
 use tradewind_proxy::exchange::shedding;
 use tradewind_proxy::exchange::shedding::Shedding;
 use tradewind_proxy::transport::buffers::Buffers;
@@ -30,6 +30,8 @@ use super::memory_pressure::MemoryPressure;
 pub struct NodeLimits {
     /// Client connections, over all traffic threads.
     pub connections: Option<usize>,
+    /// Concurrent requests of one client connection.
+    pub streams: Option<u32>,
     /// Idle connections to targets, over all traffic threads.
     pub idle_connections: Option<usize>,
     /// Concurrent requests, over all traffic threads.
@@ -61,6 +63,7 @@ impl NodeLimits {
         let idle_connections = self.max_idle(threads, limit);
         Bounds {
             connections,
+            streams: self.streams.unwrap_or(DEFAULT_STREAMS),
             descriptors,
             idle_connections,
             pipes,

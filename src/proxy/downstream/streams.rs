@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::exchange::bounds::DEFAULT_STREAMS;
 use crate::exchange::client::Client;
 use crate::transport::activity::Activity;
 use crate::transport::cuts::{self, Cut};
@@ -26,6 +27,7 @@ pub(crate) struct Streams {
     /// it will be empty. Each answered stream takes one out.
     forgiven_at: Cell<Instant>,
     is_warned: Cell<bool>,
+    max_streams: u32,
     /// Notified when the connection is to be closed at once, as for a client that resets too many streams.
     pub(crate) abort: Notify,
     /// Notified when the connection is to be closed after its streams.
@@ -40,7 +42,7 @@ pub(crate) struct OpenStream {
 }
 
 impl Streams {
-    pub(crate) fn new(client: &Client) -> Streams {
+    pub(crate) fn new(client: &Client, max_streams: u32) -> Streams {
         Streams {
             activity: client.activity.clone(),
             active: Cell::new(0),
@@ -48,6 +50,7 @@ impl Streams {
             guarded: (!client.is_shared()).then(|| client.address()),
             forgiven_at: Cell::new(Instant::now()),
             is_warned: Cell::new(false),
+            max_streams,
             abort: Notify::new(),
             shutdown: Notify::new(),
         }
@@ -76,9 +79,11 @@ impl Streams {
         let Some(client) = self.guarded else { return };
         self.forgiven_at.set(self.forgiven_at.get().max(now) + CANCEL_INTERVAL);
         let level = self.forgiven_at.get() - now;
-        if level > CANCEL_INTERVAL * CANCEL_FLOOD {
+        if level > CANCEL_INTERVAL * cancel_flood(self.max_streams) {
             self.abort.notify_one();
-        } else if level > CANCEL_INTERVAL * CANCEL_BURST && !self.is_warned.replace(true) {
+        } else if level > CANCEL_INTERVAL * cancel_burst(self.max_streams)
+            && !self.is_warned.replace(true)
+        {
             cuts::note_client(Cut::ResetFlood, client, "sent GOAWAY");
             self.shutdown.notify_one();
         }
@@ -123,11 +128,18 @@ impl Drop for OpenStream {
     }
 }
 
+/// The excess of cancelled streams at which a client gets a GOAWAY. It can cancel all that it may have open.
+fn cancel_burst(max_streams: u32) -> u32 {
+    max_streams.max(DEFAULT_STREAMS) + 128
+}
+
+/// The excess of cancelled streams at which a client is disconnected.
+pub(crate) fn cancel_flood(max_streams: u32) -> u32 {
+    cancel_burst(max_streams) + 512
+}
+
 /// A client may cancel one stream in this time for ever: 100 a second.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(10);
-/// The streams beyond that rate at which it gets a GOAWAY, and at which it is disconnected.
-const CANCEL_BURST: u32 = 256;
-pub(crate) const CANCEL_FLOOD: u32 = 768;
 /// A client that resets a stream later than this has waited for the response.
 const CANCELLED_SOON: Duration = Duration::from_secs(1);
 
@@ -147,7 +159,10 @@ mod tests {
             (true, 5_000, 0, 5, [false, false]),
         ] {
             let gateway = Gateway { is_trusted, ..Gateway::default() };
-            let streams = Rc::new(Streams::new(&Client::new([127, 0, 0, 1].into(), None, gateway)));
+            let streams = Rc::new(Streams::new(
+                &Client::new([127, 0, 0, 1].into(), None, gateway),
+                DEFAULT_STREAMS,
+            ));
             for _ in 0..seconds {
                 (0..cancelled).for_each(|_| drop(OpenStream::new(&streams)));
                 (0..answered).for_each(|_| OpenStream::new(&streams).answered());

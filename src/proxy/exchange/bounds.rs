@@ -10,6 +10,8 @@ use crate::upstream::idle_budget::MaxIdle;
 pub struct Bounds {
     /// Connections at once; further ones are closed immediately.
     pub connections: usize,
+    /// Concurrent requests of one connection in HTTP/2 or HTTP/3; at most `MAX_STREAMS`.
+    pub streams: u32,
     /// File descriptors of the process for clients and targets.
     pub descriptors: RawFd,
     /// Idle connections to targets.
@@ -55,6 +57,11 @@ pub struct Bounds {
 /// requests has to close first, or a request may arrive at a closed connection.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 
+/// The default for the streams of a connection, as in nginx.
+pub const DEFAULT_STREAMS: u32 = 128;
+/// The base windows of so many streams still fit twice into the window of an HTTP/2 connection.
+pub const MAX_STREAMS: u32 = 2_048;
+
 /// The default for the idle connections of a node to targets, unless it has very many threads.
 pub const IDLE_CONNECTIONS: usize = 4_096;
 
@@ -62,6 +69,7 @@ impl Default for Bounds {
     fn default() -> Self {
         Bounds {
             connections: 50_000,
+            streams: DEFAULT_STREAMS,
             descriptors: RawFd::MAX,
             idle_connections: MaxIdle::AbovePeak(IDLE_CONNECTIONS),
             pipes: 16,

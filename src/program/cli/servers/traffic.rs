@@ -12,6 +12,7 @@ use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
 use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_proxy::exchange::bounds::{DEFAULT_STREAMS, MAX_STREAMS};
 use tradewind_proxy::exchange::shedding;
 use tradewind_rules::schema::quantity::{parse_duration, parse_size};
 
@@ -127,6 +128,10 @@ pub(crate) struct TrafficArguments {
     /// open files allows]
     #[arg(long, env = "TRADEWIND_MAX_CONNECTIONS", value_name = "N")]
     max_connections: Option<u32>,
+    /// The maximum number of concurrent requests on one HTTP/2 or HTTP/3 connection of a client, up to 2048
+    #[arg(long, env = "TRADEWIND_MAX_STREAMS", value_name = "N", default_value_t = DEFAULT_STREAMS)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_STREAMS)))]
+    max_streams: u32,
     /// The maximum number of idle connections to all targets; the least useful ones are closed first.
     /// 0 means no limit [default: 4096 or 256 per thread, plus the recent peak of concurrent requests]
     #[arg(long, env = "TRADEWIND_MAX_IDLE_TARGET_CONNECTIONS", value_name = "N")]
@@ -232,6 +237,7 @@ impl TrafficArguments {
                 idle_connections: self
                     .max_idle_target_connections
                     .map(|most| if most == 0 { usize::MAX } else { most }),
+                streams: Some(self.max_streams),
                 requests: Some(requests),
                 memory,
                 cache,

@@ -28,15 +28,14 @@ use crate::downstream::frame_guard::FrameGuard;
 use crate::downstream::http2::keep_alive::KeepAlive;
 use crate::downstream::lingering::linger_http2;
 use crate::downstream::service::ConnectionService;
-use crate::downstream::streams::{CANCEL_FLOOD, OpenStream, Streams};
+use crate::downstream::streams::{OpenStream, Streams, cancel_flood};
+use crate::exchange::bounds::DEFAULT_STREAMS;
 use crate::exchange::client::Client;
 use crate::phases::auth::CertificateWatch;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::io::FlowControlled;
-use crate::transport::flow_control::streams::{
-    CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,
-};
+use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, connection_window};
 use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
@@ -53,13 +52,15 @@ pub(crate) async fn serve<T>(
     let is_node = service.client.node().is_some();
     if is_node {
         bounds.head = bounds.head.max(NODE_IDLE);
+        bounds.streams = DEFAULT_STREAMS;
     }
     let mut closing = false;
     let flow_control = if is_node { FlowControl::new() } else { FlowControl::of_client() };
     stream.set_shuts_down(true);
     let stream = FrameGuard::new(stream, bounds.head_transfer);
     let transport = Corkable::new(FlowControlled::from_client(stream, flow_control.clone()));
-    let handshake = builder(&service.client, &flow_control).handshake(transport.clone());
+    let handshake =
+        builder(&service.client, &flow_control, bounds.streams).handshake(transport.clone());
     let mut handshake = pin!(timeout(bounds.head, handshake));
     let connection = loop {
         tokio::select! {
@@ -76,7 +77,7 @@ pub(crate) async fn serve<T>(
         cuts::note_client(Cut::Handshake, service.client.address(), "no HTTP/2 preface");
     }
     let Ok(Ok(mut connection)) = connection else { return };
-    let streams = Rc::new(Streams::new(&service.client));
+    let streams = Rc::new(Streams::new(&service.client, bounds.streams));
     let keep_alive = KeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
     let mut serving = Serving {
         connection,
@@ -123,18 +124,18 @@ enum End {
     Abrupt,
 }
 
-fn builder(client: &Client, flow_control: &FlowControl) -> Builder {
+fn builder(client: &Client, flow_control: &FlowControl, max_streams: u32) -> Builder {
     let mut builder = Builder::new();
     builder
         .enable_connect_protocol()
-        .max_concurrent_streams(MAX_STREAMS)
+        .max_concurrent_streams(max_streams)
         .max_header_list_size(REQUEST_HEAD_BYTES)
         .initial_window_size(H2_STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_connection_window_size(connection_window(max_streams))
         .max_pending_accept_reset_streams(if client.is_shared() {
             SHARED_PENDING_RESETS
         } else {
-            CANCEL_FLOOD as usize
+            cancel_flood(max_streams) as usize
         })
         .max_local_error_reset_streams(Some(flow_control.wear.max_errors))
         .max_concurrent_reset_streams(REMEMBERED_RESETS.0)

@@ -38,7 +38,7 @@ pub(crate) async fn serve(
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
     let Some(client) = client(&connection, &certificates, &pipeline) else { return };
     let Some(control) = Control::open(&connection).await else { return };
-    let streams = Rc::new(Streams::new(&client));
+    let streams = Rc::new(Streams::new(&client, pipeline.worker.bounds.streams));
     let serving = Serving {
         service: RefCell::new(Rc::new(ConnectionService { pipeline, client: Rc::new(client) })),
         window: Rc::new(SendWindow::new(connection.clone())),

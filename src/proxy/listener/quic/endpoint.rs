@@ -196,7 +196,7 @@ fn transport(bounds: &Bounds) -> TransportConfig {
     // Idle connections are closed in order before; most clients ask for less.
     let silence = bounds.head.max(bounds.asked.0) + bounds.asked.1;
     transport
-        .max_concurrent_bidi_streams(STREAMS.into())
+        .max_concurrent_bidi_streams(bounds.streams.into())
         .max_concurrent_uni_streams(CLIENT_STREAMS.into())
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
@@ -206,8 +206,6 @@ fn transport(bounds: &Bounds) -> TransportConfig {
     transport
 }
 
-/// Concurrent requests of one connection, as in HTTP/2.
-const STREAMS: u32 = 128;
 /// Streams of a client in one direction: three are needed, and some clients open others to see whether
 /// they are ignored.
 const CLIENT_STREAMS: u32 = 8;

@@ -349,3 +349,16 @@ fn a_client_that_hangs_up_counts_as_aborted() {
     eventually("it is over", || bed.metrics.in_flight.get() == 0);
     eventually("and counted", || bed.shown().contains("outcome=\"aborted\"} 1"));
 }
+
+#[test]
+fn the_limit_of_streams_can_be_lowered_and_raised() {
+    let origin = Origin::start(ok);
+    for streams in [1, crate::exchange::bounds::MAX_STREAMS] {
+        let bed = Bed::within(forward(&[origin.address]), Bounds { streams, ..Bounds::default() });
+        run(async {
+            let sender = connect(&bed, &Builder::new()).await;
+            assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
+            assert_eq!(sender.current_max_send_streams(), streams as usize);
+        });
+    }
+}

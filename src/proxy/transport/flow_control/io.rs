@@ -34,7 +34,7 @@ const READ_PER_TURN: usize = 64 << 10;
 const LARGE_READ: usize = 4 << 10;
 
 /// A connection whose stream windows are those of a `FlowControl`. h2 must be configured with
-/// `H2_STREAM_WINDOW` and `CONNECTION_WINDOW`, and every body must have a `StreamWindow`.
+/// `H2_STREAM_WINDOW` and `connection_window`, and every body must have a `StreamWindow`.
 pub(crate) struct FlowControlled<T> {
     inner: T,
     flow_control: Rc<FlowControl>,

@@ -21,11 +21,6 @@ use crate::transport::http2_frames::{ACK, DATA, END_STREAM, Frame, HEADERS, RESE
 /// The stream window with which h2 is configured, in bytes. The peer never learns it. It is far
 /// above the real windows, and only limits a target or a node that ignores them.
 pub(crate) const H2_STREAM_WINDOW: u32 = 64 << 20;
-/// The window of a connection, in bytes: twice what its streams can hold together, because h2
-/// returns it in large steps. So no stream waits for it, however many others are paused.
-pub(crate) const CONNECTION_WINDOW: u32 = 2 * (MAX_STREAMS * BASE_WINDOW + BUDGET);
-/// The most concurrent streams for which `CONNECTION_WINDOW` is sized.
-pub(crate) const MAX_STREAMS: u32 = 128;
 /// Bytes by which the window of a response may grow: 320 Mbit/s at 100 ms, which is what TCP allows
 /// by default.
 const MAX_RESPONSE_GROWTH: u32 = 4 << 20;
@@ -33,8 +28,8 @@ const MAX_RESPONSE_GROWTH: u32 = 4 << 20;
 const MAX_RELAYED_GROWTH: u32 = 8 << 20;
 /// Bytes by which the window of a client's upload may grow: 1.3 Gbit/s at 100 ms.
 const MAX_UPLOAD_GROWTH: u32 = 16 << 20;
-/// The most streams that a client may have opened and not ended. It is above what one read can
-/// hold, because h2 refuses those beyond `MAX_STREAMS` later. After a GOAWAY it refuses none.
+/// The most streams that a client may have opened and not ended. It is above the highest limit of streams
+/// by what one read can hold, because h2 refuses the excess later. After a GOAWAY it refuses none.
 const MAX_RECEIVING: usize = 4_096;
 /// After so many small frames on a connection, the unread ones are joined.
 const MAX_SMALL_FRAMES: u32 = 128;
@@ -45,6 +40,12 @@ const STEP: usize = 16 << 10;
 const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
 /// The round trip that is assumed until it is measured.
 const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// The window of a connection with so many streams, in bytes: twice what they can hold together, because h2
+/// returns it in large steps. So no stream waits for it, however many others are paused.
+pub(crate) fn connection_window(max_streams: u32) -> u32 {
+    2 * (max_streams * BASE_WINDOW + BUDGET)
+}
 
 /// The flow control state of one connection.
 pub(crate) struct FlowControl {

@@ -25,9 +25,7 @@ use super::streams::Streams;
 use crate::transport::failure::Failure;
 use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::io::FlowControlled;
-use crate::transport::flow_control::streams::{
-    CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,
-};
+use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, connection_window};
 use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
@@ -184,7 +182,7 @@ fn builder(flow_control: &FlowControl) -> Builder {
         .enable_push(false)
         .initial_window_size(H2_STREAM_WINDOW)
         .initial_max_send_streams(UNKNOWN_LIMIT)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_connection_window_size(connection_window(STREAMS_MAX))
         .max_header_list_size(RESPONSE_HEAD_BYTES as u32)
         .max_send_buffer_size(SEND_BUFFER)
         .max_local_error_reset_streams(Some(flow_control.wear.max_errors))
@@ -212,7 +210,6 @@ fn spawn_tasks(driver: Rc<Driver>, liveness: Rc<Liveness>) -> oneshot::Sender<()
 
 /// Concurrent requests over one connection, if the target allows as many.
 const STREAMS_MAX: u32 = 100;
-const _: () = assert!(STREAMS_MAX <= MAX_STREAMS);
 /// Bytes of a request's body that may wait in memory.
 const SEND_BUFFER: usize = 64 << 10;
 /// How long h2 may hold back the end of a request after the complete response. Then the connection
