@@ -67,6 +67,11 @@ pub(super) fn serve(
     let answer = service.answer(parts, body);
     // Boxed, because Tokio copies a task's future several times.
     Box::pin(async move {
+        // A request that has arrived together with its reset must not reach a target.
+        if poll_fn(|cx| Poll::Ready(respond.poll_reset(cx).is_ready())).await {
+            return;
+        }
+
         let response = {
             let mut answer = pin!(answer);
             poll_fn(|cx| {

@@ -18,6 +18,7 @@ use crate::exchange::bounds::Bounds;
 use crate::tests::bed::{
     Bed, Origin, PATIENCE, Setup, eventually, forward, ok, read_until, silent, with_runtime as run,
 };
+use crate::tests::upstream::targets::Origin2;
 use crate::upstream::dial::Distance;
 
 const SHORT: Duration = Duration::from_millis(200);
@@ -361,4 +362,22 @@ fn the_limit_of_streams_can_be_lowered_and_raised() {
             assert_eq!(sender.current_max_send_streams(), streams as usize);
         });
     }
+}
+
+#[test]
+fn a_request_that_arrives_with_its_reset_reaches_no_target() {
+    let (arrived, streams) = std::sync::mpsc::channel();
+    let origin = Origin2::start(move |_, _, mut respond| {
+        arrived.send(respond.stream_id().as_u32()).unwrap();
+        let _ = respond.send_response(http::Response::new(()), true);
+        async {}
+    });
+    let bed = origin.bed();
+    bed.get();
+
+    let mut client = raw::connect(&bed);
+    client.write_all(&raw::cancelled_request(1)).unwrap();
+    bed.get();
+    bed.get();
+    assert_eq!(Vec::from_iter(streams.try_iter()), [1, 3, 5]);
 }

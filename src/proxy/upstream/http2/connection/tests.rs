@@ -213,6 +213,7 @@ async fn lasts(told: impl Future<Output = ()> + 'static) -> bool {
         panic!("no HTTP/2")
     };
     let connection = Rc::new(connection);
+    connection.settled().await;
     let mut exchange = Exchange::begin(connection.clone());
     let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
     let body = RequestBody::own(Bytes::from_static(&[b'x'; 20]), &progress);
@@ -252,8 +253,10 @@ async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_r
         spawn_local(async move {
             let mut target = h2::server::handshake(far).await.unwrap();
             while let Some(Ok((_, mut respond))) = target.accept().await {
-                let mut body = respond.send_response(Response::new(()), false).unwrap();
-                body.send_data(Bytes::from(vec![0; LENGTH]), true).unwrap();
+                // The cancelled request takes no response.
+                if let Ok(mut body) = respond.send_response(Response::new(()), false) {
+                    body.send_data(Bytes::from(vec![0; LENGTH]), true).unwrap();
+                }
             }
         });
         let Ok(connection) = Multiplexed::open(Box::new(near), Remote::default()).await else {
