@@ -1,7 +1,9 @@
-//! Tells a peer that only reads nothing from one that is gone, by asking the kernel (sock_diag(7)).
+//! Asks the kernel about a TCP connection (sock_diag(7)), as to tell a peer that only reads nothing from one
+//! that is gone.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 
@@ -21,7 +23,7 @@ pub(super) enum Waiting {
 
 /// What the connection between these addresses waits for.
 pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting> {
-    let reply = ask(local, peer)?;
+    let reply = ask::<REPLY_BYTES>(local, peer, 0)?;
     let count = reply[TIMER_AT + 1];
     Ok(match reply[TIMER_AT] {
         RETRANSMISSION_TIMER => Waiting::Acknowledgement(count),
@@ -33,20 +35,38 @@ pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting
 
 /// The bytes of that connection that are unsent or unacknowledged. A FIN counts as one.
 pub(super) fn send_queue(local: SocketAddr, peer: SocketAddr) -> io::Result<u32> {
-    let [.., a, b, c, d] = ask(local, peer)?;
+    let [.., a, b, c, d] = ask::<REPLY_BYTES>(local, peer, 0)?;
     Ok(u32::from_ne_bytes([a, b, c, d]))
 }
 
-fn ask(local: SocketAddr, peer: SocketAddr) -> io::Result<[u8; REPLY_BYTES]> {
+/// The smoothed round trip of the connection between these addresses.
+pub(super) fn round_trip(local: SocketAddr, peer: SocketAddr) -> Option<Duration> {
+    let reply = ask::<EXTENDED_REPLY_BYTES>(local, peer, 1 << (INET_DIAG_INFO - 1)).ok()?;
+
+    // Each attribute begins with its length and its type (rtnetlink(7)).
+    let mut attributes = &reply[ATTRIBUTES_AT..];
+    while let Some((&[a, b, c, d], content)) = attributes.split_first_chunk() {
+        if u16::from_ne_bytes([c, d]) == INET_DIAG_INFO {
+            let micros = u32::from_ne_bytes(*content.get(ROUND_TRIP_AT..)?.first_chunk()?);
+            return Some(Duration::from_micros(micros.into()));
+        }
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        attributes = attributes.get(length.max(1).next_multiple_of(4)..)?;
+    }
+    None
+}
+
+/// The first `N` bytes of the kernel's reply. `extensions` has a bit for each wanted attribute.
+fn ask<const N: usize>(local: SocketAddr, peer: SocketAddr, extensions: u8) -> io::Result<[u8; N]> {
     let kernel = net::socket_with(
         AddressFamily::NETLINK,
         SocketType::DGRAM,
         SocketFlags::CLOEXEC,
         Some(netlink::SOCK_DIAG),
     )?;
-    net::send(&kernel, &request(local, peer), SendFlags::DONTWAIT)?;
+    net::send(&kernel, &request(local, peer, extensions), SendFlags::DONTWAIT)?;
     // The kernel answers during the call above.
-    let mut reply = [0; REPLY_BYTES];
+    let mut reply = [0; N];
     net::recv(&kernel, &mut reply, RecvFlags::DONTWAIT)?;
     if reply[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
         return Err(io::ErrorKind::NotFound.into());
@@ -55,7 +75,7 @@ fn ask(local: SocketAddr, peer: SocketAddr) -> io::Result<[u8; REPLY_BYTES]> {
 }
 
 /// `nlmsghdr` and `inet_diag_req_v2` for one connection.
-fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
+fn request(local: SocketAddr, peer: SocketAddr, extensions: u8) -> Vec<u8> {
     let address = |at: SocketAddr| match at.ip() {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96).to_be_bytes(),
         IpAddr::V6(ip) => ip.octets(),
@@ -68,7 +88,7 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
         &NLM_F_REQUEST.to_ne_bytes(),
         &sequence_and_port,
-        &[family.as_raw() as u8, IPPROTO_TCP, 0, 0],
+        &[family.as_raw() as u8, IPPROTO_TCP, extensions, 0],
         &all_states,
         &local.port().to_be_bytes(),
         &peer.port().to_be_bytes(),
@@ -85,6 +105,12 @@ const REQUEST_BYTES: u32 = 72;
 const REPLY_BYTES: usize = 80;
 /// The position of `idiag_timer`, which `idiag_retrans` follows.
 const TIMER_AT: usize = 18;
+/// Attributes follow `inet_diag_msg`.
+const ATTRIBUTES_AT: usize = 88;
+const EXTENDED_REPLY_BYTES: usize = 512;
+/// The attribute with `tcp_info`, and the position of `tcpi_rtt` in that.
+const INET_DIAG_INFO: u16 = 2;
+const ROUND_TRIP_AT: usize = 68;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
@@ -113,5 +139,13 @@ mod tests {
             let _ = server.write(&[0; 1 << 16]);
             assert!(begun.elapsed() < Duration::from_secs(60));
         }
+    }
+
+    #[test]
+    fn the_kernel_knows_the_round_trip_after_the_handshake() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let peer = listener.local_addr().unwrap();
+        let client = std::net::TcpStream::connect(peer).unwrap();
+        assert!(round_trip(client.local_addr().unwrap(), peer) > Some(Duration::ZERO));
     }
 }

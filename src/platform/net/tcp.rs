@@ -116,6 +116,11 @@ pub fn has_ended(socket: &TcpStream) -> bool {
     socket.peer_addr().is_err()
 }
 
+/// The round trip as the kernel measures it, which a busy process does not lengthen.
+pub fn round_trip(socket: &TcpStream) -> Option<Duration> {
+    sock_diag::round_trip(socket.local_addr().ok()?, socket.peer_addr().ok()?)
+}
+
 fn waiting(socket: &TcpStream) -> Option<Waiting> {
     sock_diag::waiting(socket.local_addr().ok()?, socket.peer_addr().ok()?).ok()
 }

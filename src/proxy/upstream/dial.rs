@@ -240,6 +240,17 @@ impl Dialer {
         Ok(Connected { stream: result?, address, rtt: begun.elapsed() })
     }
 
+    /// Connecting takes long on a busy node too, so the kernel has to confirm the distance. Of a detour it sees
+    /// only the first leg.
+    fn is_distant(&self, endpoint: &Endpoint, stream: &dyn Stream, connecting: Duration) -> bool {
+        if connecting < DISTANT {
+            return false;
+        }
+
+        let by_kernel = stream.carrier().and_then(tcp::round_trip);
+        self.distance_of(endpoint).is_some() || by_kernel.is_none_or(|it| it >= DISTANT / 4)
+    }
+
     fn distance_of(&self, endpoint: &Endpoint) -> Option<Duration> {
         let distance = self.distance.as_ref().map(|distance| distance(&endpoint.address));
         distance.filter(|delay| !delay.is_zero())
@@ -257,8 +268,14 @@ impl Dialer {
         let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
         let path = Path::new(endpoint.learned.clone());
         let watch = Rc::new(ConnectionWatch::of(&connected.stream));
-        let mut remote =
-            Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None, path, watch };
+        let mut remote = Remote {
+            stands_in,
+            is_relay: endpoint.is_relay,
+            is_distant: false,
+            own_certificate: None,
+            path,
+            watch,
+        };
 
         let (stream, rtt) = self.whole_path(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
@@ -289,6 +306,7 @@ impl Dialer {
         };
 
         if http2 {
+            remote.is_distant = self.is_distant(endpoint, &*stream, rtt);
             return Ok((Opened::Http2(Box::new(Multiplexed::open(stream, remote).await?)), rtt));
         }
         Ok((Opened::Http1(Box::new(Connection::to(stream, remote, rtt))), rtt))
@@ -304,5 +322,7 @@ fn connect_failure(error: &io::Error) -> Failure {
     if local { Failure::Overloaded } else { Failure::ConnectRefused }
 }
 
+/// With a shorter round trip, large transfers are not worth connections of their own.
+const DISTANT: Duration = Duration::from_millis(10);
 /// An attempt that is dropped after this time counts as failed: a round trip is usually shorter.
 const SLOW: Duration = Duration::from_millis(100);

@@ -16,6 +16,8 @@ pub(crate) struct Remote {
     pub(crate) stands_in: Option<(Arc<Replica>, IpAddr)>,
     /// Whether it is a node that passes requests on, and tells its own failures from those of targets.
     pub(crate) is_relay: bool,
+    /// Whether a lost packet delays the other streams of an HTTP/2 connection noticeably.
+    pub(crate) is_distant: bool,
     /// The certificate that this node has shown, if the connection leads to a relay.
     pub(crate) own_certificate: Option<OwnCertificate>,
     pub(crate) path: Path,

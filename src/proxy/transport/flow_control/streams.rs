@@ -247,12 +247,7 @@ impl FlowControl {
         }
     }
 
-    /// The round trip at the beginning of the connection, once the peer has acknowledged the settings.
-    pub(crate) fn measured_round_trip(&self) -> Option<Duration> {
-        self.round_trip.get()
-    }
-
-    /// The round trip for which windows and timeouts are sized.
+    /// The round trip to the peer, as it was when the connection began.
     pub(crate) fn round_trip(&self) -> Duration {
         self.round_trip.get().unwrap_or(DEFAULT_ROUND_TRIP).max(NEAR_ROUND_TRIP)
     }

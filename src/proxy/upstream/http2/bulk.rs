@@ -6,11 +6,8 @@
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
-use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::transport::flow_control::streams::FlowControl;
 
 /// A body is large after so many bytes.
 const LARGE_BYTES: u64 = 64 << 10;
@@ -21,12 +18,10 @@ const LARGE_LENGTH: u64 = 256 << 10;
 const OCCUPYING_RATE: u64 = 32 << 10;
 /// The size of the leaky bucket. A connection stays occupied during a pause of up to three seconds.
 const MAX_LEVEL: u64 = 4 * OCCUPYING_RATE;
-/// With a shorter round trip, a lost packet delays other streams too little to be worth a connection.
-const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// The large transfers of one connection.
 pub(crate) struct BulkLoad {
-    flow_control: Rc<FlowControl>,
+    is_distant: bool,
     transfers: Cell<usize>,
     /// A leaky bucket of the bytes of large bodies, as it was at `updated`.
     level: Cell<u64>,
@@ -41,9 +36,9 @@ pub(super) struct Transfer {
 }
 
 impl BulkLoad {
-    pub(super) fn new(flow_control: Rc<FlowControl>) -> Rc<BulkLoad> {
+    pub(super) fn new(is_distant: bool) -> Rc<BulkLoad> {
         Rc::new(BulkLoad {
-            flow_control,
+            is_distant,
             transfers: Cell::new(0),
             level: Cell::new(0),
             updated: Cell::new(Instant::now()),
@@ -63,7 +58,7 @@ impl BulkLoad {
     }
 
     fn add(&self, bytes: u64) {
-        if self.flow_control.measured_round_trip() < Some(MIN_ROUND_TRIP) {
+        if !self.is_distant {
             return;
         }
 

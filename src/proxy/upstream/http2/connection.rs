@@ -100,7 +100,7 @@ impl Multiplexed {
             _in_use: spawn_tasks(driver.clone(), liveness.clone()),
             sender,
             driver,
-            bulk: BulkLoad::new(flow_control.clone()),
+            bulk: BulkLoad::new(remote.is_distant),
             is_spare: false,
             settings,
             streams,

@@ -19,7 +19,7 @@ use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::Lease;
 use crate::upstream::remote::Remote;
 
-const FAR: Duration = Duration::from_millis(100);
+const FAR: bool = true;
 const PIECE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Responds without an end, in pieces of as many bytes as the path says.
@@ -49,10 +49,13 @@ async fn read(lease: &mut Lease) {
 }
 
 /// Whether a stream occupies its connection after a minute of reading, and then a pause of the reader.
-async fn occupies(round_trip: Duration, piece_bytes: usize, pause: Duration) -> bool {
+async fn occupies(is_distant: bool, piece_bytes: usize, pause: Duration) -> bool {
     let (near, far) = tokio::io::duplex(1 << 16);
-    let connection = Rc::new(Multiplexed::open(Box::new(near), Remote::default()).await.unwrap());
-    sleep(round_trip).await;
+    let connection = Rc::new(
+        Multiplexed::open(Box::new(near), Remote { is_distant, ..Remote::default() })
+            .await
+            .unwrap(),
+    );
     spawn_local(serve(far));
 
     let (to, dialer) = named(Scheme::H2c, 1, &[]);
@@ -74,10 +77,7 @@ async fn only_a_running_download_from_afar_occupies_a_connection() {
         assert!(occupies(FAR, 5_000, Duration::from_secs(2)).await, "packets were lost");
         assert!(!occupies(FAR, 5_000, Duration::from_secs(4)).await, "the player has paused");
         assert!(!occupies(FAR, 1_000, Duration::ZERO).await, "an event stream");
-        assert!(
-            !occupies(Duration::from_millis(2), 5_000, Duration::ZERO).await,
-            "the same region"
-        );
+        assert!(!occupies(!FAR, 5_000, Duration::ZERO).await, "the same region");
     };
     LocalSet::new().run_until(test).await;
 }
