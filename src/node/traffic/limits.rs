@@ -44,6 +44,8 @@ pub struct NodeLimits {
     pub body: Option<u64>,
     /// Idle time after which a client connection is closed.
     pub idle: Option<Duration>,
+    /// Whether HTTP/3 takes every lost packet for congestion.
+    pub uses_plain_cubic: bool,
 }
 
 impl NodeLimits {
@@ -70,6 +72,7 @@ impl NodeLimits {
             body,
             head,
             windows,
+            uses_plain_cubic: self.uses_plain_cubic,
             ..Bounds::default()
         }
     }

@@ -22,6 +22,8 @@ pub struct Bounds {
     pub body: u64,
     /// Bytes by which the flow control windows of HTTP/2 streams may grow together.
     pub windows: u32,
+    /// Whether HTTP/3 takes every lost packet for congestion.
+    pub uses_plain_cubic: bool,
     /// From the first moment of a connection, or the end of a request, to the next head's first
     /// byte.
     pub head: Duration,
@@ -75,6 +77,7 @@ impl Default for Bounds {
             pipes: 16,
             body: u64::MAX,
             windows: u32::MAX,
+            uses_plain_cubic: false,
             head: KEEP_ALIVE,
             head_transfer: Duration::from_secs(15),
             rest: Duration::from_millis(250),

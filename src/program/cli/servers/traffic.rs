@@ -40,6 +40,10 @@ pub(crate) struct TrafficArguments {
     /// Also serve HTTP/3 at the addresses of --listen-tls, over UDP
     #[arg(long, env = "TRADEWIND_HTTP3")]
     http3: bool,
+    /// The congestion control of HTTP/3; `tolerant` keeps its rate under the light packet loss of radio links
+    #[arg(long, env = "TRADEWIND_HTTP3_CONGESTION", value_name = "KIND")]
+    #[arg(value_parser = ["tolerant", "cubic"], default_value = "tolerant")]
+    http3_congestion: String,
     /// Redirect all plain HTTP requests to HTTPS, before any rule applies. Give a port if clients
     /// reach --listen-tls through a port mapping [default: off; on for `serve` with HTTPS]
     #[arg(
@@ -243,6 +247,7 @@ impl TrafficArguments {
                 cache,
                 body,
                 idle,
+                uses_plain_cubic: self.http3_congestion == "cubic",
             },
             announcers,
             believed,

@@ -21,6 +21,7 @@ use tradewind_platform::tls::server;
 use tradewind_platform::tls::server::Port;
 use tradewind_platform::tls::store::Certificates;
 
+use super::congestion::TolerantCubicFactory;
 use super::steering::{Ids, SteeredSocket, Steering};
 use crate::downstream::drain::{AcceptGrace, Phase};
 use crate::downstream::http3::connection;
@@ -203,6 +204,10 @@ fn transport(bounds: &Bounds) -> TransportConfig {
         .send_window(WINDOW)
         .max_idle_timeout(silence.try_into().ok())
         .datagram_receive_buffer_size(None);
+
+    if !bounds.uses_plain_cubic {
+        transport.congestion_controller_factory(Arc::new(TolerantCubicFactory));
+    }
     transport
 }
 

@@ -1,0 +1,213 @@
+//! Congestion control for HTTP/3: quinn's Cubic, which is not told of light loss on a path without a queue.
+//!
+//! A radio link loses packets at any rate of sending, and Cubic takes each loss for congestion. A bottleneck
+//! shows in one of two ways instead: its queue lengthens the round trip, or it drops many packets.
+//! `benches/distance.py` measures the speed, and the fairness to TCP.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
+use quinn_proto::RttEstimator;
+
+const PACKET_BYTES: u64 = 1_200;
+/// Chromium and Envoy begin with 32 packets too.
+const INITIAL_WINDOW: u64 = 32 * PACKET_BYTES;
+/// Loss is light while at most one byte is lost for so many acknowledged ones.
+const ACKNOWLEDGED_PER_LOST: u64 = 50;
+/// Bytes that may be lost before any were acknowledged.
+const FIRST_ALLOWANCE: u64 = 5 * PACKET_BYTES;
+/// A path has a queue if its round trip has grown by an eighth, and at least by this time (RFC 9406).
+const MIN_QUEUE_DELAY: Duration = Duration::from_millis(4);
+
+/// Makes the controller of each connection.
+pub(super) struct TolerantCubicFactory;
+
+#[derive(Clone)]
+struct TolerantCubic {
+    cubic: Cubic,
+    queue: QueueDetector,
+    /// Bytes that may be lost without a reaction. Acknowledged bytes earn them.
+    allowance: u64,
+    /// Above this window, every loss is congestion. A queue may be too short to show in the round trip, and
+    /// light loss there would starve other flows.
+    max_tolerant_window: u64,
+}
+
+/// Finds a standing queue. Jitter delays only some packets, so the fastest packet of each period counts.
+#[derive(Clone)]
+struct QueueDetector {
+    period_begun: Instant,
+    fastest: Duration,
+    has_queue: bool,
+    /// Whether the path has ever had a queue of twice the delay that is noticed.
+    has_long_buffer: bool,
+}
+
+impl ControllerFactory for TolerantCubicFactory {
+    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        Box::new(TolerantCubic::new(now, mtu))
+    }
+}
+
+impl TolerantCubic {
+    fn new(now: Instant, mtu: u16) -> TolerantCubic {
+        let mut config = CubicConfig::default();
+        config.initial_window(INITIAL_WINDOW);
+        TolerantCubic {
+            cubic: Cubic::new(Arc::new(config), now, mtu),
+            queue: QueueDetector {
+                period_begun: now,
+                fastest: Duration::MAX,
+                has_queue: false,
+                has_long_buffer: false,
+            },
+            allowance: FIRST_ALLOWANCE,
+            max_tolerant_window: u64::MAX,
+        }
+    }
+
+    fn acknowledged(&mut self, now: Instant, sent: Instant, bytes: u64, min_round_trip: Duration) {
+        let max_allowance = 2 * FIRST_ALLOWANCE + self.window() / ACKNOWLEDGED_PER_LOST;
+        self.allowance = max_allowance.min(self.allowance + bytes / ACKNOWLEDGED_PER_LOST);
+        self.queue.record(now, now - sent, min_round_trip);
+    }
+}
+
+impl Controller for TolerantCubic {
+    fn on_ack(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        bytes: u64,
+        app_limited: bool,
+        rtt: &RttEstimator,
+    ) {
+        self.acknowledged(now, sent, bytes, rtt.min());
+        self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+    }
+
+    fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
+        // An event without lost bytes is a router's mark (ECN).
+        let is_light = !is_persistent && (1..=self.allowance).contains(&lost);
+        let shows_bottleneck = !is_light || self.queue.has_queue;
+        self.allowance = self.allowance.saturating_sub(lost);
+
+        if !shows_bottleneck && self.window() <= self.max_tolerant_window {
+            // Loss far below the rate of the bottleneck has another cause, so the limit recovers.
+            self.max_tolerant_window = self.max_tolerant_window.saturating_add(lost);
+            return;
+        }
+
+        self.cubic.on_congestion_event(now, sent, is_persistent, lost);
+        if self.queue.has_queue && self.queue.has_long_buffer {
+            self.max_tolerant_window = u64::MAX;
+        } else if shows_bottleneck {
+            self.max_tolerant_window = self.window() / 2;
+        }
+    }
+
+    fn on_mtu_update(&mut self, mtu: u16) {
+        self.cubic.on_mtu_update(mtu);
+    }
+
+    fn window(&self) -> u64 {
+        self.cubic.window()
+    }
+
+    fn clone_box(&self) -> Box<dyn Controller> {
+        Box::new(self.clone())
+    }
+
+    fn initial_window(&self) -> u64 {
+        INITIAL_WINDOW
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self
+    }
+}
+
+impl QueueDetector {
+    fn record(&mut self, now: Instant, round_trip: Duration, min_round_trip: Duration) {
+        self.fastest = self.fastest.min(round_trip);
+        if now - self.period_begun < min_round_trip / 4 {
+            return;
+        }
+
+        let delay = self.fastest.saturating_sub(min_round_trip);
+        let noticed = MIN_QUEUE_DELAY.max(min_round_trip / 8);
+        self.has_queue = delay > noticed;
+        self.has_long_buffer |= delay > 2 * noticed;
+
+        self.period_begun = now;
+        self.fastest = round_trip;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+
+    struct Path {
+        controller: TolerantCubic,
+        now: Instant,
+    }
+
+    impl Path {
+        fn new() -> Path {
+            let now = Instant::now();
+            Path { controller: TolerantCubic::new(now, PACKET_BYTES as u16), now }
+        }
+
+        /// Delivers 200 packets with these additional delays in turn, and then loses so many. Returns whether
+        /// the window shrinks.
+        fn slows_down(&mut self, delays_ms: &[u64], lost: u64) -> bool {
+            for delay in delays_ms.iter().cycle().take(200) {
+                let sent = self.now;
+                let acknowledged = sent + ROUND_TRIP + Duration::from_millis(*delay);
+                self.controller.acknowledged(acknowledged, sent, PACKET_BYTES, ROUND_TRIP);
+                self.now += Duration::from_millis(2);
+            }
+
+            let before = self.controller.window();
+            self.controller.on_congestion_event(
+                self.now + ROUND_TRIP,
+                self.now,
+                false,
+                lost * PACKET_BYTES,
+            );
+            self.controller.window() < before
+        }
+    }
+
+    #[test]
+    fn light_loss_is_ignored_with_and_without_jitter() {
+        let mut path = Path::new();
+        for _ in 0..100 {
+            assert!(!path.slows_down(&[0], 2));
+            assert!(!path.slows_down(&[30, 20, 2, 25], 2));
+        }
+    }
+
+    #[test]
+    fn a_queue_heavy_loss_and_a_mark_are_congestion() {
+        assert!(Path::new().slows_down(&[20], 1));
+        assert!(Path::new().slows_down(&[0], 20));
+        assert!(Path::new().slows_down(&[0], 0));
+    }
+
+    #[test]
+    fn near_a_bottleneck_without_a_visible_queue_every_loss_is_congestion() {
+        let mut short = Path::new();
+        assert!(short.slows_down(&[5], 20));
+        assert_eq!([(); 3].map(|()| short.slows_down(&[5], 1)), [true, true, false]);
+
+        let mut long = Path::new();
+        assert!(long.slows_down(&[80], 20));
+        assert!(!long.slows_down(&[0], 1), "its queue would show");
+    }
+}
