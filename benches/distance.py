@@ -1,149 +1,237 @@
 #!/usr/bin/env python3
-"""Throughput of one upload and one download by a client 100 ms away, beside nginx.
+"""Transfers over a line of 100 ms that delays, drops and limits packets, beside nginx, HAProxy and Envoy.
 
-    benches/distance.py target/release/tradewind      needs curl with HTTP/2, and nginx
+    sudo benches/distance.py target/release/tradewind [PART...]
 
-The distance is a relay between client and proxy that passes bytes on 50 ms later, in both directions.
-It has no limit of its own, so that the figures show how much each protocol has under way. Prints the
-median of the rounds in MiB/s.
+It runs in a network namespace of its own, and needs iproute2, curl and gtlsclient (ngtcp2-client). A proxy takes
+part if it is installed. A relay is compared with two proxies in a row, which keep HTTP/1.1 connections.
 """
 
-import pathlib
-import queue
+import argparse
+import contextlib
+import functools
+import http.client
+import itertools
+import os
+import random
 import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
+from collections.abc import Callable, Iterator
 
-import http2
+from distance_proxies import Proxies, Starter
+from line import FAR, ROUND_TRIP, SERVER, Line, opened
 
-ROUNDS, MIB, ONE_WAY = 3, 32, 0.05
+MIB = 1 << 20
+ENDLESS = 1 << 40
 
 
-def pass_on(source, target):
-    """Sends what is received after the delay."""
-    under_way = queue.Queue()
+class Lab(contextlib.ExitStack):
+    """A line, a target at its far end, and clients. The target responds with as many bytes as the path says."""
 
-    def send():
+    def __init__(self, binary: str, line: Line) -> None:
+        super().__init__()
+        self.dropped = self.enter_context(opened(line))
+        self.proxies = Proxies(binary, self)
+        # The bytes of uploads and of endless downloads that have arrived.
+        self.arrived = 0
+
+        listener = self.keep(socket.create_server((SERVER, 0)))
+        self.target = listener.getsockname()
+        in_background(self.accept, listener)
+
+    def keep(self, stream: socket.socket) -> socket.socket:
+        def close() -> None:
+            with stream, contextlib.suppress(OSError):
+                stream.shutdown(socket.SHUT_RDWR)
+
+        self.callback(close)
+        return stream
+
+    def accept(self, listener: socket.socket) -> None:
         while True:
-            due, data = under_way.get()
-            time.sleep(max(0, due - time.monotonic()))
-            try:
-                target.sendall(data) if data else target.shutdown(socket.SHUT_WR)
-            except OSError:
-                return
-            if not data:
-                return
+            in_background(self.serve, self.keep(listener.accept()[0]))
 
-    threading.Thread(target=send, daemon=True).start()
-    while True:
-        try:
-            data = source.recv(1 << 20)
-        except OSError:
-            data = b""
-        under_way.put((time.monotonic() + ONE_WAY, data))
-        if not data:
-            return
+    def serve(self, stream: socket.socket) -> None:
+        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        reader = stream.makefile("rb")
+        while request := reader.readline():
+            left = int(http.client.parse_headers(reader).get("content-length", 0))
+            while left and (piece := reader.read1(min(left, MIB))):
+                left -= len(piece)
+                self.arrived += len(piece)
 
+            path = request.split()[1]
+            if path == b"/events":
+                stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n")
+            else:
+                stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %s\r\n\r\n" % path[1:])
+                fill(stream, int(path[1:]))
 
-def relay(port):
-    """A port that leads to this one over the distance."""
-    listener = socket.create_server(("127.0.0.1", 0))
+    def download(self, address: tuple[str, int], path: str = f"/{ENDLESS}") -> None:
+        stream = self.keep(socket.create_connection(address))
+        stream.sendall(f"GET {path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+        in_background(self.drain, stream)
 
-    def serve():
-        while True:
-            client, _ = listener.accept()
-            there = socket.create_connection(("127.0.0.1", port))
-            for pair in ((client, there), (there, client)):
-                threading.Thread(target=pass_on, args=pair, daemon=True).start()
+    def upload(self, address: tuple[str, int]) -> None:
+        stream = self.keep(socket.create_connection(address))
+        stream.sendall(f"PUT /0 HTTP/1.1\r\nHost: a\r\nContent-Length: {ENDLESS}\r\n\r\n".encode())
+        in_background(functools.partial(fill, size=ENDLESS), stream)
 
-    threading.Thread(target=serve, daemon=True).start()
-    return listener.getsockname()[1]
+    def drain(self, stream: socket.socket) -> None:
+        while piece := stream.recv(MIB):
+            self.arrived += len(piece)
 
 
-def origin(size):
-    """Reads uploads, and answers with so many bytes or with few."""
-    listener, body = socket.create_server(("127.0.0.1", 0)), bytes(size)
+def in_background(work: Callable[[socket.socket], None], stream: socket.socket) -> None:
+    def run() -> None:
+        with contextlib.suppress(OSError):
+            work(stream)
 
-    def answer(client):
-        stream = client.makefile("rb")
-        while line := stream.readline():
-            length = 0
-            while (field := stream.readline()) not in (b"\r\n", b""):
-                name, _, value = field.partition(b":")
-                length = int(value) if name.lower() == b"content-length" else length
-            while length > 0:
-                length -= len(stream.read(min(length, 1 << 20)))
-            sent = body if line.startswith(b"GET") else b"ok"
-            client.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(sent) + sent)
-
-    def serve():
-        while True:
-            threading.Thread(target=answer, args=(listener.accept()[0],), daemon=True).start()
-
-    threading.Thread(target=serve, daemon=True).start()
-    return listener.getsockname()[1]
+    threading.Thread(target=run, daemon=True).start()
 
 
-def seconds(port, version, more):
-    command = ["curl", "-sS", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code} %{time_total}",
-               version, *more, f"http://127.0.0.1:{port}/"]
-    status, took = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
-    if status != "200":
-        sys.exit(f"{' '.join(command)}: {status}")
-    return float(took)
+def fill(stream: socket.socket, size: int) -> None:
+    for sent in range(0, size, MIB):
+        stream.sendall(bytes(min(MIB, size - sent)))
 
 
-def main(binary):
-    folder = pathlib.Path(tempfile.mkdtemp())
-    (folder / "file").write_bytes(bytes(MIB << 20))
-    back, peer, ours, theirs = origin(MIB << 20), *(http2.free_port() for _ in range(3))
-    (folder / "rules.yaml").write_text(
-        f"id: all\ndata: {{ targets: [{{ url: 'http://127.0.0.1:{back}' }}] }}\n")
-    (folder / "nginx.conf").write_text(f"""
-worker_processes 1; daemon off; pid {folder}/pid; error_log stderr crit;
-events {{ }}
-http {{
-  access_log off; client_max_body_size 0; client_body_temp_path {folder}/body;
-  proxy_temp_path {folder}/proxy; proxy_request_buffering off; proxy_buffering off;
-  # The same windows for HTTP/2 uploads as Tradewind has. The default of 64 KiB gives 1 MiB/s.
-  http2_body_preread_size 4m; client_body_buffer_size 16m;
-  proxy_buffers 4 128k; proxy_buffer_size 128k;
-  server {{ listen 127.0.0.1:{theirs} http2; location / {{
-    proxy_pass http://127.0.0.1:{back}; proxy_http_version 1.1; }} }}
-  server {{ listen 127.0.0.1:{theirs + 1}; location / {{
-    proxy_pass http://127.0.0.1:{back}; proxy_http_version 1.1; }} }}
-}}
-""")
-    programs = [
-        [binary, "node", "--id", "distance", "--data", folder / "data", "--listen",
-         f"127.0.0.1:{ours}", "--peer-listen", f"127.0.0.1:{peer}", "--rules",
-         folder / "rules.yaml", "--allow-target", "127.0.0.0/8", "--access-log", "off"],
-        ["nginx", "-p", folder, "-c", folder / "nginx.conf"],
-    ]
-    running = [subprocess.Popen(command, **http2.QUIET) for command in programs]
-    try:
-        for port in (ours, theirs, theirs + 1):
-            http2.wait_for(port)
-        versions = {"HTTP/2": ("--http2-prior-knowledge", ours, theirs),
-                    "HTTP/1.1": ("--http1.1", ours, theirs + 1)}
-        ways = {"upload": ["-H", "Expect:", "--data-binary", f"@{folder}/file"], "download": []}
-        for name, (version, *ports) in versions.items():
-            ports = [relay(port) for port in ports]
-            for way, more in ways.items():
-                took = [[seconds(port, version, more) for port in ports] for _ in range(ROUNDS)]
-                tradewind, nginx = (MIB / statistics.median(column) for column in zip(*took))
-                print(f"{name}, {way}: {tradewind:.0f} MiB/s, nginx {nginx:.0f} MiB/s", flush=True)
-    finally:
-        for process in running:
-            process.terminate()
-            process.wait()
+def curl(url: str, *flags: str) -> float:
+    """The seconds that a successful request takes."""
+    command = ["curl", "-sf", "--noproxy", "*", "-o", os.devnull, "-w", "%{time_total}", *flags, url]
+    return float(subprocess.check_output(command))
+
+
+def http3_client(port: int, size: int) -> list[str]:
+    """A command that downloads with the windows of Chromium."""
+    flags = ["-q", "--exit-on-all-streams-close", "--max-data=15M", "--max-stream-data-bidi-local=6M"]
+    return ["gtlsclient", *flags, "--sni=localhost", FAR, str(port), f"https://localhost/{size}"]
+
+
+def chains(binary: str, line: Line) -> Iterator[tuple[str, Lab, int]]:
+    """Each way over the line to the target, with the port of its first proxy."""
+    for name in ("no relay", "relay", "nginx", "HAProxy", "Envoy"):
+        with Lab(binary, line) as lab:
+            if name == "no relay":
+                port = lab.proxies.tradewind((FAR, lab.target[1]))
+            elif name == "relay":
+                port = lab.proxies.relayed(lab.target)
+            elif start := lab.proxies.peers().get(name):
+                port = start((FAR, start(lab.target, False)), False)
+            else:
+                continue
+            curl(f"http://{SERVER}:{port}/0", "--retry", "5")
+            yield name, lab, port
+
+
+def pages_beside(lab: Lab, port: int) -> str:
+    """Requests small pages beside the running transfers, once those have left slow start."""
+    time.sleep(5)
+    begun, before = time.monotonic(), lab.arrived
+    pages = []
+    while time.monotonic() - begun < 20:
+        pages.append(curl(f"http://{SERVER}:{port}/1000"))
+        time.sleep(random.uniform(0, 0.2))
+
+    rate = (lab.arrived - before) / (time.monotonic() - begun) / MIB
+    return f"a page takes {statistics.median(pages):.2f} s beside {rate:.2f} MiB/s"
+
+
+def single(binary: str) -> None:
+    """One client at the far end transfers 32 MiB."""
+    with Lab(binary, Line(congestion="bbr")) as lab:
+        file = lab.proxies.folder() / "upload"
+        file.write_bytes(bytes(32 * MIB))
+        starters: dict[str, Starter] = {"Tradewind": lab.proxies.tradewind, **lab.proxies.peers()}
+        for http2, (name, start) in itertools.product((False, True), starters.items()):
+            url = f"http://{FAR}:{start(lab.target, http2)}"
+            version = "--http2-prior-knowledge" if http2 else "--http1.1"
+            up = statistics.median(curl(f"{url}/0", version, "-HExpect:", f"-T{file}") for _ in range(3))
+            down = statistics.median(curl(f"{url}/{32 * MIB}", version) for _ in range(3))
+            print(f"  {name}, HTTP/{2 if http2 else 1.1}: {32 / up:.0f} MiB/s up, {32 / down:.0f} MiB/s down")
+
+
+def downloads(binary: str) -> None:
+    """Six downloads begin half a second apart, on a line with 0.5 % of loss."""
+    for name, lab, port in chains(binary, Line(loss=0.005)):
+        for _ in range(6):
+            lab.download((SERVER, port))
+            time.sleep(0.5)
+        print(f"  {name}: {pages_beside(lab, port)}")
+
+
+def upload(binary: str) -> None:
+    """One upload fills a line of 20 Mbit/s."""
+    for name, lab, port in chains(binary, Line(mbit=20, congestion="bbr")):
+        lab.upload((SERVER, port))
+        print(f"  {name}: {pages_beside(lab, port)}")
+
+
+def events(binary: str) -> None:
+    """The round trips of 3 MiB over a warm connection, alone and beside twenty event streams."""
+    for name, lab, port in chains(binary, Line()):
+        url = f"http://{SERVER}:{port}/{3 * MIB}"
+        alone = min(curl(url) for _ in range(10))
+        for _ in range(20):
+            lab.download((SERVER, port), "/events")
+        beside = min(curl(url) for _ in range(10))
+        print(f"  {name}: {alone / ROUND_TRIP:.1f} alone, {beside / ROUND_TRIP:.1f} beside them")
+
+
+def http3(binary: str) -> None:
+    """A new HTTP/3 connection loads 2 MiB, on a line of 20 Mbit/s with 1 % of loss."""
+    for jitter in (0, 0.01):
+        with Lab(binary, Line(loss=0.01, mbit=20, jitter=jitter)) as lab:
+            ports = {"Tradewind": lab.proxies.tradewind_http3(lab.target)}
+            if "Envoy" in lab.proxies.peers():
+                ports["Envoy"] = lab.proxies.envoy_http3(lab.target)
+            for name, port in ports.items():
+                times = [load_over_http3(lab, port, 2 * MIB) for _ in range(15)]
+                print(f"  {name}, jitter {jitter} s: median {statistics.median(times):.2f} s, worst {max(times):.2f} s")
+
+
+def load_over_http3(lab: Lab, port: int, size: int) -> float:
+    folder = lab.proxies.folder()
+    begun = time.monotonic()
+    subprocess.run([*http3_client(port, size), f"--download={folder}"], check=True, capture_output=True)
+    assert (folder / str(size)).stat().st_size == size
+    return time.monotonic() - begun
+
+
+def fairness(binary: str) -> None:
+    """A TCP download with Cubic shares a line of 20 Mbit/s with an HTTP/3 download for a minute."""
+    for queue, jitter, kind in itertools.product((0.01, 0.2), (0, 0.01), ("cubic", "tolerant")):
+        with Lab(binary, Line(mbit=20, queue=queue, jitter=jitter)) as lab:
+            port = lab.proxies.tradewind_http3(lab.target, "--http3-congestion", kind)
+            lab.download((FAR, lab.target[1]))
+            with subprocess.Popen(http3_client(port, ENDLESS)) as client:
+                time.sleep(60)
+                assert client.poll() is None, "the HTTP/3 download has ended"
+                client.kill()
+
+            kept = f"TCP keeps {lab.arrived / 60 / MIB:.2f} MiB/s, {lab.dropped.value} packets are dropped"
+            print(f"  queue {queue} s, jitter {jitter} s, {kind}: {kept}")
+
+
+def main() -> None:
+    parts = {part.__name__: part for part in (single, downloads, upload, events, http3, fairness)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=os.path.abspath)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(parts))
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if not set(arguments.parts) <= set(parts):
+        parser.error(f"the parts are {', '.join(parts)}")
+    if not arguments.isolated:
+        os.execvp("unshare", ["unshare", "--net", sys.executable, "-u", *sys.argv, "--isolated"])
+
+    for name in arguments.parts or parts:
+        print(parts[name].__doc__)
+        parts[name](arguments.binary)
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    main(str(pathlib.Path(sys.argv[1]).resolve()))
+    main()

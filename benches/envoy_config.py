@@ -1,4 +1,4 @@
-"""Envoy for http2.py and http3.py. src/program/lab/bench/peers/envoy.toml has the reasons for the settings."""
+"""Envoy for the benchmarks. src/program/lab/bench/peers/envoy.toml has the reasons for the settings."""
 
 import json
 from pathlib import Path
@@ -33,9 +33,9 @@ def http3_listener(port: int, routes: dict[str, str], chain: Path, key: Path) ->
     }
 
 
-def cluster(name: str, port: int, http2: bool = False) -> Settings:
+def cluster(name: str, port: int, http2: bool = False, host: str = "127.0.0.1") -> Settings:
     limits = dict.fromkeys(["max_connections", "max_pending_requests", "max_requests"], 1_000_000)
-    endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(port)}}]}]
+    endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(port, host=host)}}]}]
     kind = "upstreams.http.v3.HttpProtocolOptions"
     protocol = "http2_protocol_options" if http2 else "http_protocol_options"
     return {
@@ -49,7 +49,7 @@ def cluster(name: str, port: int, http2: bool = False) -> Settings:
 
 
 def connection_manager(codec: str, routes: dict[str, str]) -> Settings:
-    matches = [{"match": {"prefix": prefix}, "route": {"cluster": name}} for prefix, name in routes.items()]
+    matches = [{"match": {"prefix": path}, "route": {"cluster": to, "timeout": "0s"}} for path, to in routes.items()]
     router = extension("filters.http.router.v3.Router", dynamic_stats=False)
     manager = extension(
         "filters.network.http_connection_manager.v3.HttpConnectionManager",
@@ -67,5 +67,5 @@ def extension(kind: str, **settings: object) -> Settings:
     return {"@type": f"type.googleapis.com/envoy.extensions.{kind}", **settings}
 
 
-def address(port: int, protocol: str = "TCP") -> Settings:
-    return {"socket_address": {"protocol": protocol, "address": "127.0.0.1", "port_value": port}}
+def address(port: int, protocol: str = "TCP", host: str = "127.0.0.1") -> Settings:
+    return {"socket_address": {"protocol": protocol, "address": host, "port_value": port}}

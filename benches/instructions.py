@@ -7,6 +7,7 @@
     benches/instructions.py --handshake BINARY    a full TLS handshake, without a request
     benches/instructions.py --http2 BINARY        a browser's request over TLS, with the access log
     benches/instructions.py --grpc BINARY         a call in clear text, with the access log
+    benches/instructions.py --messages BINARY     a message of 100 bytes in a burst; also --events
     benches/instructions.py --redirects BINARY    with 2,000 path expressions, beside nginx
     benches/instructions.py --filters BINARY      what each filter of a rule adds
     benches/instructions.py --keep DIR BINARY     keeps the profiles, for callgrind_annotate
@@ -36,6 +37,7 @@ import time
 import tomllib
 import urllib.request
 
+import bursts
 import http2_load
 
 CONNECTIONS = 64
@@ -209,7 +211,10 @@ def each_request(prepare, name, keep, reconnects=False, handshakes=False, stream
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
         folder = pathlib.Path(temporary)
         address = origin.address
-        if streams:
+        if streams in bursts.KINDS:
+            address = stack.enter_context(bursts.target(streams))
+            send = functools.partial(bursts.receive, port)
+        elif streams:
             is_grpc = streams == "grpc"
             address = stack.enter_context(http2_load.target(is_grpc, folder, free_port()))
             send = functools.partial(http2_load.send, is_grpc, folder, port if is_grpc else TLS_PORT)
@@ -301,7 +306,7 @@ def main():
     parser.add_argument("--only", default="", metavar="REGEX", help="selects among --filters")
     clients = parser.add_mutually_exclusive_group()
     clients.add_argument("--connect", action="store_true")
-    for name in ("http2", "grpc"):
+    for name in ("http2", "grpc", *bursts.KINDS):
         clients.add_argument(f"--{name}", action="store_const", const=name, dest="streams")
     mode = parser.add_mutually_exclusive_group()
     for flag in ("--nginx", "--filters", "--check", "--handshake", "--redirects"):
@@ -312,7 +317,7 @@ def main():
     if (arguments.filters or arguments.check) and arguments.connect:
         parser.error("--filters and --check use kept connections; leave out --connect")
     if arguments.streams and (arguments.nginx or arguments.filters or arguments.handshake or arguments.redirects):
-        parser.error("--http2 and --grpc take only binaries, --keep and --check")
+        parser.error("--http2, --grpc, --messages and --events take only binaries, --keep and --check")
     if arguments.filters:
         filters(arguments.binaries[0], arguments.only, arguments.keep)
     elif arguments.check:
