@@ -7,7 +7,7 @@ use crate::missing::Note;
 
 /// The place in a rule where settings would belong, and the settings that rules lack there.
 const LACKING: [(&str, &str); 7] = [
-    ("health.active", "method headers send expect"),
+    ("health.active", "method"),
     ("limits", "maxResponseBodyBytes limit-rate"),
     ("filters.rateLimit.key", "ipv6Subnet"),
     ("filters.forwardAuth", "headerField"),

@@ -253,7 +253,12 @@ fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
 fn a_failed_handshake_names_passthrough_only_if_a_rule_has_it() {
     for passes in [true, false] {
         let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
-        let filter = Passthrough { carried: Carried::Tls, alpn: Vec::new(), proxy_protocol: false };
+        let filter = Passthrough {
+            answers_postgres: false,
+            carried: Carried::Tls,
+            alpn: Vec::new(),
+            proxy_protocol: false,
+        };
         let (_, rule) = rules.values_mut().next().unwrap();
         Arc::make_mut(rule).filters.extend(passes.then(|| Filter::Other(Arc::new(filter))));
         let target_errors = vec![(address(8_080).to_string(), TargetError::Handshake)];
@@ -424,7 +429,12 @@ fn steady_traffic_that_ends_is_a_notice_and_a_short_visit_is_nothing() {
 #[test]
 fn the_failures_of_a_tcp_rule_are_connections_without_a_status() {
     let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
-    let tcp = Passthrough { carried: Carried::Tcp, alpn: Vec::new(), proxy_protocol: false };
+    let tcp = Passthrough {
+        answers_postgres: false,
+        carried: Carried::Tcp,
+        alpn: Vec::new(),
+        proxy_protocol: false,
+    };
     let (_, rule) = rules.values_mut().next().unwrap();
     Arc::make_mut(rule).filters.push(Filter::Other(Arc::new(tcp)));
     let node = NodeId::parse("fra1").unwrap();

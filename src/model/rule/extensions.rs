@@ -4,10 +4,13 @@
 //! hold a new type, so one entry of `Rule::filters` holds all later fields. Code that looks for a kind of
 //! filter never matches that entry, and code that shows all filters uses `Rule::listed_filters`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::rule::{ClientScheme, Filter, FilterSettings, Rule, Target, TargetAddress, same};
+use crate::rule::{
+    ActiveHealth, ClientScheme, Filter, FilterSettings, Rule, Target, TargetAddress, same,
+};
 
 /// The value of `via` for a target that is reached through a relay only while it cannot be reached directly.
 pub const VIA_FALLBACK: &str = "fallback";
@@ -34,6 +37,33 @@ pub struct RuleExtensions {
     pub has_bounded_load: bool,
     /// `notify: false`.
     pub is_muted: bool,
+    /// `health.standby`.
+    pub standby_check: Option<Box<(ActiveHealth, CheckOptions)>>,
+    /// `hostHeader`, `waitForTarget` and `connections`.
+    pub forwarding: Forwarding,
+}
+
+/// What the targets of a rule need beyond ordinary forwarding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Forwarding {
+    /// `hostHeader: target`.
+    pub sends_target_host: bool,
+    /// `waitForTarget`, or zero.
+    pub wait_for_target: Duration,
+    /// `connections.reuse`.
+    pub reuses_connections: bool,
+    /// `connections.closeWithTarget`.
+    pub closes_with_target: bool,
+}
+
+impl Forwarding {
+    /// The settings of a rule without these fields.
+    pub const DEFAULT: Forwarding = Forwarding {
+        sends_target_host: false,
+        wait_for_target: Duration::ZERO,
+        reuses_connections: true,
+        closes_with_target: false,
+    };
 }
 
 /// Where an active health check is sent, and what passes it.
@@ -47,9 +77,22 @@ pub struct CheckOptions {
     pub statuses: Vec<(u16, u16)>,
     /// Whether a PROXY header comes first. It follows from `passthrough`.
     pub announces: bool,
+    /// The headers of a probe. Their values may be secret.
+    pub headers: BTreeMap<String, String>,
+    /// What a TCP probe sends, which may be secret.
+    pub send: String,
+    /// What the answer to a TCP probe has to contain.
+    pub expect: String,
+    /// Whether a target with another answer is healthy, and only has another role.
+    pub selects_role: bool,
 }
 
 impl CheckOptions {
+    /// Whether a TCP probe does more than to connect.
+    pub fn has_dialogue(&self) -> bool {
+        !self.send.is_empty() || !self.expect.is_empty()
+    }
+
     /// Whether a response with this status passes the check.
     pub fn passes(&self, status: u16) -> bool {
         let ranges = if self.statuses.is_empty() { &[(200, 399)] } else { &self.statuses[..] };
@@ -63,11 +106,22 @@ impl RuleExtensions {
         hedge: None,
         retry_methods: Vec::new(),
         grpc_statuses: Vec::new(),
-        check: CheckOptions { port: None, scheme: None, statuses: Vec::new(), announces: false },
+        check: CheckOptions {
+            port: None,
+            scheme: None,
+            statuses: Vec::new(),
+            announces: false,
+            headers: BTreeMap::new(),
+            send: String::new(),
+            expect: String::new(),
+            selects_role: false,
+        },
         fallbacks: BTreeSet::new(),
         ports: Vec::new(),
         has_bounded_load: false,
         is_muted: false,
+        standby_check: None,
+        forwarding: Forwarding::DEFAULT,
     };
 
     /// Those of this rule.

@@ -16,6 +16,8 @@ pub struct Passthrough {
     pub alpn: Vec<String>,
     /// Whether each connection to a target begins with a PROXY header of version 2.
     pub proxy_protocol: bool,
+    /// Whether clients may begin with the SSLRequest of PostgreSQL (`startTls: postgres`).
+    pub answers_postgres: bool,
 }
 
 /// What the connections of such a rule are.

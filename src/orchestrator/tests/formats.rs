@@ -64,6 +64,22 @@ const EXAMPLES: &[(u32, &str)] = &[
     (18, "TARGETS, filters: [{ redirect: { host: a.example, keepPort: true } }]"),
     (19, "TARGETS, balance: { policy: hash, hash: { header: a }, boundedLoad: true }"),
     (19, "TARGETS, notify: false"),
+    (19, "TARGETS, hostHeader: target"),
+    (19, "TARGETS, waitForTarget: 30s"),
+    (19, "TARGETS, connections: { reuse: false }"),
+    (19, "TARGETS, connections: { closeWithTarget: true }"),
+    (19, "TARGETS, health: { active: { path: /, headers: { a: b } } }"),
+    (19, "TARGETS, health: { active: { path: /, selectsRole: true } }"),
+    (19, "TARGETS, health: { active: { tcp: true, send: a, expect: b } }"),
+    (19, "TARGETS, health: { active: { path: / }, standby: { tcp: true } }"),
+    (
+        19,
+        "match: { hosts: [a] }, targets: ['https://a'], filters: [{ passthrough: { startTls: postgres } }]",
+    ),
+    (
+        19,
+        "match: { hosts: [a] }, targets: ['tcp://a:1'], filters: [{ tcp: { terminateTls: true, startTls: postgres } }]",
+    ),
 ];
 
 fn parsed(data: &str) -> ParsedRule {

@@ -36,7 +36,11 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (1, "", "buffering site", Never, Refused),
     (5, "", "ready drain", Never, Refused),
     (6, "", "pool home", Never, Applies),
-    (19, "", "notify", Never, Applies),
+    (19, "", "notify waitForTarget connections", Never, Applies),
+    (19, "", "hostHeader", Never, Refused),
+    (19, "connections.", "reuse", Never, Refused),
+    (19, "health.", "standby", Never, Applies),
+    (19, "health.active.", "headers send expect selectsRole", Never, Applies),
     (10, "health.active.", "port scheme statuses", Never, Applies),
     (1, "targets[].", "idleTimeout via", Never, Applies),
     (6, "targets[].", "pool priority leaving", Never, Applies),
@@ -56,6 +60,8 @@ const OF_FILTERS: &[(u32, &str, &str)] = &[
     (14, "filters[].jwt.", "issuers"),
     (16, "filters[].clientCertificate.", "commonNames revokedSerials revokedFingerprints"),
     (16, "filters[].forwardAuth.", "signInUrl"),
+    (19, "filters[].passthrough.", "startTls"),
+    (19, "filters[].tcp.", "startTls"),
 ];
 
 /// A field, or a kind of value, that a rule format has introduced.

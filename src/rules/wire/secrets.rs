@@ -1,4 +1,4 @@
-//! Hides the passwords in rules from those who may not write the rule.
+//! Hides password hashes, and the headers and texts of health checks, from those who may not write the rule.
 //!
 //! What stands in their place is refused in a write, so that a printed rule cannot replace a password.
 
@@ -12,12 +12,12 @@ use tradewind_proto::v1 as proto;
 use super::rollout_proto;
 use crate::filters::kinds::passwords::HIDDEN;
 
-/// Replaces each hash of a password in a rule by `…`, except in the versions that `sees` accepts with
+/// Replaces each secret in a rule by `…`, except in the versions that `sees` accepts with
 /// the id of the rule and their data.
 pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool) {
     let Some(proto::Rule { id, data }) = &mut stored.rule else { return };
     if let Some(data) = data
-        && has_users(data)
+        && has_secret(data)
         && !sees(id, &data.encode_to_vec().into())
     {
         hide_in(data);
@@ -29,7 +29,7 @@ pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool)
     }
 }
 
-/// Replaces the hashes of passwords in a rule as JSON, or in a value that contains rules.
+/// Replaces the secrets in a rule as JSON, or in a value that contains rules.
 pub fn hide_json(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_json),
@@ -39,6 +39,9 @@ pub fn hide_json(value: &mut Value) {
                 let lines = users.iter().map(|user| user.as_str().unwrap_or_default());
                 *users = names_only(lines).into_iter().map(Value::from).collect();
             }
+            if let Some(Value::Object(health)) = entries.get_mut("health") {
+                health.values_mut().for_each(hide_in_check);
+            }
             entries.values_mut().for_each(hide_json);
         }
         _ => {}
@@ -47,20 +50,22 @@ pub fn hide_json(value: &mut Value) {
 
 /// Whether there is anything to hide in the data of a rule, in either version of a rollout.
 pub fn has_secrets(data: &Bytes) -> bool {
-    let has_hashes =
-        |version: Bytes| proto::RuleData::decode(version).is_ok_and(|data| has_users(&data));
-    rollout_proto::versions(data).into_iter().any(has_hashes)
+    let has_any =
+        |version: Bytes| proto::RuleData::decode(version).is_ok_and(|data| has_secret(&data));
+    rollout_proto::versions(data).into_iter().any(has_any)
 }
 
-/// Whether the data of a rule has `…` in place of its hashes.
+/// Whether the data of a rule has `…` in place of its secrets.
 pub fn is_hidden(data: &Bytes) -> bool {
     let is_name_only = |user: &String| user.split_once(':').is_some_and(|(_, hash)| hash == HIDDEN);
-    proto::RuleData::decode(&data[..]).is_ok_and(|data| users(&data).any(is_name_only))
+    proto::RuleData::decode(&data[..]).is_ok_and(|data| {
+        users(&data).any(is_name_only) || texts_of_checks(&data).any(|text| text == HIDDEN)
+    })
 }
 
 fn hidden(data: &Bytes) -> Bytes {
     match proto::RuleData::decode(&data[..]) {
-        Ok(mut read) if has_users(&read) => {
+        Ok(mut read) if has_secret(&read) => {
             hide_in(&mut read);
             read.encode_to_vec().into()
         }
@@ -73,13 +78,39 @@ fn users(data: &proto::RuleData) -> impl Iterator<Item = &String> {
     basic_auths.flat_map(|basic| &basic.users)
 }
 
-fn has_users(data: &proto::RuleData) -> bool {
-    users(data).next().is_some()
+fn has_secret(data: &proto::RuleData) -> bool {
+    users(data).chain(texts_of_checks(data)).next().is_some()
+}
+
+/// What the health checks of a rule send.
+fn texts_of_checks(data: &proto::RuleData) -> impl Iterator<Item = &String> {
+    let checks = data.health.iter().flat_map(|health| health.active.iter().chain(&health.standby));
+    checks
+        .flat_map(|check| check.headers.values().chain([&check.send]))
+        .filter(|text| !text.is_empty())
+}
+
+fn hide_in_check(check: &mut Value) {
+    if let Some(Value::Object(headers)) = check.get_mut("headers") {
+        headers.values_mut().filter(|value| *value != "").for_each(|value| *value = HIDDEN.into());
+    }
+    if let Some(text) = check.get_mut("send") {
+        *text = HIDDEN.into();
+    }
 }
 
 fn hide_in(data: &mut proto::RuleData) {
     for basic in data.filters.iter_mut().filter_map(|filter| filter.basic_auth.as_mut()) {
         basic.users = names_only(basic.users.iter().map(String::as_str));
+    }
+
+    let Some(health) = &mut data.health else { return };
+    for check in health.active.iter_mut().chain(&mut health.standby) {
+        for text in check.headers.values_mut().chain([&mut check.send]) {
+            if !text.is_empty() {
+                *text = HIDDEN.to_owned();
+            }
+        }
     }
 }
 
@@ -140,5 +171,29 @@ mod tests {
         assert!(has_secrets(&staged(&[], &protected())));
         assert!(has_secrets(&staged(&protected(), &open)));
         assert!(!has_secrets(&staged(&open, &open)));
+    }
+
+    #[test]
+    fn what_health_checks_send_is_hidden_and_cannot_be_written_back() {
+        use crate::wire::document::{decode_rule_data, rule_data_from_json};
+
+        let mut json = serde_json::json!({
+            "targets": ["http://a"],
+            "health": {
+                "active": { "path": "/", "headers": { "authorization": "s3cret" } },
+                "standby": { "tcp": true, "send": "AUTH s3cret\r\n", "expect": "+OK" },
+            },
+        });
+        let data = rule_data_from_json("a", &json).unwrap().data;
+        assert!(has_secrets(&data) && !is_hidden(&data));
+
+        let shown = hidden(&data);
+        assert!(is_hidden(&shown) && decode_rule_data(&shown).is_ok());
+        assert!(!String::from_utf8_lossy(&shown).contains("s3cret"));
+
+        hide_json(&mut json);
+        assert!(!json.to_string().contains("s3cret"));
+        let problems = rule_data_from_json("a", &json).unwrap_err().to_string();
+        assert_eq!(problems.matches("is not shown here").count(), 2, "{problems}");
     }
 }

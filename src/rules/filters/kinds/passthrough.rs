@@ -6,7 +6,7 @@ use tradewind_model::rule::Filter;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
-use crate::schema::problems::Findings;
+use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::section::Section;
 
 pub const KIND: Kind = Kind {
@@ -34,7 +34,18 @@ fn read(
         carried: Carried::Tls,
         alpn: Vec::new(),
         proxy_protocol,
+        answers_postgres: answers_postgres(settings, findings),
     })))
+}
+
+/// Reads `startTls`.
+pub(super) fn answers_postgres(settings: &mut Section<'_>, findings: &mut Findings) -> bool {
+    let protocol = |text: &str| match text {
+        "postgres" => Ok("postgres"),
+        _ => Err(Flaw::new(format!("{} is not a supported protocol", quoted(text)))
+            .hint("write postgres; other protocols need a port of their own")),
+    };
+    settings.read("startTls", protocol, findings).is_some()
 }
 
 /// `tcp` has the same type of settings, so the caller says which filter it means.
@@ -46,5 +57,6 @@ pub(super) fn describe(filter: &Filter, name: &str) -> Option<String> {
         Carried::TerminatedTls => "terminates TLS and forwards TCP",
     };
     let with = if settings.proxy_protocol { ", after a PROXY header" } else { "" };
-    Some(format!("{does}{with}"))
+    let also = if settings.answers_postgres { ", also for PostgreSQL" } else { "" };
+    Some(format!("{does}{with}{also}"))
 }

@@ -30,12 +30,17 @@ fn read(
     let proxy_protocol = settings.flag("proxyProtocol", findings).unwrap_or_default();
     let terminates = settings.flag("terminateTls", findings).unwrap_or_default();
     let alpn = settings.read_list("alpn", CONDITIONS, protocol, findings);
-    if !alpn.is_empty() && !terminates {
-        let flaw = Flaw::new("has no effect without TLS").code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to("alpn"), flaw.hint("add terminateTls: true"));
+    let answers_postgres = passthrough::answers_postgres(settings, findings);
+
+    for (key, is_given) in [("alpn", !alpn.is_empty()), ("startTls", answers_postgres)] {
+        if is_given && !terminates {
+            let flaw = Flaw::new("has no effect without TLS").code(ProblemCode::Conflict);
+            findings.add(&settings.pointer_to(key), flaw.hint("add terminateTls: true"));
+        }
     }
+
     let carried = if terminates { Carried::TerminatedTls } else { Carried::Tcp };
-    Some(Filter::Other(Arc::new(Passthrough { carried, alpn, proxy_protocol })))
+    Some(Filter::Other(Arc::new(Passthrough { carried, alpn, proxy_protocol, answers_postgres })))
 }
 
 fn protocol(text: &str) -> Result<String, Flaw> {

@@ -77,6 +77,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("Timeouts", _)
         | ("Target", "latencyHint" | "idleTimeout")
         | ("ActiveHealth", "interval" | "timeout")
+        | ("RuleData", "waitForTarget")
         | ("Outlier", "ejectFor")
         | ("RetryBudget", "window")
         | ("Cache", "ttl" | "staleIfError" | "staleWhileRevalidate" | "errorTtl")
@@ -102,6 +103,8 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         (_, "scheme") => words_in_any_case(&["http", "https"]),
         ("Target", "protocol") => words_in_any_case(&["http/1.1"]),
         ("Target", "via") => json!({ "enum": ["region", "fallback"] }),
+        ("RuleData", "hostHeader") => json!({ "enum": ["client", "target"] }),
+        (_, "startTls") => json!({ "enum": ["postgres"] }),
         ("RateLimit", "scope") => json!({ "enum": ["node", "fleet"] }),
         ("Compression", "codings") => json!({ "enum": ["zstd", "br", "gzip"] }),
         ("Balance", "policy") => json!({ "enum": Policy::ALL.map(Policy::as_str) }),

@@ -4,34 +4,43 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use tradewind_model::limits::{CONDITIONS, LABEL_BYTES};
-use tradewind_model::rule::extensions::CheckOptions;
+use tradewind_model::rule::extensions::{CheckOptions, RuleExtensions};
 use tradewind_model::rule::{ActiveHealth, Health, Outlier, Probe};
 
 use super::policies::deadline;
+use crate::filters::kinds::passwords::HIDDEN;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, show_duration};
+use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
-/// Reads `health`. The later fields of `active` go into `options`.
+/// Reads `health`, of which the later fields belong to the extensions.
 pub(super) fn read(
     data: &mut Section<'_>,
-    options: &mut CheckOptions,
+    extensions: &mut RuleExtensions,
+    state: &ReadState,
     findings: &mut Findings,
 ) -> Health {
-    let Some(mut section) = data.section("health", findings) else {
-        return Health::default();
-    };
-    let active = active_health(&mut section, options, findings);
+    let Some(mut section) = data.section("health", findings) else { return Health::default() };
+    let (active, options) = check(&mut section, "active", state, findings).unzip();
+    extensions.check = options.unwrap_or_default();
+
+    if section.has("standby") {
+        section.require("active", findings);
+    }
+    extensions.standby_check = check(&mut section, "standby", state, findings).map(Box::new);
+
     Health { active, outlier: outlier(&mut section, findings) }
 }
 
-fn active_health(
+fn check(
     health: &mut Section<'_>,
-    options: &mut CheckOptions,
+    key: &str,
+    state: &ReadState,
     findings: &mut Findings,
-) -> Option<ActiveHealth> {
-    let mut section = health.section("active", findings)?;
+) -> Option<(ActiveHealth, CheckOptions)> {
+    let mut section = health.section(key, findings)?;
     let probe = section.choice(&["path", "grpc", "tcp"], findings).and_then(|key| match key {
         "path" => section.read(key, text::target_path, findings).map(Probe::Http),
         "grpc" => grpc_service(&mut section, findings).map(Probe::Grpc),
@@ -40,15 +49,15 @@ fn active_health(
     let interval = section.read("interval", deadline, findings);
     let timeout = section.read("timeout", deadline, findings);
     let host = section.read("host", text::authority, findings);
-    *options = check_options(&mut section, findings);
-    let (useless, detail): (&[&str], _) = match probe {
-        Some(Probe::Tcp) => (&["host", "scheme", "statuses"], "a check with tcp sends no request"),
-        Some(Probe::Grpc(_)) => (&["statuses"], "a check with grpc passes only with SERVING"),
-        _ => (&[], ""),
-    };
-    for key in useless.iter().filter(|key| section.has(key)) {
-        findings.note(&section.pointer_to(key), ProblemCode::Conflict, detail);
+    let options = check_options(&mut section, findings);
+
+    if let Some(probe) = &probe {
+        refuse_useless_fields(&section, probe, findings);
     }
+    if !state.allows_hidden_passwords() {
+        refuse_hidden_values(&section, &options, findings);
+    }
+
     let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
     let interval = interval.unwrap_or(PROBE_INTERVAL);
     let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
@@ -56,7 +65,42 @@ fn active_health(
         let detail = format!("is longer than interval ({})", show_duration(interval));
         findings.note(&section.pointer_to("timeout"), ProblemCode::Conflict, detail);
     }
-    Some(ActiveHealth { probe: probe?, interval, timeout, host })
+    Some((ActiveHealth { probe: probe?, interval, timeout, host }, options))
+}
+
+fn refuse_useless_fields(check: &Section<'_>, probe: &Probe, findings: &mut Findings) {
+    let mut refuse = |keys: &[&str], detail: &str| {
+        for key in keys.iter().filter(|key| check.has(key)) {
+            findings.note(&check.pointer_to(key), ProblemCode::Conflict, detail);
+        }
+    };
+
+    if let Probe::Grpc(_) = probe {
+        refuse(&["statuses"], "a check with grpc passes only with SERVING");
+    }
+    if *probe != Probe::Tcp {
+        return refuse(&["send", "expect"], "needs a check with tcp");
+    }
+
+    refuse(&["host", "statuses", "headers"], "a check with tcp sends no request");
+    if !check.has("send") && !check.has("expect") {
+        refuse(&["scheme"], "a check with tcp sends no request");
+    }
+    if !check.has("expect") {
+        refuse(&["selectsRole"], "a check with tcp needs expect to tell roles apart");
+    }
+}
+
+/// A rule that was printed for a reader must not replace the real values.
+fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &mut Findings) {
+    let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
+    for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
+        if is_hidden {
+            let hint = "read the rule with a token that may write it, or give a new value";
+            findings
+                .add(&check.pointer_to(key), Flaw::new("the value is not shown here").hint(hint));
+        }
+    }
 }
 
 fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOptions {
@@ -72,7 +116,52 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
         scheme,
         statuses: statuses.into_iter().map(|Statuses(first, last)| (first, last)).collect(),
         announces: false,
+        headers: active.read_pairs(
+            "headers",
+            CONDITIONS,
+            "header",
+            (header_name, header_value),
+            findings,
+        ),
+        send: active.read("send", dialogue_text, findings).unwrap_or_default(),
+        expect: active.read("expect", dialogue_text, findings).unwrap_or_default(),
+        selects_role: active.flag("selectsRole", findings).unwrap_or_default(),
     }
+}
+
+fn header_name(text: &str) -> Result<String, Flaw> {
+    let name = text::header_name(text)?;
+    match name.as_str() {
+        "host" => {
+            Err(Flaw::new("Host is not set here").hint("write it in the field host of the check"))
+        }
+        "content-length" | "transfer-encoding" | "upgrade" => {
+            Err(Flaw::new(format!("a check cannot send {name}")).hint("remove it"))
+        }
+        _ => Ok(name),
+    }
+}
+
+/// The message quotes no value, because it may be a secret.
+fn header_value(text: &str) -> Result<String, Flaw> {
+    if text == HIDDEN {
+        return Ok(HIDDEN.to_owned());
+    }
+    text::bounded_value(text)?;
+    text::header_value(text).map_err(|_| {
+        Flaw::new("a header has only visible ASCII characters, with spaces between them")
+    })
+}
+
+fn dialogue_text(text: &str) -> Result<String, Flaw> {
+    if text.is_empty() {
+        return Err(Flaw::new("is empty").hint("leave it out"));
+    }
+    if text.ends_with("\\n") && !text.contains('\n') {
+        return Err(Flaw::new("ends with a backslash and an n, and not with a line break")
+            .hint("in YAML, put the text in double quotes"));
+    }
+    text::bounded_value(text)
 }
 
 /// The first and the last status of a range.

@@ -34,6 +34,10 @@ use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::tree::Tree;
 
+/// The fields that need targets, and that no rule inherits from a site.
+const FOR_TARGETS: [&str; 6] =
+    ["balance", "health", "buffering", "hostHeader", "waitForTarget", "connections"];
+
 /// Whether rules can name this region in `nodes.regions`.
 pub fn can_name_region(region: &str) -> bool {
     text::label(region).is_ok()
@@ -68,7 +72,8 @@ pub(crate) fn read_data(
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
     };
-    let health = health::read(&mut data, &mut extensions.check, findings);
+    let health = health::read(&mut data, &mut extensions, state, findings);
+    extensions.forwarding = policies::forwarding(&mut data, findings);
     let limits = policies::limits(&mut data, findings);
     let buffering = policies::buffering(&mut data, findings);
     let nodes = policies::nodes(&mut data, findings);
@@ -124,7 +129,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
         Action::Maintenance(_) => "maintenance",
     };
     let detail = format!("has no effect in a rule with {answer}; it needs targets");
-    for key in ["balance", "timeouts", "retry", "health", "limits", "buffering"] {
+    for key in FOR_TARGETS.into_iter().chain(["timeouts", "retry", "limits"]) {
         if data.has(key) {
             findings.note(&data.pointer_to(key), ProblemCode::Conflict, detail.as_str());
         }
@@ -140,7 +145,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
 
 /// A site settles what its rules have in common, and no more.
 fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
-    for key in ["balance", "health", "buffering", "notify"] {
+    for key in FOR_TARGETS.into_iter().chain(["notify"]) {
         if data.has(key) {
             let flaw = Flaw::new("has no effect in a site").code(ProblemCode::Conflict);
             findings
@@ -165,7 +170,9 @@ fn refuse_grpc_over_http1(
     // Another port may speak HTTP/2.
     let asks = health.active.as_ref().is_some_and(|it| matches!(it.probe, Probe::Grpc(_)))
         && data.tree("health").and_then(|it| it.at("/active/port")).is_none();
-    let plain = targets.iter().find(|target| target.address.scheme == Scheme::Http);
+    let has_standby_check = data.tree("health").is_some_and(|it| it.at("/standby").is_some());
+    let mut checked = targets.iter().filter(|target| target.priority == 0 || !has_standby_check);
+    let plain = checked.find(|target| target.address.scheme == Scheme::Http);
     if let Some(target) = plain.filter(|_| asks) {
         let flaw = Flaw::new(format!("{} does not speak HTTP/2", target.address));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write h2c:// or https://");

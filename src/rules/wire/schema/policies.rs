@@ -8,7 +8,7 @@ use std::time::Duration;
 use tradewind_model::limits::{
     BUFFER_BYTES, CONDITIONS, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
-use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::extensions::{Forwarding, RuleExtensions};
 use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
 use tradewind_model::rule::{Buffering, Limits, NodeSelector, RetryOn};
 
@@ -54,6 +54,28 @@ pub(super) fn retry(
     let min_per_second = budget.whole("minPerSecond", 0..=1_000_000, findings);
     let window = budget.read("window", deadline, findings);
     GivenRetry { attempts, on, ratio, min_per_second, window }
+}
+
+/// Reads `hostHeader`, `waitForTarget` and `connections`.
+pub(super) fn forwarding(data: &mut Section<'_>, findings: &mut Findings) -> Forwarding {
+    let mut forwarding = Forwarding {
+        sends_target_host: data.read("hostHeader", host_header, findings) == Some("target"),
+        wait_for_target: data.read("waitForTarget", deadline, findings).unwrap_or_default(),
+        ..Forwarding::DEFAULT
+    };
+
+    if let Some(section) = data.section("connections", findings) {
+        forwarding.reuses_connections = section.flag("reuse", findings) != Some(false);
+        forwarding.closes_with_target = section.flag("closeWithTarget", findings) == Some(true);
+    }
+    forwarding
+}
+
+fn host_header(text: &str) -> Result<&'static str, Flaw> {
+    ["client", "target"].into_iter().find(|word| *word == text).ok_or_else(|| {
+        Flaw::new(format!("{} is neither client nor target", quoted(text)))
+            .hint("for one fixed name, use the filter rewrite with host")
+    })
 }
 
 /// Reads `limits`.
