@@ -106,9 +106,12 @@ impl<'r> KeySource<'r> {
         }
         visit(KeyPart::Scheme, self.received.scheme.as_bytes());
         visit(KeyPart::Authority, self.authority);
-        if let Some(host) = self.outgoing.host.as_ref().filter(|it| it.as_bytes() != self.authority)
-        {
-            visit(KeyPart::Host, host.as_bytes());
+        match &self.outgoing.host {
+            Some(host) if host.as_bytes() != self.authority => {
+                visit(KeyPart::Host, host.as_bytes())
+            }
+            None if !self.authority.is_empty() => visit(KeyPart::Host, b"that of the target"),
+            _ => {}
         }
         let path = self.outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str);
         visit(KeyPart::Path, path.as_bytes());

@@ -77,12 +77,15 @@ impl Tester {
     /// Tests with the host of this request, on the paths that it can take.
     #[cold]
     pub(crate) fn new(exchange: &Exchange, route: &Arc<ActiveRoute>, question: Question) -> Tester {
+        // The Host of a relayed request is then that of one target.
+        let is_relayed = exchange.client.node().is_some();
+        let names_target = is_relayed && route.payload.policy.forwarding.sends_target_host;
         Tester {
             worker: exchange.worker.clone(),
             route: route.clone(),
             question,
-            host: exchange.outgoing.host.clone(),
-            paths: if exchange.client.node().is_some() { Paths::Direct } else { Paths::OfClients },
+            host: if names_target { None } else { exchange.outgoing.host.clone() },
+            paths: if is_relayed { Paths::Direct } else { Paths::OfClients },
         }
     }
 
@@ -119,7 +122,8 @@ impl Tester {
     }
 
     pub(super) fn root_request(&self, target: usize, method: Method) -> http::request::Builder {
-        probe::request(self.endpoint(target), self.host(), method, "/")
+        let endpoint = self.endpoint(target);
+        probe::request(endpoint, Some(self.host().unwrap_or(&endpoint.own_host())), method, "/")
     }
 
     pub(super) fn body(&self) -> RequestBody {

@@ -40,12 +40,18 @@ impl TargetAttempt<'_> {
         }
     }
 
+    /// The target's name, for a request that brings no Host for it.
+    #[cold]
+    fn own_host(&self, exchange: &Exchange) -> Option<HeaderValue> {
+        let endpoint = &self.target().endpoint;
+        let is_by_rule =
+            self.route.payload.policy.forwarding.sends_target_host || exchange.mirrored.is_some();
+        HeaderValue::try_from(if is_by_rule { endpoint.own_host() } else { endpoint.authority() })
+            .ok()
+    }
+
     fn for_target(&self, exchange: &Exchange, out: &mut impl Fields) {
-        let own = if exchange.outgoing.host.is_none() {
-            HeaderValue::try_from(self.target().endpoint.authority()).ok()
-        } else {
-            None
-        };
+        let own = if exchange.outgoing.host.is_none() { self.own_host(exchange) } else { None };
         if let Some(mirrored) = &exchange.mirrored {
             let host = exchange.outgoing.host.as_ref().or(own.as_ref());
             host.into_iter().for_each(|host| out.add(&HOST, host));

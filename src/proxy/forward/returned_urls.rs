@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
 use tradewind_model::rule::{PathRewrite, Rewrite, TargetAddress};
 use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_rules::filters::kinds::rewrite::changes_host;
 
 use crate::exchange::{Exchange, url};
 use crate::transport::header_presence::HeaderPresence;
@@ -44,7 +45,12 @@ pub(crate) fn map(
     }
     let rewrite = exchange.filters().and_then(|it| it.rewrite.applying(&exchange.input).next());
     let is_of_other_rule = |scheme: &str, path: &str| is_of_other_rule(exchange, scheme, path);
-    let Some(mapping) = Mapping::of(target, exchange, rewrite, &is_of_other_rule) else { return };
+    let own_host = own_host(target, exchange);
+    let Some(mut mapping) = Mapping::of(target, exchange, rewrite, &is_of_other_rule) else {
+        return;
+    };
+    mapping.rewritten = mapping.rewritten.or(own_host.as_deref());
+
     if presence.location {
         edit(headers, &LOCATION, |url| mapping.url(url));
         edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
@@ -52,6 +58,17 @@ pub(crate) fn map(
     if presence.set_cookie && (mapping.rewritten.is_some() || mapping.relative) {
         edit(headers, &SET_COOKIE, |cookie| mapping.cookie(cookie));
     }
+}
+
+/// The Host that this target has received because of `hostHeader: target`.
+fn own_host(target: &TargetAddress, exchange: &Exchange) -> Option<String> {
+    let rule = &exchange.route.as_ref()?.payload;
+    if !rule.policy.forwarding.sends_target_host {
+        return None;
+    }
+
+    let upstream = rule.upstreams.iter().find(|it| *it.known.endpoint.address == *target)?;
+    Some(upstream.known.endpoint.own_host())
 }
 
 /// Whether another rule would take the client's request for a URL of the same host because of its path.
@@ -105,10 +122,6 @@ impl<'r> Mapping<'r> {
         let prefix = match rewrite.and_then(|rewrite| rewrite.path.as_ref()) {
             Some(PathRewrite::Prefix(new)) => Some((new.trim_end_matches('/'), removed)),
             _ => None,
-        };
-        let changes_host = |rewrite: &Rewrite| {
-            let templates = rewrite.templates.as_ref();
-            rewrite.host.is_some() || templates.is_some_and(|templates| templates.host.is_some())
         };
         let rewritten =
             exchange.outgoing.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));

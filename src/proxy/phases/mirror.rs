@@ -130,6 +130,8 @@ impl RequestCopy {
         exchange.mirrored = Some(Rc::new(Mirrored { fields, body }));
         if exchange.filters()?.rewrite.applying(&exchange.input).next().is_some() {
             rewrite::apply(&mut exchange).ok()?;
+        } else if exchange.route.as_ref()?.payload.policy.forwarding.sends_target_host {
+            exchange.outgoing.host = None;
         }
         affinity::set_hash_key(&mut exchange);
         let (head, mut body) = attempts::forward(&mut exchange).await.ok()?.into_parts();

@@ -6,7 +6,7 @@ use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri, Version, request, uri};
 use tradewind_model::rule::{Alternative, PathMatch, Rewrite, Rule};
 use tradewind_routing::matching::protection::readings;
-use tradewind_rules::filters::kinds::rewrite::{path_for, removes_prefix};
+use tradewind_rules::filters::kinds::rewrite::{changes_host, path_for, removes_prefix};
 
 use crate::exchange::url::BadRequest;
 use crate::exchange::{Exchange, OutgoingUrl};
@@ -34,7 +34,8 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     }
     check_published(&route.rule, exchange.stored_url.path(&exchange.parts.uri), exchange.prefix)?;
     let filters = &route.payload.policy.filters;
-    exchange.outgoing = match filters.rewrite.applying(&exchange.input).next() {
+    let rewrite = filters.rewrite.applying(&exchange.input).next();
+    exchange.outgoing = match rewrite {
         Some(rewrite) => {
             let url = exchange.url();
             let asked = exchange.match_input(&url);
@@ -58,6 +59,10 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
             removed_prefix: None,
         },
     };
+
+    if route.payload.policy.forwarding.sends_target_host && !rewrite.is_some_and(changes_host) {
+        exchange.outgoing.host = None;
+    }
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::extensions::{Forwarding, RuleExtensions};
 use tradewind_model::rule::given::Given;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
@@ -25,6 +25,7 @@ use crate::routes::auth_sources::{AuthSources, RuleSources};
 pub struct RulePolicy {
     pub(crate) balance: Balance,
     pub(crate) has_bounded_load: bool,
+    pub(crate) forwarding: Forwarding,
     pub(crate) timeouts: Timeouts,
     /// Whether `timeouts.connect` is the default, which is no hard limit.
     pub(crate) has_default_connect: bool,
@@ -85,6 +86,7 @@ impl RulePolicy {
         RulePolicy {
             balance: rule.balance.clone(),
             has_bounded_load: extensions.has_bounded_load,
+            forwarding: extensions.forwarding,
             timeouts: rule.timeouts.clone(),
             has_default_connect: rule.timeouts.connect == Timeouts::default().connect
                 && rule.given.as_ref().is_none_or(|given| given.timeouts.connect.is_none()),
@@ -163,6 +165,7 @@ impl RulePolicy {
         RulePolicy {
             balance: first.balance.clone(),
             has_bounded_load: first.has_bounded_load,
+            forwarding: first.forwarding,
             timeouts: given.timeouts.complete(),
             has_default_connect: given.timeouts.connect.is_none(),
             retry: given.retry.complete(),

@@ -200,7 +200,10 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
         millis(idle),
         route.rule.limits.max_request_body.unwrap_or(u64::MAX),
     ];
-    let passes = u64::from(route.payload.policy.passthrough.is_some());
-    // Without `targetTls` and `passthrough`, the digest is that of earlier releases.
-    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust ^ passes
+    let policy = &route.payload.policy;
+    let flags = u64::from(policy.passthrough.is_some())
+        | u64::from(!policy.forwarding.reuses_connections) << 1
+        | u64::from(policy.forwarding.closes_with_target) << 2;
+    // Without `targetTls` and these flags, the digest is that of earlier releases.
+    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust ^ flags
 }

@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tradewind_model::ids::{ClusterId, RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Alternative, Rule};
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
@@ -216,10 +217,12 @@ impl RoutesState {
         let route = |rule: &Rule| {
             // The sender has matched and filtered the request: a relay needs no expressions or keys.
             let alternatives = vec![Alternative::default()];
-            let passing = rule.filters.iter().filter(|it| it.settings::<Passthrough>().is_some());
+            let for_targets = rule.filters.iter().filter(|it| {
+                it.settings::<Passthrough>().is_some() || it.settings::<RuleExtensions>().is_some()
+            });
             let bare = Arc::new(Rule {
                 alternatives,
-                filters: passing.cloned().collect(),
+                filters: for_targets.cloned().collect(),
                 ..rule.clone()
             });
             let stats: Arc<RuleStats> = Arc::default();

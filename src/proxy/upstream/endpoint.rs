@@ -277,6 +277,17 @@ impl Endpoint {
         }
     }
 
+    /// The Host with `hostHeader: target`.
+    pub(crate) fn own_host(&self) -> String {
+        self.without_default_port(self.authority())
+    }
+
+    /// Removes a default port, as clients do: some servers compare the text with their virtual hosts.
+    pub(crate) fn without_default_port(&self, host: String) -> String {
+        let port = if self.address.scheme == Scheme::Https { ":443" } else { ":80" };
+        host.strip_suffix(port).map(str::to_owned).unwrap_or(host)
+    }
+
     /// The name that the target's certificate must cover.
     pub(crate) fn name(&self) -> &str {
         self.fixed_name().unwrap_or(self.address.host())

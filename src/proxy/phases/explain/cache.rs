@@ -53,7 +53,8 @@ pub(super) fn look_up(
 
     let mut outgoing = rewritten.unwrap_or_else(|| OutgoingUrl {
         uri: rewrite::unchanged_path(request.parts).map(Uri::from).unwrap_or_default(),
-        ..OutgoingUrl::default()
+        host: request.url.authority.field(),
+        removed_prefix: None,
     });
     key::remove_ignored_query(settings, &mut outgoing);
     let template_headers = request.authenticated_headers();

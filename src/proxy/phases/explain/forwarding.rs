@@ -11,6 +11,7 @@ use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Balance, Respond};
 use tradewind_model::text::plural::plural;
 use tradewind_routing::balance::hedge::{Hedging, MIN_RESPONSES};
+use tradewind_rules::filters::kinds::rewrite::changes_host;
 use tradewind_rules::schema::quantity::show_size;
 
 use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};
@@ -19,17 +20,40 @@ use super::routed::Routed;
 use super::targets::{self, ExplainedTarget};
 use crate::exchange::OutgoingUrl;
 use crate::forward::hedge;
-use crate::phases::rewrite::{Rewriting, check_published, rewritten_within_protection};
+use crate::phases::rewrite::{
+    Rewriting, check_published, rewritten_within_protection, unchanged_path,
+};
 use crate::phases::{mirror, redirect, rewrite_protection};
 use crate::routes::active::{RouteTargets, RouteTraffic};
 use crate::transport::failure::Failure;
 use crate::transport::headers;
 
-/// The first `rewrite` that applies, and the URL that it makes.
+/// The URL for the target, if a `rewrite` or `hostHeader` changes it.
 pub(super) fn rewrite(
     request: &Routed<'_>,
     trace: &mut Trace,
 ) -> Result<Option<OutgoingUrl>, Box<Verdict>> {
+    let rewritten = by_filter(request, trace)?;
+    let is_host_rewritten =
+        request.filters().rewrite.applying(&request.input).next().is_some_and(changes_host);
+    if !request.route.payload.policy.forwarding.sends_target_host || is_host_rewritten {
+        return Ok(rewritten);
+    }
+
+    trace.steps.push(Step::new(
+        "hostHeader",
+        Some(request.route),
+        "each target receives its own name as Host",
+    ));
+    let outgoing = rewritten.unwrap_or_else(|| OutgoingUrl {
+        uri: unchanged_path(request.parts).map(Into::into).unwrap_or_default(),
+        ..OutgoingUrl::default()
+    });
+    Ok(Some(OutgoingUrl { host: None, ..outgoing }))
+}
+
+/// The first `rewrite` that applies, and the URL that it makes.
+fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingUrl>, Box<Verdict>> {
     if !request.route.forwards() {
         return Ok(None);
     }

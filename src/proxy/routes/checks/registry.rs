@@ -19,7 +19,7 @@ use tradewind_model::moment::millis;
 use tradewind_model::rule::extensions::{CheckOptions, RuleExtensions};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule, Scheme};
+use tradewind_model::rule::{ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule};
 use tradewind_routing::balance::{TargetCell, hash};
 
 use super::{Check, HostCheck, Pending, Results};
@@ -43,6 +43,8 @@ pub(crate) struct Settings {
     health: ActiveHealth,
     options: CheckOptions,
     is_host_given: bool,
+    /// Whether a missing `Host` is the target's name as its requests have it.
+    sends_target_host: bool,
 }
 
 /// Checks with the same key are shared. Similar ones, with the same question, are adjacent.
@@ -71,7 +73,11 @@ impl Checks {
     ) -> Option<Arc<HostCheck>> {
         let mut settings = settings(rule, endpoint.server_name.as_deref())?;
         let host = &mut settings.health.host;
-        *host = host.take().map(|host| without_default_port(host, endpoint.address.scheme));
+        if settings.sends_target_host {
+            host.get_or_insert_with(|| endpoint.authority());
+        }
+        *host = host.take().map(|host| endpoint.without_default_port(host));
+
         let check = self.find_or_start(endpoint, &settings, is_here);
         check.cell.store(Some(Arc::new(cell.share())));
         Some(check)
@@ -283,6 +289,8 @@ pub(crate) fn settings(rule: &Rule, server_name: Option<&str>) -> Option<Setting
         health: ActiveHealth { host, ..health.clone() },
         options,
         is_host_given: health.host.is_some(),
+        sends_target_host: RuleExtensions::of(rule).forwarding.sends_target_host
+            && health.probe != Probe::Tcp,
     })
 }
 
@@ -293,6 +301,10 @@ fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
         Filter::Rewrite(rewrite) => rewrite.host.clone(),
         _ => None,
     });
+    if RuleExtensions::of(rule).forwarding.sends_target_host {
+        return rewritten;
+    }
+
     let exact = || {
         rule.hosts.iter().find_map(|host| match host {
             HostPattern::Exact(name) => Some(name.clone()),
@@ -301,12 +313,6 @@ fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
     };
     let server_name = server_name.filter(|name| *name != NAME_OF_HOST);
     rewritten.or_else(|| server_name.map(str::to_owned)).or_else(exact)
-}
-
-/// Removes a default port, as clients do: some servers compare the text with their virtual hosts.
-fn without_default_port(host: String, scheme: Scheme) -> String {
-    let port = if scheme == Scheme::Https { ":443" } else { ":80" };
-    host.strip_suffix(port).map(str::to_owned).unwrap_or(host)
 }
 
 /// The hosts of a target that have a check of their own although no rule asks for that.

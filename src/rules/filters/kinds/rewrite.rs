@@ -96,6 +96,11 @@ pub fn path_for(rewrite: &Rewrite, sent: &Uri, taken: &str) -> Option<String> {
     Some(path)
 }
 
+/// Whether the rewrite sets the Host for the target.
+pub fn changes_host(rewrite: &Rewrite) -> bool {
+    rewrite.host.is_some() || rewrite.templates.as_ref().is_some_and(|it| it.host.is_some())
+}
+
 /// Whether the prefix that matched is removed from the path, of which the target is told.
 pub fn removes_prefix(rewrite: &Rewrite) -> bool {
     matches!(rewrite.path, Some(PathRewrite::Prefix(_)))

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use tradewind_model::rule::Scheme;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -13,7 +14,11 @@ use crate::routes::probe_failure::ProbeFailure;
 impl Checks {
     fn check(&mut self, endpoint: &Endpoint, health: &ActiveHealth) -> Arc<HostCheck> {
         let (health, options) = (health.clone(), CheckOptions::default());
-        self.find_or_start(endpoint, &Settings { health, options, is_host_given: false }, true)
+        self.find_or_start(
+            endpoint,
+            &Settings { health, options, sends_target_host: false, is_host_given: false },
+            true,
+        )
     }
 
     fn of_host(&mut self, port: u16, host: &str) -> Arc<HostCheck> {
@@ -164,9 +169,14 @@ fn four_hosts_and_the_given_ones_are_judged_separately_and_all_further_ones_toge
     assert_eq!(hosts[149].id, alone.id, "a node that judges it separately means the same check");
 
     let health = ActiveHealth { host: Some("shop149.example".to_owned()), ..health("/") };
-    let given = Settings { health, options: CheckOptions::default(), is_host_given: true };
+    let given = Settings {
+        health,
+        options: CheckOptions::default(),
+        sends_target_host: false,
+        is_host_given: true,
+    };
     assert!(!checks.find_or_start(&endpoint(1), &given, true).is_down());
-    let remote = Settings { is_host_given: false, ..given };
+    let remote = Settings { sends_target_host: false, is_host_given: false, ..given };
     assert!(!checks.find_or_start(&endpoint(1), &remote, false).is_down(), "its relay decides");
 }
 
