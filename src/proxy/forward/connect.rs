@@ -29,7 +29,7 @@ impl Sender<'_> {
         plan: &Plan<'_>,
         now: Instant,
     ) -> Option<Lease> {
-        if connection == Connection::New {
+        if connection == Connection::New || self.needs_own_connection() {
             return None;
         }
         let pool = &self.attempt.worker.pool;
@@ -103,6 +103,14 @@ impl Sender<'_> {
         }
     }
 
+    /// Whether `connections.reuse: false` applies. Connection-bound authentication cannot work without reuse.
+    #[inline]
+    pub(super) fn needs_own_connection(&self) -> bool {
+        !self.attempt.route.payload.policy.forwarding.reuses_connections
+            && self.is_last_hop()
+            && !self.authenticates()
+    }
+
     /// Whether this node connects a client that is passed through to the target itself.
     #[inline]
     pub(super) fn passes_bytes(&self) -> bool {
@@ -133,6 +141,13 @@ impl Sender<'_> {
         let is_tunnel = self.attempt.carries_tunnel(self.exchange);
         if self.authenticates() {
             return Box::pin(pool.open_for_connection_auth(to, is_tunnel)).await;
+        }
+        if self.needs_own_connection() {
+            return Box::pin(unless_evicted(
+                self.attempt.progress,
+                pool.open_for_one_exchange(to, is_tunnel),
+            ))
+            .await;
         }
         Box::pin(unless_evicted(self.attempt.progress, pool.open(to, is_tunnel))).await
     }

@@ -145,7 +145,14 @@ impl Sender<'_> {
         }
         let to_head = *method == Method::HEAD;
         let upload = spliced::upload(exchange, &body);
-        lease.begin_http1(|out| self.attempt.write_head(exchange, out), to_head, framing, body);
+        let head = |out: &mut Vec<u8>| {
+            self.attempt.write_head(exchange, out);
+            // The target then closes first, so that TIME_WAIT uses up no ports of this node.
+            if self.needs_own_connection() && !exchange.upgrade.is_tunnel() {
+                out.extend_from_slice(b"connection: close\r\n");
+            }
+        };
+        lease.begin_http1(head, to_head, framing, body);
         if let Some(upload) = upload {
             lease.splice_request(upload);
         }

@@ -220,6 +220,18 @@ impl Pool {
         Ok((lease, Some(rtt)))
     }
 
+    /// Opens a connection that is closed after its exchange; also returns the round trip.
+    pub(crate) async fn open_for_one_exchange(
+        self: &Rc<Self>,
+        to: &Endpoint,
+        for_tunnel: bool,
+    ) -> Result<(Lease, Option<Duration>), Failure> {
+        let (opened, rtt) = self.dial(to, for_tunnel).await?;
+        let mut lease = self.lease(Carrier::apart(opened), false, to);
+        lease.spoilt = true;
+        Ok((lease, Some(rtt)))
+    }
+
     /// Opens a connection for a health check, independent of pooled ones: their faults say nothing
     /// about the target.
     pub(crate) async fn open_apart(self: &Rc<Self>, to: &Endpoint) -> Result<Lease, Failure> {
