@@ -200,7 +200,10 @@ impl Tester {
 
     /// The rule's health check, if it is more than a connection.
     fn check(&self, target: usize) -> Option<&HostCheck> {
-        self.upstream(target).check.as_deref().filter(|it| it.health.probe != Probe::Tcp)
+        self.upstream(target)
+            .check
+            .as_deref()
+            .filter(|it| it.health.probe != Probe::Tcp || it.options.has_dialogue())
     }
 
     fn host(&self) -> Option<&str> {

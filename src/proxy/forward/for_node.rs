@@ -94,6 +94,15 @@ fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
 /// The replica for the first attempt; none if the target is down.
 async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) -> Option<usize> {
     let (rule, now) = (&route.payload, exchange.recorder.begun_at());
+    let replicas = &rule.upstreams[rule.upstreams.replicas_of(target)];
+    for unchecked in
+        replicas.iter().filter(|it| it.awaits_role()).filter_map(|it| it.check.as_ref())
+    {
+        if !replicas.iter().any(has_passed) {
+            Box::pin(unchecked.first_result()).await;
+        }
+    }
+
     let is_in_service = |index: &usize| {
         let cells = rule.cells();
         let replica = rule.upstreams[*index].candidate(&cells);
@@ -114,7 +123,6 @@ async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) 
     }
 
     // The other node cannot know that a target is unchecked. It has a better one if this one fails.
-    let has_passed = |other: &Upstream| other.check.as_ref().is_some_and(|it| it.has_passed());
     if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
         && rule.upstreams.iter().any(has_passed)
     {
@@ -122,6 +130,10 @@ async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) 
         return pick_replica(route, exchange, index, &[], exchange.worker.clock.now());
     }
     Some(index)
+}
+
+fn has_passed(target: &Upstream) -> bool {
+    target.check.as_ref().is_some_and(|check| check.has_passed())
 }
 
 /// The response for the other node, which needs the tag of the replica for its sticky cookie.

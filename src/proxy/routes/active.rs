@@ -454,6 +454,8 @@ impl Upstream {
         }
         if self.check.as_ref().is_some_and(|check| check.is_unchecked()) {
             match self.unchecked {
+                // A replica must get no writes.
+                _ if self.awaits_role() => candidate.down = true,
                 Unchecked::LastResort(scope) => candidate.last_resort = Some(scope),
                 Unchecked::Unused => candidate.down = true,
             }
@@ -501,6 +503,16 @@ impl Upstream {
     /// Whether its health check fails.
     pub fn is_down(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.is_down())
+    }
+
+    /// Whether the target fails its health check only because it has another role.
+    pub fn has_other_role(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| check.has_other_role())
+    }
+
+    /// Whether the target's health check selects a role, and has no result yet.
+    pub(crate) fn awaits_role(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| check.options.selects_role && check.is_unchecked())
     }
 
     /// Whether its health check says that it is out of service on purpose.

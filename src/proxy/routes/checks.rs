@@ -55,6 +55,8 @@ pub(crate) struct Check {
     number: u64,
     /// Notified of the first result.
     first_result: Notify,
+    /// Notified when the next probe should not wait for the interval.
+    pub(crate) hurry: Arc<Notify>,
 }
 
 /// What probes have found so far.

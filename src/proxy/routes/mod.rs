@@ -22,5 +22,6 @@ pub mod sites;
 pub mod source;
 pub(crate) mod steering;
 pub mod table;
+mod tcp_dialogue;
 pub mod unmeasured;
 mod whole_targets;

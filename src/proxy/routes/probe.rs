@@ -6,18 +6,17 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
-use http::{HeaderMap, Method, Request, Response, StatusCode};
-use tokio::time::timeout;
+use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
+use tokio::time::{Instant, timeout, timeout_at};
 use tradewind_model::rule::{ClientScheme, Probe, Scheme, TargetAddress};
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::rounds::Probed;
 use crate::routes::checks::{Check, HostCheck};
-use crate::routes::grpc_health;
 use crate::routes::probe_failure::ProbeFailure;
+use crate::routes::{grpc_health, tcp_dialogue};
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
@@ -38,8 +37,10 @@ pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> P
     if let Err(failure) = resolved.unwrap_or(Err(Failure::NameUnknown)) {
         return Some(Err(failure.into()));
     }
-    let probing = probe_host(check, &endpoint, check.host.as_deref(), pool, clock);
-    match timeout(longest, probing).await.unwrap_or(Err(ProbeFailure::TimedOut(longest))) {
+
+    let deadline = Instant::now() + longest;
+    let probing = probe_host(check, &endpoint, deadline, pool, clock);
+    match timeout_at(deadline, probing).await.unwrap_or(Err(ProbeFailure::TimedOut(longest))) {
         Err(ProbeFailure::NoResponse(Failure::Overloaded)) => None,
         result => Some(result),
     }
@@ -54,6 +55,7 @@ fn probed_endpoint(check: &Check) -> Endpoint {
     let scheme = match (&check.health.probe, options.port) {
         _ if has_tls => Scheme::Https,
         (Probe::Grpc(_), _) => Scheme::H2c,
+        (Probe::Tcp, _) => Scheme::Http,
         (_, None) if own.scheme == Scheme::H2c => Scheme::H2c,
         _ => Scheme::Http,
     };
@@ -64,21 +66,27 @@ fn probed_endpoint(check: &Check) -> Endpoint {
 }
 
 async fn probe_host(
-    check: &Check,
+    check: &HostCheck,
     endpoint: &Endpoint,
-    host: Option<&str>,
+    deadline: Instant,
     pool: &Rc<Pool>,
     clock: Clock,
 ) -> Result<(), ProbeFailure> {
+    let host = check.host.as_deref();
     let name = host.map(|host| host.split_once(':').map_or(host, |(name, _)| name));
     let special = endpoint.for_request(name, matches!(check.health.probe, Probe::Grpc(_)));
     let endpoint = special.as_deref().unwrap_or(endpoint);
-    let progress = Progress::new(clock, Instant::now().into());
+    let progress = Progress::new(clock, Instant::now());
     match &check.health.probe {
+        Probe::Tcp if check.options.has_dialogue() => {
+            let (lease, _) = pool.open_for_one_exchange(endpoint, true).await?;
+            let (stream, _) = lease.into_stream().ok_or(Failure::Internal)?;
+            tcp_dialogue::run(stream, &check.options, deadline).await
+        }
         Probe::Tcp => Ok(pool.reach(endpoint).await.map(drop)?),
         Probe::Http(path) => {
             let request = request(endpoint, host, Method::GET, path).header(ACCEPT, "*/*");
-            let request = request.body(RequestBody::empty(&progress));
+            let request = with_headers(request, check).body(RequestBody::empty(&progress));
             let status = send(endpoint, request, pool).await?.0.status();
             if check.options.passes(status.as_u16()) {
                 Ok(())
@@ -90,8 +98,8 @@ async fn probe_host(
             let body = grpc_health::question(service);
             let request = request(endpoint, host, Method::POST, grpc_health::METHOD)
                 .header(CONTENT_TYPE, "application/grpc")
-                .header(TE, "trailers")
-                .body(RequestBody::own(body, &progress));
+                .header(TE, "trailers");
+            let request = with_headers(request, check).body(RequestBody::own(body, &progress));
             let (head, lease) = send(endpoint, request, pool).await?;
             let status = head.status();
             if status != StatusCode::OK {
@@ -104,6 +112,19 @@ async fn probe_host(
             }
         }
     }
+}
+
+/// Adds the headers of the check, which replace those with the same names.
+fn with_headers(mut request: http::request::Builder, check: &Check) -> http::request::Builder {
+    for (name, value) in &check.options.headers {
+        // Both were validated with the rule.
+        if let (Some(headers), Ok(name), Ok(value)) =
+            (request.headers_mut(), name.parse::<HeaderName>(), value.parse())
+        {
+            headers.insert(name, value);
+        }
+    }
+    request
 }
 
 /// A request with the user agent of health checks.

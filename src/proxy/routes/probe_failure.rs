@@ -11,8 +11,17 @@ use crate::transport::failure::Failure;
 pub(crate) enum ProbeFailure {
     Status(StatusCode),
     NotServing,
+    /// The answer to a TCP probe lacks the expected text. It is never shown, because it may hold secrets.
+    UnexpectedAnswer,
     TimedOut(Duration),
     NoResponse(Failure),
+}
+
+impl ProbeFailure {
+    /// Whether the target has answered, only not as the check expects.
+    pub(crate) fn is_answer(self) -> bool {
+        !matches!(self, ProbeFailure::TimedOut(_) | ProbeFailure::NoResponse(_))
+    }
 }
 
 impl From<Failure> for ProbeFailure {
@@ -26,6 +35,7 @@ impl fmt::Display for ProbeFailure {
         match self {
             ProbeFailure::Status(status) => write!(f, "status {}", status.as_u16()),
             ProbeFailure::NotServing => f.write_str("the gRPC service does not report SERVING"),
+            ProbeFailure::UnexpectedAnswer => f.write_str("the answer lacks the expected text"),
             ProbeFailure::TimedOut(timeout) => write!(f, "no response within {timeout:?}"),
             ProbeFailure::NoResponse(failure) => f.write_str(&failure.cause().replace('_', " ")),
         }

@@ -198,14 +198,22 @@ async fn run_check(
         report(&round.check);
         // Jitter, so that probes that began together are spread over time.
         let next = round.check.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
+        let hurry = round.check.hurry.clone();
         drop(round);
-        sleep(next).await;
+
+        let hurried = async {
+            hurry.notified().await;
+            sleep(HURRIED_INTERVAL).await;
+        };
+        let _ = timeout(next, hurried).await;
     }
 }
 
 /// Time between the first probes of checks that begin together, and for all of them.
 const START_GAP: Duration = Duration::from_millis(1);
 const MAX_START_DELAY: Duration = Duration::from_secs(1);
+/// The pause before a probe that is wanted soon.
+const HURRIED_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a starting node waits for the watched names.
 const FIRST_NAMES: Duration = Duration::from_secs(1);
 /// Changes of names within this time are applied together.

@@ -59,8 +59,20 @@ impl HostCheck {
         self.check.failure().or(self.last_probe.locked().downtime.map(|it| it.last))
     }
 
+    /// Whether the target answers, but has another role than the check selects. Relays do not say why a check
+    /// fails, and report a dead target themselves.
+    pub(crate) fn has_other_role(&self) -> bool {
+        self.options.selects_role
+            && self.is_down()
+            && self.failure().is_none_or(ProbeFailure::is_answer)
+    }
+
     /// Whether the server has taken itself out of service, as for a deployment.
     pub(crate) fn is_planned_downtime(&self, now: Moment) -> bool {
+        if self.options.selects_role {
+            return false;
+        }
+
         let of_host = if self.is_separate() { self.last_probe.locked().downtime } else { None };
         of_host.or(*self.check.downtime.locked()).is_some_and(|it| it.is_planned(now))
     }

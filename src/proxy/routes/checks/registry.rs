@@ -67,11 +67,12 @@ impl Checks {
     pub(crate) fn of_rule(
         &mut self,
         rule: &Rule,
+        priority: u8,
         endpoint: &Endpoint,
         cell: &TargetCell,
         is_here: bool,
     ) -> Option<Arc<HostCheck>> {
-        let mut settings = settings(rule, endpoint.server_name.as_deref())?;
+        let mut settings = settings(rule, priority, endpoint.server_name.as_deref())?;
         let host = &mut settings.health.host;
         if settings.sends_target_host {
             host.get_or_insert_with(|| endpoint.authority());
@@ -173,6 +174,7 @@ impl Checks {
             at_relays: Mutex::default(),
             number: rand::random(),
             first_result: Notify::new(),
+            hurry: Arc::default(),
         });
         self.all.insert(key, Arc::downgrade(&check));
         self.new.push(Arc::downgrade(&check));
@@ -239,7 +241,7 @@ impl Checks {
             let series = (check.endpoint.address.clone(), check.health.probe.clone());
             let passes = found.entry(series).or_default();
             for host in check.hosts() {
-                *passes.entry(host.id).or_default() |= !host.is_down();
+                *passes.entry(host.id).or_default() |= !host.is_down() || host.has_other_role();
             }
         }
         let rows = found.into_iter().map(|((target, probe), passes)| {
@@ -271,17 +273,27 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
     text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));
     text.extend(options.statuses.iter().map(|(first, last)| format!("\nstatus {first}-{last}")));
     text.extend(options.announces.then_some("\nproxy protocol"));
+    text.extend(options.headers.iter().map(|(name, value)| format!("\nheader {name}: {value}")));
+    if options.has_dialogue() {
+        text.push_str(&format!("\nsend {}\nexpect {}", options.send, options.expect));
+    }
+    text.extend(options.selects_role.then_some("\nrole"));
     hash::identity(text.as_bytes())
 }
 
-/// How a rule checks a target with this TLS server name.
-pub(crate) fn settings(rule: &Rule, server_name: Option<&str>) -> Option<Settings> {
-    let health = rule.health.active.as_ref()?;
+/// How a rule checks a target with this priority and this TLS server name.
+pub(crate) fn settings(rule: &Rule, priority: u8, server_name: Option<&str>) -> Option<Settings> {
+    let extensions = RuleExtensions::of(rule);
+    let active = rule.health.active.as_ref()?;
+    let (health, mut options) = match extensions.standby_check.as_deref() {
+        Some((standby, options)) if priority > 0 => (standby, options.clone()),
+        _ => (active, extensions.check.clone()),
+    };
+
     let host = match &health.probe {
         Probe::Tcp => None,
         _ => health.host.clone().or_else(|| request_host(rule, server_name)),
     };
-    let mut options = RuleExtensions::of(rule).check.clone();
     // Another port is another service.
     options.announces =
         options.port.is_none() && Passthrough::of(rule).is_some_and(|it| it.proxy_protocol);
@@ -289,8 +301,7 @@ pub(crate) fn settings(rule: &Rule, server_name: Option<&str>) -> Option<Setting
         health: ActiveHealth { host, ..health.clone() },
         options,
         is_host_given: health.host.is_some(),
-        sends_target_host: RuleExtensions::of(rule).forwarding.sends_target_host
-            && health.probe != Probe::Tcp,
+        sends_target_host: extensions.forwarding.sends_target_host && health.probe != Probe::Tcp,
     })
 }
 

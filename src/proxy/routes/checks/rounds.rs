@@ -107,6 +107,13 @@ impl Round {
         if changed {
             self.log_change(None, healthy, self.check.failure());
         }
+
+        // Writes fail until a second probe has confirmed a change of roles.
+        let has_answered =
+            healthy || self.check.downtime.locked().is_some_and(|it| it.last.is_answer());
+        if self.check.options.selects_role && has_answered && healthy == self.check.is_down() {
+            self.check.hurry.notify_one();
+        }
     }
 
     fn record_for_host(&self, host: &HostCheck, healthy: bool) {
@@ -125,6 +132,8 @@ impl Round {
         let ip = self.check.endpoint.ip().map(tracing::field::display);
         if healthy {
             tracing::info!(%url, ip, host, %check, "the target passes its health check");
+        } else if self.check.options.selects_role && failure.is_some_and(ProbeFailure::is_answer) {
+            tracing::info!(%url, ip, host, %check, "the target has another role");
         } else {
             let reason = failure.map(tracing::field::display);
             tracing::warn!(%url, ip, host, %check, reason, "the target fails its health check");

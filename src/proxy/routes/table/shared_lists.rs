@@ -33,7 +33,7 @@ struct ListKey {
     fallbacks: BTreeSet<TargetAddress>,
     entries: Vec<PoolEntry>,
     balance: Option<Box<BalanceOptions>>,
-    checks: [Option<checks::Settings>; 2],
+    checks: [[Option<checks::Settings>; 2]; 2],
     trust: Option<TargetTrust>,
 }
 
@@ -82,7 +82,9 @@ impl ListKey {
             entries: rule.pools.as_ref().map(|pools| pools.entries.clone()).unwrap_or_default(),
             balance: rule.balance_options.clone(),
             // The Host of a probe may depend on the rule's hosts, and on the target's server name.
-            checks: [None, Some("")].map(|server_name| checks::settings(rule, server_name)),
+            checks: [None, Some("")].map(|server_name| {
+                [0, 1].map(|priority| checks::settings(rule, priority, server_name))
+            }),
             trust: TargetTrust::of(rule).cloned(),
         }
     }

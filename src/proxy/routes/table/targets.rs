@@ -46,7 +46,13 @@ impl RoutesState {
                     let known = self.state_of(target, replica, rule);
                     known.endpoint.learned.rule.store(rule_hash, Relaxed);
                     let is_here = target.address.is_reached_from(&self.region);
-                    let check = self.checks.of_rule(rule, &known.endpoint, &known.cell, is_here);
+                    let check = self.checks.of_rule(
+                        rule,
+                        target.priority,
+                        &known.endpoint,
+                        &known.cell,
+                        is_here,
+                    );
                     (known, check)
                 } else {
                     // It is not among `targets`, so that nothing probes it or asks peers about it.

@@ -27,7 +27,7 @@ fn check() -> Arc<HostCheck> {
         json!({ "health": { "active": { "path": "/", "interval": "2s", "timeout": "1s" } } });
     let rule = rule(1, json!({ "region": "sin", "via": "region" }), health);
     let endpoint = Endpoint::new(Arc::new(rule.targets()[0].address.clone()), None, false);
-    Checks::default().of_rule(&rule, &endpoint, &TargetCell::new(None), false).unwrap()
+    Checks::default().of_rule(&rule, 0, &endpoint, &TargetCell::new(None), false).unwrap()
 }
 
 fn at(seconds: u64) -> Moment {

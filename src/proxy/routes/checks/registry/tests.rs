@@ -107,7 +107,7 @@ fn a_check_uses_the_host_of_requests() {
         let endpoint =
             Endpoint::new(Arc::new(target.address.clone()), target.server_name.clone(), false);
         let check =
-            Checks::default().of_rule(rule, &endpoint, &TargetCell::new(None), true).unwrap();
+            Checks::default().of_rule(rule, 0, &endpoint, &TargetCell::new(None), true).unwrap();
         check.host.clone()
     };
     let active = "health: { active: { path: / } }";

@@ -1,0 +1,100 @@
+//! The `send` and `expect` of a TCP health check.
+
+use std::time::Duration;
+
+use memchr::memmem;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout_at};
+use tradewind_model::rule::extensions::CheckOptions;
+
+use crate::routes::probe_failure::ProbeFailure;
+use crate::transport::failure::Failure;
+
+/// So much of an answer is searched.
+const MAX_ANSWER_BYTES: usize = 64 << 10;
+/// An answer that tells the role is complete after this silence and twice the time until it began. A replica
+/// keeps its connection open, and a change of roles must not wait for the timeout.
+const ROLE_SILENCE: Duration = Duration::from_millis(200);
+
+/// Sends the text, and reads until the expected one arrives. The caller limits the wait for the first byte,
+/// and an answer that has begun ends at the `deadline`.
+pub(super) async fn run(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    check: &CheckOptions,
+    deadline: Instant,
+) -> Result<(), ProbeFailure> {
+    let begun = Instant::now();
+    let ended = ProbeFailure::NoResponse(Failure::ConnectionEnded);
+    stream.write_all(check.send.as_bytes()).await.or(Err(ended))?;
+    stream.flush().await.or(Err(ended))?;
+    if check.expect.is_empty() {
+        return Ok(());
+    }
+
+    let mut answer = Vec::with_capacity(4 << 10);
+    if !matches!(stream.read_buf(&mut answer).await, Ok(1..)) {
+        return Err(ended);
+    }
+
+    let silence = ROLE_SILENCE + 2 * begun.elapsed();
+    while memmem::find(&answer, check.expect.as_bytes()).is_none() {
+        let until =
+            if check.selects_role { deadline.min(Instant::now() + silence) } else { deadline };
+        if answer.len() >= MAX_ANSWER_BYTES
+            || !matches!(timeout_at(until, stream.read_buf(&mut answer)).await, Ok(Ok(1..)))
+        {
+            return Err(ProbeFailure::UnexpectedAnswer);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    /// The result and the duration of a probe whose target sends these pieces, with a pause after each.
+    async fn probe(
+        pieces: &[&str],
+        pause_ms: u64,
+        selects_role: bool,
+    ) -> (Result<(), ProbeFailure>, Duration) {
+        let check = CheckOptions {
+            send: "?".into(),
+            expect: "master".into(),
+            selects_role,
+            ..CheckOptions::default()
+        };
+        let (near, mut far) = tokio::io::duplex(1 << 20);
+        let target = async {
+            assert_eq!(far.read_u8().await.unwrap(), b'?');
+            for piece in pieces {
+                far.write_all(piece.as_bytes()).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            }
+            std::future::pending().await
+        };
+
+        let begun = Instant::now();
+        tokio::select! {
+            result = run(near, &check, begun + TIMEOUT) => (result, begun.elapsed()),
+            never = target => never,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_text_may_be_split_and_may_follow_a_greeting() {
+        assert_eq!(probe(&["role:mas", "ter"], 100, true).await.0, Ok(()));
+        assert_eq!(probe(&["hello", "master"], 1_500, false).await.0, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_role_is_known_before_the_timeout() {
+        let unexpected = Err(ProbeFailure::UnexpectedAnswer);
+        assert_eq!(probe(&["role:slave"], 0, true).await, (unexpected, ROLE_SILENCE));
+        assert_eq!(probe(&["role:slave"], 0, false).await, (unexpected, TIMEOUT));
+        assert_eq!(probe(&[&"x".repeat(MAX_ANSWER_BYTES), "master"], 1, false).await.0, unexpected);
+    }
+}
