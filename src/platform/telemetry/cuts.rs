@@ -23,6 +23,7 @@ words! {
         IdleTimeout = "idle_timeout",
         TotalTimeout = "total_timeout",
         Revoked = "revoked",
+        TargetGone = "target_gone",
         MaxConnections = "max_connections",
         HandshakeQueue = "handshake_queue",
         Overloaded = "overloaded",
@@ -62,6 +63,9 @@ impl Cut {
             }
             Cut::Overloaded => "refused a request at --max-requests or --max-memory",
             Cut::Memory => "ended the longest-stalled transfer to stay within --max-memory",
+            Cut::TargetGone => {
+                "ended a connection whose target has failed its check or left its rule"
+            }
             Cut::HalfClosed => "ended a silent, half-closed connection to make room for a new one",
             Cut::Buffering => "stopped buffering a request body at an eighth of --max-memory",
             Cut::DrainTimeout => "ended a connection that was still in use at --drain-timeout",

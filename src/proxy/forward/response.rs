@@ -10,7 +10,7 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_record;
 
 use crate::exchange::body::response::{Ahead, ProxyBody, ResponseBody};
-use crate::exchange::body::tunnel::Tunnel;
+use crate::exchange::body::tunnel::{TargetWatch, Tunnel};
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::{Exchange, error_page};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
@@ -161,6 +161,8 @@ fn switch_protocols(
     let mut tunnel =
         Tunnel::new(target, timeouts(attempt, exchange), open, exchange.recorder.clone());
     tunnel.carried = carried;
+    tunnel.target_watch =
+        TargetWatch::begin(&exchange.worker, attempt.route, attempt.index, is_relayed);
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;
         parts.headers.remove(SEC_WEBSOCKET_ACCEPT);

@@ -2,6 +2,7 @@
 //! nothing moves. A silent tunnel holds no buffer. Which requests become one: `upgrade`.
 
 mod silence;
+mod target_watch;
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, pending, poll_fn};
@@ -20,11 +21,13 @@ use tradewind_platform::telemetry::request_record::Outcome;
 use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
 use self::silence::{SilenceWatch, Silent};
+pub(crate) use self::target_watch::TargetWatch;
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::outcome;
 use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::splice::tunnel::{Failed, SharedEnd, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
@@ -40,6 +43,7 @@ pub(crate) struct Tunnel {
     timeouts: BodyTimeouts,
     /// Present for a connection that is passed through, whose resets are passed on.
     pub(crate) carried: Option<Carried>,
+    pub(crate) target_watch: Option<TargetWatch>,
     open: OpenBody,
     recorder: Rc<RequestRecorder>,
 }
@@ -87,7 +91,7 @@ impl Tunnel {
     ) -> Tunnel {
         recorder.ends(Outcome::Tunnelled);
         recorder.activity.allow_pause(timeouts.idle);
-        Tunnel { target, timeouts, carried: None, open, recorder }
+        Tunnel { target, timeouts, carried: None, target_watch: None, open, recorder }
     }
 
     /// That of the client's connection.
@@ -159,6 +163,16 @@ impl Tunnel {
                 pending().await
             }
         };
+        let target_watch = self.target_watch.take();
+        let target_gone = async {
+            match target_watch {
+                // Boxed, because few rules ask for it.
+                Some(watch) => Box::pin(watch.gone()).await,
+                None => pending().await,
+            }
+            cuts::note(Cut::TargetGone);
+            running.recorder.cut_off();
+        };
         let mut silence = SilenceWatch::new(&running, &client, &target, &self.timeouts);
 
         // The later branches need no waker for what the first one changes, because they are polled after it.
@@ -166,6 +180,7 @@ impl Tunnel {
             biased;
             both = both => if both.is_ok() && !running.is_broken.get() { Resets::NONE } else { Resets::BOTH },
             () = given_up => Resets::BOTH,
+            () = target_gone => Resets::BOTH,
             () = poll_fn(|cx| if up.is_writing.get() { stall.poll(cx) } else { Poll::Pending }) => Resets::BOTH,
             silent = poll_fn(|cx| silence.poll(cx)) => running.end_silent(silent, &client, &target),
         };

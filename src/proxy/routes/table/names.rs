@@ -2,7 +2,7 @@
 //!
 //! A name is like a pool that the node fills itself. It is resolved for the first connection to it, and
 //! then for as long as there are connections. A name is *watched*, with or without requests, if a rule
-//! checks its replicas or binds clients to them.
+//! checks its replicas, binds clients to them, or ends connections with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -81,6 +81,7 @@ impl NameState {
         names.dedup_by_key(|name| Arc::as_ptr(name));
         let Rule { health, balance, .. } = &*route.rule;
         if health.active.is_some()
+            || route.payload.policy.forwarding.closes_with_target
             || route.rule.sticky().is_some()
             || matches!(balance, Balance::Hash(_))
         {
