@@ -2,7 +2,7 @@
 //! schemes it may ask for. Knows no socket: `listener/connection.rs` owns that.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use http::header::HeaderValue;
@@ -30,6 +30,8 @@ pub(crate) struct Gateway {
     pub(crate) ended_tls: bool,
     /// The client's port, if the PROXY header states it.
     pub(crate) port: Option<u16>,
+    /// The address to which the client has connected, if the PROXY header states it.
+    pub(crate) destination: Option<SocketAddr>,
 }
 
 /// The client of a connection; shared by all requests on it.

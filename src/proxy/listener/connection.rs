@@ -68,7 +68,9 @@ pub(crate) async fn serve(
         match timeout(pipeline.worker.bounds.handshake, header).await {
             Ok(Ok(announced)) => {
                 address = announced.client.unwrap_or(address);
-                (gateway.ended_tls, gateway.port) = (announced.uses_tls, announced.port);
+                gateway.ended_tls = announced.uses_tls;
+                gateway.port = announced.port;
+                gateway.destination = announced.destination;
                 // The load balancer may pass on the connections of a trusted proxy.
                 gateway.is_trusted |= is_trusted(address);
             }

@@ -101,16 +101,14 @@ fn proxy_header(
 ) -> Option<impl Fn(&Passthrough) -> Vec<u8> + use<>> {
     let port = client.gateway().port.unwrap_or(socket.peer_addr().ok()?.port());
     let source = SocketAddr::new(client.address(), port);
-    let local = socket.local_addr().ok()?;
-    Some(
-        move |settings: &Passthrough| {
-            if settings.proxy_protocol {
-                proxy_header::of_client(source, local)
-            } else {
-                Vec::new()
-            }
-        },
-    )
+    let destination = client.gateway().destination.unwrap_or(socket.local_addr().ok()?);
+    Some(move |settings: &Passthrough| {
+        if settings.proxy_protocol {
+            proxy_header::of_client(source, destination)
+        } else {
+            Vec::new()
+        }
+    })
 }
 
 fn reset_on_drop(socket: &TcpStream) {

@@ -6,7 +6,7 @@
 //! Reads nothing behind the header.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -20,6 +20,8 @@ pub(crate) struct Announced {
     /// know the client, or announces an address of another protocol than TCP.
     pub(crate) client: Option<IpAddr>,
     pub(crate) port: Option<u16>,
+    /// The address to which the client has connected.
+    pub(crate) destination: Option<SocketAddr>,
     /// Whether the client connected to the load balancer over TLS.
     pub(crate) uses_tls: bool,
 }
@@ -56,56 +58,66 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
         stream.read_exact(&mut ahead[..length]).await?;
         line.extend_from_slice(&ahead[..length]);
     }
-    let client = std::str::from_utf8(&line).ok().and_then(version_1).ok_or_else(malformed)?;
-    Ok(Announced {
-        client: client.map(|it| it.ip()),
-        port: client.map(|it| it.port()),
-        uses_tls: false,
-    })
+    std::str::from_utf8(&line).ok().and_then(version_1).ok_or_else(malformed)
 }
 
 /// Parses `PROXY TCP4 192.0.2.1 198.51.100.1 56324 443` and a line end; `None` where the line is
 /// malformed.
-fn version_1(line: &str) -> Option<Option<SocketAddr>> {
+fn version_1(line: &str) -> Option<Announced> {
     let words: Vec<&str> = line.strip_suffix("\r\n")?.split(' ').collect();
     if words.get(..2) == Some(&["PROXY", "UNKNOWN"]) {
-        return Some(None);
+        return Some(Announced::default());
     }
     let ["PROXY", family, source, destination, from, to] = words[..] else { return None };
     let port = from.parse().ok()?;
-    to.parse::<u16>().ok()?;
+    let destination_port = to.parse().ok()?;
     let (source, destination): (IpAddr, IpAddr) = (source.parse().ok()?, destination.parse().ok()?);
     let matches_family = match family {
         "TCP4" => source.is_ipv4() && destination.is_ipv4(),
         "TCP6" => source.is_ipv6() && destination.is_ipv6(),
         _ => false,
     };
-    matches_family.then_some(Some(SocketAddr::new(source, port)))
+    matches_family.then_some(Announced {
+        client: Some(source),
+        port: Some(port),
+        destination: Some(SocketAddr::new(destination, destination_port)),
+        uses_tls: false,
+    })
 }
 
 /// Parses the binary header; `None` where it is malformed. Of the extensions behind the addresses
 /// only the one about TLS is read.
 fn version_2(command: u8, family: u8, rest: &[u8]) -> Option<Announced> {
-    let tcp = |client, length: usize| {
-        let port = u16::from_be_bytes(*rest.get(length - 4..)?.first_chunk()?);
-        let uses_tls = uses_tls(rest.get(length..)?);
-        Some(Announced { client: Some(client), port: Some(port), uses_tls })
-    };
     match (command, family) {
         // LOCAL: the load balancer's own connection; or a client with an unspecified address.
         (0x20, _) | (0x21, 0x00) => Some(Announced::default()),
         // UDP and UNIX sockets count as unspecified.
         (0x21, 0x12 | 0x22 | 0x31 | 0x32) => Some(Announced::default()),
-        (0x21, 0x11) => {
-            let octets: [u8; 4] = rest.first_chunk().copied()?;
-            tcp(IpAddr::V4(Ipv4Addr::from(octets)), 12)
-        }
-        (0x21, 0x21) => {
-            let octets: [u8; 16] = rest.first_chunk().copied()?;
-            tcp(IpAddr::V6(Ipv6Addr::from(octets)), 36)
-        }
+        (0x21, 0x11) => tcp_addresses::<4>(rest),
+        (0x21, 0x21) => tcp_addresses::<16>(rest),
         _ => None,
     }
+}
+
+/// Parses two addresses of `N` bytes, their ports, and the extensions.
+fn tcp_addresses<const N: usize>(bytes: &[u8]) -> Option<Announced>
+where
+    IpAddr: From<[u8; N]>,
+{
+    let (source, rest) = bytes.split_first_chunk::<N>()?;
+    let (destination, rest) = rest.split_first_chunk::<N>()?;
+    let (port, rest) = rest.split_first_chunk()?;
+    let (destination_port, extensions) = rest.split_first_chunk()?;
+
+    Some(Announced {
+        client: Some(IpAddr::from(*source)),
+        port: Some(u16::from_be_bytes(*port)),
+        destination: Some(SocketAddr::new(
+            IpAddr::from(*destination),
+            u16::from_be_bytes(*destination_port),
+        )),
+        uses_tls: uses_tls(extensions),
+    })
 }
 
 /// Whether the extensions say that the client used TLS: `PP2_TYPE_SSL` with the flag
@@ -139,7 +151,12 @@ mod tests {
 
     #[test]
     fn lines_are_read_strictly() {
-        let good = |line: &str| version_1(line).unwrap_or_else(|| panic!("{line:?} is refused"));
+        let read = |line: &str| version_1(line).unwrap_or_else(|| panic!("{line:?} is refused"));
+        let good = |line: &str| read(line).client.zip(read(line).port).map(SocketAddr::from);
+        assert_eq!(
+            read("PROXY TCP4 192.0.2.1 198.51.100.1 5 443\r\n").destination,
+            "198.51.100.1:443".parse().ok()
+        );
         assert_eq!(good("PROXY TCP4 192.0.2.1 198.51.100.1 5 443\r\n"), "192.0.2.1:5".parse().ok());
         assert_eq!(
             good("PROXY TCP6 2001:db8::1 2001:db8::2 65535 1\r\n"),
@@ -183,6 +200,10 @@ mod tests {
                 Some(Announced {
                     client,
                     port: Some(u16::from_be_bytes([v4[8], v4[9]])),
+                    destination: Some(SocketAddr::from((
+                        [v4[4], v4[5], v4[6], v4[7]],
+                        u16::from_be_bytes([v4[10], v4[11]])
+                    ))),
                     uses_tls
                 }),
                 "{extensions:?}"
