@@ -26,7 +26,7 @@ use crate::exchange::client::{Client, Gateway};
 use crate::exchange::expiry::SenderClock;
 use crate::listener::handshake::{Handshake, Port, Secured, fault, handshake, note_refusal};
 use crate::listener::hello::HANDSHAKE_RECORD;
-use crate::listener::{detours, passthrough, proxy_protocol, relay_probes};
+use crate::listener::{detours, passthrough, postgres, proxy_protocol, relay_probes};
 use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::cuts::{self, Cut};
@@ -61,7 +61,7 @@ pub(crate) async fn serve(
     // Other nodes send no PROXY header, and their certificates say who they are.
     let is_only_for_nodes = gateway.announces
         && port.serves_nodes
-        && Box::pin(begins_with_handshake(&stream, &pipeline)).await;
+        && Box::pin(first_byte(&stream, &pipeline)).await == Some(HANDSHAKE_RECORD);
     gateway.announces &= !is_only_for_nodes;
     if gateway.announces {
         let header = Box::pin(proxy_protocol::read(&mut stream));
@@ -93,7 +93,7 @@ pub(crate) async fn serve(
     }
     let uses_tls = of_whole_port.is_some()
         || !port.serves_http
-        || port.serves_tls && Box::pin(begins_with_handshake(&stream, &pipeline)).await;
+        || port.serves_tls && Box::pin(asks_for_tls(&stream, &port, &pipeline)).await;
     if !uses_tls {
         pipeline.worker.metrics.connection_outcomes.usable();
         let stream =
@@ -109,10 +109,18 @@ pub(crate) async fn serve(
     }
 }
 
-async fn begins_with_handshake(stream: &TcpStream, pipeline: &Pipeline) -> bool {
+async fn asks_for_tls(stream: &TcpStream, port: &Port, pipeline: &Pipeline) -> bool {
+    match first_byte(stream, pipeline).await {
+        Some(HANDSHAKE_RECORD) => true,
+        Some(postgres::FIRST_BYTE) => pipeline.worker.routes.load().answers_postgres(port.name),
+        _ => false,
+    }
+}
+
+async fn first_byte(stream: &TcpStream, pipeline: &Pipeline) -> Option<u8> {
     let mut first = [0];
     let peeked = timeout(pipeline.worker.bounds.handshake, stream.peek(&mut first)).await;
-    matches!(peeked, Ok(Ok(1))) && first == [HANDSHAKE_RECORD]
+    matches!(peeked, Ok(Ok(1))).then_some(first[0])
 }
 
 fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) {
@@ -152,9 +160,9 @@ async fn begin_tls(
             let service = ConnectionService { pipeline, client };
             return Some(Box::pin(serve_node(stream, service, own, phase)));
         }
-        Ok(Handshake::Passed(stream, name, hello)) => {
+        Ok(Handshake::Passed(stream, hello)) => {
             outcomes.usable();
-            return Some(Box::pin(passthrough::serve_tls(stream, plain, name, hello, pipeline)));
+            return Some(Box::pin(passthrough::serve_tls(stream, plain, hello, pipeline)));
         }
         Ok(Handshake::MissingProxyHeader) => note_missing_header(&pipeline, address, false),
         Ok(Handshake::Shed) => note_refusal(&pipeline.worker, Cut::HandshakeQueue),

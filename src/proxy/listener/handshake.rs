@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use rustls::ServerConfig;
+use rustls::server::ClientHello;
 use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
@@ -17,6 +18,7 @@ use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client_chain::ClientChain;
 use crate::exchange::worker::Worker;
 use crate::listener::hello::{Hello, server_name};
+use crate::listener::postgres;
 use crate::routes::sites::Routes;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS, server_config};
@@ -42,14 +44,22 @@ pub(super) enum Handshake {
     Secured(Secured),
     /// By another node.
     Node(Box<TlsStream<Stream>>, NodePeer, OwnCertificate),
-    /// With a server name that is passed through, and these bytes.
-    Passed(Stream, String, Vec<u8>),
+    /// With a server name that is passed through.
+    Passed(Stream, PassedHello),
     /// With a request instead of a handshake.
     PlainHttp(Stream),
     /// By a client that lacks the PROXY header, which only nodes may omit.
     MissingProxyHeader,
     /// While too many other handshakes were waiting.
     Shed,
+}
+
+/// How a connection that is passed through has begun.
+pub(super) struct PassedHello {
+    pub(super) name: String,
+    pub(super) bytes: Vec<u8>,
+    /// Whether an SSLRequest of PostgreSQL has preceded the hello.
+    pub(super) is_postgres: bool,
 }
 
 /// A client with which this node has completed the handshake.
@@ -73,7 +83,16 @@ pub(super) async fn handshake(
     if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
         return Ok(Handshake::PlainHttp(stream));
     }
-    let hello = Hello::read(&mut stream).await?;
+
+    let is_postgres = first == [postgres::FIRST_BYTE]
+        && port.serves_tls
+        && worker.routes.load().answers_postgres(port.name);
+    let hello = if is_postgres {
+        Box::pin(postgres_hello(&mut stream, port, worker)).await?
+    } else {
+        Hello::read(&mut stream).await?
+    };
+
     let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
     if let Some(nodes) = worker.relaying.identity.as_ref().filter(|_| port.serves_nodes)
         && let Ok(accepted) = &hello.accepted
@@ -95,10 +114,31 @@ pub(super) async fn handshake(
         && let Some(name) = server_name(&hello.bytes)
         && worker.routes.load().passes(port.name, &name)
     {
-        return Ok(Handshake::Passed(stream, name, hello.bytes));
+        return Ok(Handshake::Passed(
+            stream,
+            PassedHello { name, bytes: hello.bytes, is_postgres },
+        ));
     }
     let hello = StartHandshake::from_parts(hello.accept(&mut stream).await?, stream);
     with_client(hello, port, worker).await
+}
+
+/// Reads the hello of a PostgreSQL client. Fails unless the rule of its server name expects such clients.
+async fn postgres_hello(stream: &mut Stream, port: &Port, worker: &Worker) -> io::Result<Hello> {
+    postgres::accept_tls(stream).await?;
+    let hello = Hello::read(stream).await?;
+
+    let name = server_name(&hello.bytes);
+    if worker
+        .routes
+        .load()
+        .passthrough(port.name, name.as_deref())
+        .is_some_and(|it| it.answers_postgres)
+    {
+        return Ok(hello);
+    }
+    let name = name.as_deref().unwrap_or("a client without a server name");
+    Err(io::Error::other(format!("no rule with startTls: postgres takes {name}")))
 }
 
 async fn with_client(
@@ -136,7 +176,8 @@ async fn with_client(
         return Err(io::ErrorKind::NotFound.into());
     };
     let Terms { config, asks, is_tcp } =
-        terms(&worker.routes.load(), port.name, &identity).map_err(io::Error::other)?;
+        terms(&worker.routes.load(), port.name, &identity, &hello.client_hello())
+            .map_err(io::Error::other)?;
     let turn = tokio::select! {
         biased;
         turn = worker.handshakes.turn() => turn,
@@ -194,7 +235,12 @@ struct Terms {
     is_tcp: bool,
 }
 
-fn terms(routes: &Routes, port: Option<&str>, identity: &Identity) -> Result<Terms, rustls::Error> {
+fn terms(
+    routes: &Routes,
+    port: Option<&str>,
+    identity: &Identity,
+    hello: &ClientHello<'_>,
+) -> Result<Terms, rustls::Error> {
     let name = identity.requested_name();
     let asks = routes.asks_for_certificate(port, name);
     let mut config = if asks {
@@ -204,8 +250,15 @@ fn terms(routes: &Routes, port: Option<&str>, identity: &Identity) -> Result<Ter
     };
     let tcp = routes.passthrough(port, name).filter(|it| it.carried == Carried::TerminatedTls);
     if let Some(settings) = tcp {
-        let protocols = settings.alpn.iter().map(|name| name.as_bytes().to_vec());
-        Arc::make_mut(&mut config).alpn_protocols = protocols.collect();
+        let mut protocols: Vec<_> =
+            settings.alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
+        // With `sslnegotiation=direct`, a client insists on its protocol.
+        if settings.answers_postgres
+            && hello.alpn().is_some_and(|mut all| all.any(|it| it == postgres::ALPN))
+        {
+            protocols.push(postgres::ALPN.to_vec());
+        }
+        Arc::make_mut(&mut config).alpn_protocols = protocols;
     }
     Ok(Terms { config, asks, is_tcp: tcp.is_some() })
 }

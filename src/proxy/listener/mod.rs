@@ -6,6 +6,7 @@ mod detours;
 mod handshake;
 pub(crate) mod hello;
 mod passthrough;
+mod postgres;
 pub(crate) mod proxy_protocol;
 pub mod quic;
 mod reactor;

@@ -11,7 +11,9 @@ use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client::{Client, Gateway};
+use crate::listener::handshake::PassedHello;
 use crate::listener::hello::{HELLO_MAX, handshake_length};
+use crate::listener::postgres::SSL_REQUEST;
 use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::proxy_header;
@@ -23,22 +25,26 @@ type Socket = StallGuard<TcpStream>;
 pub(super) async fn serve_tls(
     mut stream: Socket,
     plain: Rc<Client>,
-    name: String,
-    mut hello: Vec<u8>,
+    PassedHello { name, bytes: mut hello, is_postgres }: PassedHello,
     pipeline: Rc<Pipeline>,
 ) {
     let Some(header) = proxy_header(&stream.inner, &plain) else { return };
     // Several targets may get the hello, but early data (RFC 8446, section 2.3) must reach only one.
     let mut early = hello.split_off(handshake_length(&hello));
+    if is_postgres {
+        // The answer to the SSLRequest shows that a target works, and the hello follows it.
+        early.splice(..0, std::mem::replace(&mut hello, SSL_REQUEST.to_vec()));
+    }
+
     let announced = move |settings: &Passthrough| [header(settings), hello].concat().into();
     let tunnel = tokio::select! {
         biased;
         tunnel = Box::pin(pipeline.pass(passed(&plain), Some(&name), Carried::Tls, announced)) => tunnel,
         () = read_until_gone(&mut stream, &mut early) => None,
     };
-    if let Some(tunnel) = tunnel
-        && !tunnel.carry(&mut stream, early).await
-    {
+
+    let Some(mut tunnel) = tunnel else { return };
+    if is_postgres && !tunnel.take_consent_to_tls() || !tunnel.carry(&mut stream, early).await {
         reset_on_drop(&stream.inner);
     }
 }

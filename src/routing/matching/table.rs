@@ -236,6 +236,12 @@ impl<T> Table<T> {
         Passthrough::of(&rules.for_connection(self.seed, server_name)?.rule)
     }
 
+    /// Whether any rule of this port has `startTls: postgres`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn answers_postgres(&self, port: Option<&str>) -> bool {
+        self.at(port).is_some_and(|rules| !rules.postgres.is_empty())
+    }
+
     /// Whether a node leaves TLS for this host to a target.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn passes(&self, port: Option<&str>, host: &str) -> bool {
@@ -281,6 +287,9 @@ impl<T> Table<T> {
         let change_port = |rules: &mut PortRules<T>| {
             if let Some(hosts) = rules.part_for(&route.rule) {
                 change(hosts, self.seed, route);
+            }
+            if Passthrough::of(&route.rule).is_some_and(|it| it.answers_postgres) {
+                change(&mut rules.postgres, self.seed, route);
             }
         };
         let ports = Ports::of(&route.rule);

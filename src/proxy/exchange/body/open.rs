@@ -7,8 +7,10 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use http_body::Frame;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome_counts::TargetError;
 
 use crate::exchange::observation::Observation;
 use crate::exchange::outcome;
@@ -100,6 +102,17 @@ impl OpenBody {
         } else {
             RequestOutcome::Abandoned
         });
+    }
+
+    /// Whether the rule has `startTls: postgres`.
+    pub(super) fn answers_postgres(&self) -> bool {
+        self.route.payload.policy.passthrough.as_ref().is_some_and(|it| it.answers_postgres)
+    }
+
+    /// Records for `check` that the target has declined TLS.
+    pub(super) fn refused_tls(&self) {
+        *self.route.payload.upstreams[self.index].known.last_error.locked() =
+            Some(TargetError::Handshake);
     }
 
     /// A TCP target has closed its connection at once.

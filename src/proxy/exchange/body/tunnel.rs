@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::yield_now;
 use tokio::time::Instant;
-use tradewind_model::reports::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_record::Outcome;
 use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
@@ -33,6 +33,8 @@ use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
 use crate::upstream::silence::Watched;
 
+/// The answer with which a PostgreSQL server agrees to TLS.
+const POSTGRES_CONSENT: u8 = b'S';
 /// A TCP target that closes within this time, and without a dialogue, has probably turned its client away.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
@@ -97,6 +99,21 @@ impl Tunnel {
     /// That of the client's connection.
     pub(crate) fn activity(&self) -> Rc<Activity> {
         self.recorder.activity.clone()
+    }
+
+    /// Takes the answer of a PostgreSQL target to the SSLRequest. Returns false unless the target agrees and
+    /// sends nothing else, so that no clear text reaches the client.
+    pub(crate) fn take_consent_to_tls(&mut self) -> bool {
+        if std::mem::take(&mut self.target.1) == [POSTGRES_CONSENT][..] {
+            self.open.decide(RequestOutcome::Good);
+            return true;
+        }
+
+        let outcome = RequestOutcome::Failed(Fault::NoResponse);
+        self.open.refused_tls();
+        self.open.decide(outcome);
+        self.recorder.connection_decided(outcome);
+        false
     }
 
     /// Carries bytes until the end; `early` was read behind the client's request already. Returns whether
@@ -283,6 +300,13 @@ impl Running<'_> {
     fn judge(&self, first_byte: Option<u8>) {
         let outcome = match self.carried {
             None => return,
+            // A relay sees the answer to the SSLRequest of the other node.
+            Some(Carried::Tls)
+                if first_byte == Some(POSTGRES_CONSENT)
+                    && self.open.borrow().answers_postgres() =>
+            {
+                RequestOutcome::Good
+            }
             Some(Carried::Tls) => outcome::of_answer_to_hello(first_byte, self.up.has_ended.get()),
             Some(Carried::Tcp | Carried::TerminatedTls) => RequestOutcome::Good,
         };

@@ -23,6 +23,8 @@ pub(super) struct PortRules<T> {
     pub(super) hosts: Hosts<T>,
     /// These take no request.
     pub(super) sites: Hosts<T>,
+    /// The rules with `startTls: postgres`, each of which is also in another part.
+    pub(super) postgres: Hosts<T>,
 }
 
 impl<T> PortRules<T> {
@@ -83,10 +85,11 @@ impl<T> PortRules<T> {
     }
 
     fn parts(&self) -> [&Hosts<T>; 6] {
-        let PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites } = self;
+        let PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites, postgres: _ } =
+            self;
         [ready, maintenance, whole_port, by_server_name, hosts, sites]
     }
 }
 
-impl_default!(PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites });
-impl_clone!(PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites });
+impl_default!(PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites, postgres });
+impl_clone!(PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites, postgres });

@@ -1,0 +1,45 @@
+//! How a PostgreSQL client asks for TLS: it sends an SSLRequest, and begins its handshake after the answer.
+//!
+//! Invariant: nothing that the client has sent in clear text reaches a target (CVE-2021-23214).
+
+use std::io::{self, ErrorKind};
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// The messages are a length and a code (PostgreSQL manual, "Message Formats").
+pub(super) const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+const GSSENC_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
+/// Neither TLS nor HTTP begins with this byte.
+pub(super) const FIRST_BYTE: u8 = 0;
+pub(super) const ALPN: &[u8] = b"postgresql";
+
+/// Agrees on TLS with a client. Fails for any other message, which names no server.
+pub(super) async fn accept_tls(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> io::Result<()> {
+    let mut request = read_request(stream).await?;
+    // A client with a Kerberos ticket asks for that kind of encryption first.
+    if request == GSSENC_REQUEST {
+        stream.write_all(b"N").await?;
+        request = read_request(stream).await?;
+    }
+
+    if request != SSL_REQUEST {
+        return Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "a PostgreSQL client has sent clear text; it needs sslmode=require",
+        ));
+    }
+    stream.write_all(b"S").await
+}
+
+/// Reads a request, together with the bytes that have arrived behind it.
+async fn read_request(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut request = Vec::with_capacity(2 * SSL_REQUEST.len());
+    while request.len() < SSL_REQUEST.len() {
+        if stream.read_buf(&mut request).await? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(request)
+}
