@@ -1,10 +1,14 @@
 //! Which paths and which other targets a comparison tests.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use rand::seq::SliceRandom;
 use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
 use super::tester::{Paths, Tester, Via};
-use crate::routes::active::RouteTargets;
+use crate::routes::active::{ActiveRoute, RouteTargets};
+use crate::upstream::shared_tests::Test;
 
 /// Targets of one level and region often fail together, so only a few of them are tested.
 const MAX_ALIKE: usize = 2;
@@ -48,6 +52,27 @@ impl Tester {
             }
         }
         chosen
+    }
+
+    /// Whether one of a few usable targets of this version of the rule passes a test of at most this age.
+    pub(crate) async fn finds_any_target(
+        &mut self,
+        route: &Arc<ActiveRoute>,
+        max_age: Duration,
+    ) -> bool {
+        self.route = route.clone();
+        let upstreams = &route.payload.upstreams;
+        let cells = route.payload.cells();
+        let mut usable: Vec<usize> = (0..upstreams.len())
+            .filter(|index| {
+                upstreams[*index].weight > 0 && !upstreams[*index].candidate(&cells).down
+            })
+            .collect();
+        usable.shuffle(&mut *self.worker.rng.borrow_mut());
+
+        let start = |target: &usize| self.start_all(*target, &self.paths_to(*target), max_age);
+        let tests: Vec<_> = usable.iter().take(MAX_ALTERNATIVES).flat_map(start).collect();
+        Test::first_answer(&tests).await.is_some()
     }
 
     /// The paths to a target, the best first. A relay that has failed its probe may be back by now.

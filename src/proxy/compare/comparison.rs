@@ -121,7 +121,7 @@ impl Tester {
         best_path.map_or(working, |test| Finding::OtherPath(test.path))
     }
 
-    fn start_all(&self, target: usize, paths: &[Via], max_age: Duration) -> Vec<Test> {
+    pub(super) fn start_all(&self, target: usize, paths: &[Via], max_age: Duration) -> Vec<Test> {
         paths.iter().map(|via| self.start(target, via, max_age)).collect()
     }
 }

@@ -5,6 +5,7 @@
 //! ends it, whatever the reason, and calls `finish` exactly once.
 
 mod ending;
+mod route_cell;
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -33,6 +34,7 @@ use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
 use tradewind_routing::plan::StopReason;
 
+use self::route_cell::RouteCell;
 use crate::exchange::grpc;
 use crate::exchange::trace::RequestTrace;
 use crate::exchange::worker::Worker;
@@ -52,7 +54,7 @@ pub(crate) struct RequestRecorder {
     /// As the client sent it.
     method: Method,
     /// The rule that matched.
-    route: OnceCell<Arc<ActiveRoute>>,
+    route: RouteCell,
     /// Whether the request counts towards the limit of its rule.
     limited: Cell<bool>,
     /// The target of the last attempt, as a place among those of the rule.
@@ -129,7 +131,7 @@ impl RequestRecorder {
             activity: activity.clone(),
             begun,
             method: parts.method.clone(),
-            route: OnceCell::new(),
+            route: RouteCell::default(),
             limited: Cell::new(false),
             target: Cell::new(0),
             is_comparison: Cell::new(false),
@@ -212,6 +214,11 @@ impl RequestRecorder {
         record.no_retry = fetched.no_retry;
         record.responded = fetched.responded;
         self.target.set(fetch.target.get());
+        if fetch.route.is_replaced()
+            && let Some(route) = fetch.route.get()
+        {
+            self.route.replace(route.clone());
+        }
         self.is_comparison.set(fetch.is_comparison.get());
         self.relay.set(fetch.relay.take());
         self.role.set(Role::Client);
@@ -302,7 +309,15 @@ impl RequestRecorder {
     /// Counts and logs the request under this rule.
     pub(crate) fn matched(&self, route: Arc<ActiveRoute>) {
         self.record.borrow_mut().rule_version = route.payload.version;
-        self.route.get_or_init(|| route);
+        self.route.set(route);
+    }
+
+    /// The request has waited, and goes on with the targets of this route.
+    pub(super) fn start_over(&self, route: Arc<ActiveRoute>) {
+        self.record.borrow_mut().no_retry = None;
+        self.route.replace(route);
+        // The index of the last attempt was one of the former route.
+        self.target.set(usize::MAX);
     }
 
     /// Whether the rule has as many requests as it may.
@@ -359,6 +374,11 @@ impl RequestRecorder {
     /// No further attempt follows the one that has failed.
     pub(crate) fn not_retried(&self, reason: StopReason) {
         self.record.borrow_mut().no_retry = Some(reason.as_str());
+    }
+
+    /// The route to which the indexes of targets refer.
+    pub(crate) fn route(&self) -> Option<&Arc<ActiveRoute>> {
+        self.route.get()
     }
 
     /// How many attempts have begun.

@@ -286,6 +286,16 @@ impl Exchange {
         self.route = Some(route);
     }
 
+    /// Prepares a new plan after a wait. The route has the same policy, but its targets may have other indexes.
+    pub(crate) fn start_over(&mut self, route: Arc<ActiveRoute>) {
+        (self.sticky, self.replica_tag) =
+            route.payload.visit(&self.parts.headers, self.worker.clock.now());
+        self.chosen_set = None;
+        self.preferred_target = None;
+        self.recorder.start_over(route.clone());
+        self.route = Some(route);
+    }
+
     /// The 401 for a client that has to authenticate, with this value of `WWW-Authenticate`.
     pub(crate) fn unauthorized(&mut self, challenge: &str) -> Failure {
         self.challenge = HeaderValue::from_bytes(challenge.as_bytes()).ok();

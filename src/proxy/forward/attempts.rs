@@ -5,6 +5,7 @@ use std::rc::Rc;
 use http::{Response, Version};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_model::moment::Moment;
 use tradewind_routing::plan::{Plan, Scope};
 
 use crate::exchange::Exchange;
@@ -13,12 +14,26 @@ use crate::forward::attempt::TargetAttempt;
 use crate::forward::selection::{first_target, no_target};
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::take_in::take_in;
+use crate::forward::target_wait::{self, TargetWait};
 use crate::forward::{hedge, plan_loop, response, retry};
 use crate::routes::active::ActiveRoute;
 use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
 use crate::transport::{headers, unused_body};
+
+/// A request whose plan has brought no response.
+struct Unserved {
+    error: Failure,
+    unsent: Option<RequestBody>,
+    may_wait: bool,
+}
+
+impl From<Failure> for Unserved {
+    fn from(error: Failure) -> Unserved {
+        Unserved { error, unsent: None, may_wait: false }
+    }
+}
 
 /// Sends the request to the targets of its rule, and returns the response with its body still on
 /// the way.
@@ -37,19 +52,53 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     if let Err(full) = recorder.enter_limit() {
         return Err(read_unsent_body(body, exchange, full).await);
     }
-    let Some(target) = first_target(route, exchange, now) else {
-        return Err(read_unsent_body(body, exchange, no_target(route)).await);
+
+    let mut wait = TargetWait::default();
+    loop {
+        let Unserved { error, unsent, may_wait } =
+            match follow_plan(exchange, body, &progress, &mut wait, now).await {
+                Ok(response) => return Ok(response),
+                Err(unserved) => unserved,
+            };
+
+        body = unsent.ok_or(error)?;
+        if !may_wait || !Box::pin(wait.until_target(exchange, &progress)).await {
+            return Err(read_unsent_body(body, exchange, error).await);
+        }
+        now = exchange.worker.clock.now();
+    }
+}
+
+/// Chooses the first target, and sends the request as its plan says.
+async fn follow_plan(
+    exchange: &Exchange,
+    body: RequestBody,
+    progress: &Rc<Progress>,
+    wait: &mut TargetWait,
+    now: Moment,
+) -> Result<Response<ProxyBody>, Unserved> {
+    let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
+    let target =
+        if target_wait::is_certain(route) { None } else { first_target(route, exchange, now) };
+    let Some(target) = target else {
+        return Err(Unserved { error: no_target(route), unsent: Some(body), may_wait: true });
     };
     let is_hedged =
         route.payload.policy.hedge == Some(true) && hedge::applies(&route.payload, exchange, &body);
 
     let (retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
+    // A request that has made its target crash must not do that after every restart.
+    let retries = if wait.was_delivered { retries.used_up() } else { retries };
     let mut plan = Plan::new(retries, Scope::Rule, target);
-    let attempt = TargetAttempt::begin(worker, route, target, &progress, now);
+    let attempt = TargetAttempt::begin(&exchange.worker, route, target, progress, now);
     let mut sender = Sender::new(exchange, Scope::Rule, attempt, body);
+    if let Some(ended) = wait.ended {
+        sender.waited = ended - exchange.begun();
+        sender.path_since = ended;
+    }
     sender.announce_attempt(&plan, now);
 
-    let result = if is_hedged {
+    let result = if is_hedged && wait.ended.is_none() {
         // Boxed, as most rules do not hedge.
         Box::pin(hedge::run(&mut plan, &mut sender)).await
     } else {
@@ -60,14 +109,18 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     match result {
         Ok(response) => {
             if !sender.attempt.is_from_parents_cache() {
-                recorder.target_responded(response.at, sender.waited);
+                exchange.recorder.target_responded(response.at, sender.waited);
             }
-            response::for_client(&mut sender.attempt, response, exchange)
+            Ok(response::for_client(&mut sender.attempt, response, exchange)?)
         }
-        Err(GivenUp { error, .. }) => match sender.body.take(&progress) {
-            Some(unsent) => Err(read_unsent_body(unsent, exchange, error).await),
-            None => Err(error),
-        },
+        Err(GivenUp { error, .. }) => {
+            wait.was_delivered |= sender.was_delivered;
+            Err(Unserved {
+                error,
+                unsent: sender.body.take(progress),
+                may_wait: sender.awaits_target,
+            })
+        }
     }
 }
 

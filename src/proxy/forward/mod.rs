@@ -29,5 +29,6 @@ mod send;
 mod sender;
 mod take_in;
 pub(super) mod target_path;
+mod target_wait;
 mod waiting;
 pub(super) mod witness;

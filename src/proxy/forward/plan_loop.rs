@@ -27,6 +27,7 @@ pub(super) async fn follow(
                 sender.wait(pause).await;
                 plan.resume(sender.timing(), sender)
             }
+            Step::AwaitTarget(failure) => return sender.stop_for_now(failure),
             Step::Stop(reason, failure) => return sender.stop(reason, failure),
         };
     }
@@ -47,6 +48,9 @@ fn log_step(sender: &Sender<'_>, step: &Step) {
         ),
         Step::Wait(pause) => {
             debug!(request_id = request_id(sender), ?pause, "waiting before the next send");
+        }
+        Step::AwaitTarget(_) => {
+            debug!(request_id = request_id(sender), "no target takes the request now")
         }
         Step::Stop(..) if sender.scope == Scope::Attempt => {
             debug!(request_id = request_id(sender), "a hedged attempt has failed");

@@ -59,6 +59,7 @@ pub(super) fn prepare<'r>(
         has_default_on: policy.has_default_retry_on,
         grpc_statuses: if is_call { &policy.grpc_statuses } else { &[] },
         connect_timeout: policy.timeouts.connect,
+        waits_for_target: !policy.forwarding.wait_for_target.is_zero(),
         budget: &rule.stats.budget,
     };
     let retries = Retries::new(settings, kind);

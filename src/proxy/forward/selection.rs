@@ -54,7 +54,8 @@ pub(super) fn first_target(
         return Some(authenticated);
     }
     let is_available = |index: &usize| {
-        let (upstream, cells) = (&route.payload.upstreams[*index], route.payload.cells());
+        let Some(upstream) = route.payload.upstreams.get(*index) else { return false };
+        let cells = route.payload.cells();
         !upstream.is_down() && !cells.of(&upstream.known.cell).is_failing()
     };
     if let Some(preferred) = exchange.preferred_target.filter(is_available) {

@@ -43,6 +43,10 @@ pub(super) struct Sender<'r> {
     pub(super) proven_path: Option<Box<Path>>,
     /// How far the last failed attempt has come.
     last_delivery: Delivery,
+    /// Whether a target may have processed any failed attempt.
+    pub(super) was_delivered: bool,
+    /// Whether the plan has ended with `Step::AwaitTarget`.
+    pub(super) awaits_target: bool,
     held: Option<Box<HeldResponse<'r>>>,
 }
 
@@ -80,6 +84,8 @@ impl<'r> Sender<'r> {
             cut_off_parent: None,
             proven_path: None,
             last_delivery: Delivery::Unsent,
+            was_delivered: false,
+            awaits_target: false,
             held: None,
         }
     }
@@ -137,6 +143,12 @@ impl<'r> Sender<'r> {
         Ok(held.response)
     }
 
+    /// Ends the plan of a request that may wait for a target, unless it has had a response.
+    pub(super) fn stop_for_now(&mut self, failure: SendFailure) -> Result<TargetResponse, GivenUp> {
+        self.awaits_target = true;
+        self.stop(StopReason::NoOtherTarget, failure)
+    }
+
     /// Records a response. Returns it as a failure if the plan shall decide on a retry.
     #[inline]
     pub(super) fn review(
@@ -182,6 +194,7 @@ impl<'r> Sender<'r> {
     /// Counts the failure of the current attempt for its target and its relays.
     pub(super) fn end_attempt(&mut self, failure: &SendFailure) {
         self.last_delivery = failure.delivery;
+        self.was_delivered |= failure.delivery != Delivery::Unsent;
         if failure.delivery == Delivery::Answered {
             return;
         }

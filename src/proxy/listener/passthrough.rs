@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
@@ -18,6 +19,8 @@ use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::proxy_header;
 use crate::transport::splice::tunnel::TunnelEnd;
+
+const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type Socket = StallGuard<TcpStream>;
 
@@ -85,12 +88,29 @@ async fn forward<S: TunnelEnd>(
         Bytes::new()
     };
     // Boxed, so that an open connection does not keep the memory of its exchange.
-    let tunnel =
-        Box::pin(pipeline.pass(client.clone(), client.server_name(), carried, without_hello)).await;
+    let tunnel = tokio::select! {
+        biased;
+        tunnel = Box::pin(pipeline.pass(client.clone(), client.server_name(), carried, without_hello)) => tunnel,
+        () = Box::pin(left_during_wait(socket(&stream), &client)) => None,
+    };
     if let Some(tunnel) = tunnel
         && !tunnel.carry(&mut stream, first).await
     {
         reset_on_drop(socket(&stream));
+    }
+}
+
+/// Returns if a client that waits for a target closes its sending direction. It has probably given up, and
+/// its commands must not arrive later.
+async fn left_during_wait(socket: &TcpStream, client: &Client) {
+    loop {
+        // Unread bytes keep the socket readable, so its end wakes nobody.
+        tokio::time::sleep(LEAVE_CHECK_INTERVAL).await;
+        if client.activity.has_awaited_target.get()
+            && socket.ready(Interest::READABLE).await.map_or(true, |it| it.is_read_closed())
+        {
+            return;
+        }
     }
 }
 

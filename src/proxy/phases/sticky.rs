@@ -4,6 +4,7 @@
 
 use http::Response;
 use http::header::{HeaderValue, SET_COOKIE};
+use std::sync::Arc;
 use tradewind_platform::telemetry::request_record::StickyResult;
 use tradewind_routing::balance::sticky::ReplicaTag;
 
@@ -25,6 +26,11 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let Some(route) = &exchange.route else { return };
     let Some(sticky) = route.payload.upstreams.sticky() else { return };
     let Some(target) = exchange.recorder.responding_target() else { return };
+    // A fetch of the cache has waited, and knows other targets. The next response binds the visitor.
+    if exchange.recorder.route().is_some_and(|used| !Arc::ptr_eq(used, route)) {
+        return;
+    }
+
     let (rule, visit, values) = (&route.payload, exchange.sticky, sticky.values.load());
     let (clock, named_tag) = (exchange.worker.clock, exchange.replica_tag);
     let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));

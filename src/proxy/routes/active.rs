@@ -8,7 +8,7 @@
 use std::mem::offset_of;
 use std::net::IpAddr;
 use std::ops::{Deref, Range};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
@@ -146,6 +146,8 @@ pub struct RuleStats {
     pub(crate) in_flight: AtomicU32,
     /// Whether targets may have errors that do not count yet.
     pub(crate) doubts: AtomicBool,
+    /// Requests that wait for a target.
+    pub(crate) waiting: AtomicU16,
 }
 
 impl Counted for RuleStats {

@@ -151,7 +151,11 @@ impl Check {
     /// Waits for the first result, for as long as a probe may take.
     pub(crate) async fn first_result(&self) {
         // Without a result in time, the target counts as healthy.
-        let _ = tokio::time::timeout(self.health.timeout + SLACK, self.has_result()).await;
+        let _ = tokio::time::timeout(self.max_first_result_time(), self.has_result()).await;
+    }
+
+    pub(crate) fn max_first_result_time(&self) -> Duration {
+        self.health.timeout + SLACK
     }
 
     async fn has_result(&self) {

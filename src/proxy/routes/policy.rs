@@ -87,7 +87,11 @@ impl RulePolicy {
             balance: rule.balance.clone(),
             has_bounded_load: extensions.has_bounded_load,
             forwarding: extensions.forwarding,
-            timeouts: rule.timeouts.clone(),
+            timeouts: with_wait(
+                rule.timeouts.clone(),
+                rule.given.as_deref(),
+                &extensions.forwarding,
+            ),
             has_default_connect: rule.timeouts.connect == Timeouts::default().connect
                 && rule.given.as_ref().is_none_or(|given| given.timeouts.connect.is_none()),
             retry: rule.retry.clone(),
@@ -166,7 +170,7 @@ impl RulePolicy {
             balance: first.balance.clone(),
             has_bounded_load: first.has_bounded_load,
             forwarding: first.forwarding,
-            timeouts: given.timeouts.complete(),
+            timeouts: with_wait(given.timeouts.complete(), Some(&given), &first.forwarding),
             has_default_connect: given.timeouts.connect.is_none(),
             retry: given.retry.complete(),
             has_default_retry_on: given.retry.on.is_empty(),
@@ -215,6 +219,14 @@ impl RulePolicy {
     pub(crate) fn room(&self, node_limit: u64) -> u64 {
         self.limits.max_request_body.map_or(node_limit, |limit| limit.min(node_limit))
     }
+}
+
+/// Lengthens the default of `timeouts.request` by `waitForTarget`.
+fn with_wait(mut timeouts: Timeouts, given: Option<&Given>, forwarding: &Forwarding) -> Timeouts {
+    if given.is_none_or(|given| given.timeouts.request.is_none()) {
+        timeouts.request += forwarding.wait_for_target;
+    }
+    timeouts
 }
 
 /// The first list that is not empty.

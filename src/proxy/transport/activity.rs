@@ -24,6 +24,8 @@ pub(crate) struct Activity {
     bodiless: Cell<bool>,
     /// Whether the next request's head was read, so that the next bytes are behind it.
     has_head: Cell<bool>,
+    /// Whether a request has waited because its rule had no target (`waitForTarget`).
+    pub(crate) has_awaited_target: Cell<bool>,
     idle_since: Cell<Instant>,
     /// When the response in progress has to be complete, in HTTP/1.1.
     until: Cell<Option<Instant>>,
@@ -53,6 +55,7 @@ impl Activity {
             has_backlog: Cell::new(false),
             bodiless: Cell::new(true),
             has_head: Cell::new(false),
+            has_awaited_target: Cell::new(false),
             idle_since: Cell::new(now),
             until: Cell::new(None),
             allowed_pause: Cell::default(),

@@ -83,6 +83,9 @@ impl<'r> Plan<'r> {
                 self.after_backoff = Some(next.target);
                 Step::Wait(next.pause)
             }
+            Err(_) if self.scope() == Scope::Rule && self.retries.waits_after(&failure) => {
+                Step::AwaitTarget(failure)
+            }
             Err(reason) => {
                 // A request that had no retry to ask for says nothing about the use of retries.
                 if failure.is_timeout_under_load() && !self.tried().is_empty() {

@@ -30,6 +30,8 @@ pub struct RetryRule<'r> {
     pub grpc_statuses: &'r [u16],
     /// `timeouts.connect`.
     pub connect_timeout: Duration,
+    /// Whether the rule has `waitForTarget`.
+    pub waits_for_target: bool,
     /// The retries that all requests of the rule share.
     pub budget: &'r Budget,
 }
@@ -109,6 +111,16 @@ impl<'r> Retries<'r> {
         failure.body == BodyState::Kept
             && failure.delivery != Delivery::InTransit
             && (failure.delivery == Delivery::Unsent || self.may_repeat())
+    }
+
+    /// Whether the request waits for a target after this failure, if it has no further attempt.
+    pub(super) fn waits_after(&self, failure: &SendFailure) -> bool {
+        let is_unavailable = failure.is_unreached()
+            || matches!(
+                failure.cause,
+                Cause::CheckFails | Cause::RefusedStream | Cause::StaleConnection
+            );
+        self.rule.waits_for_target && is_unavailable && failure.is_intact()
     }
 
     /// Whether the attempt may go on with a send that uses no retry.

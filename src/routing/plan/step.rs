@@ -14,6 +14,9 @@ pub enum Step {
     Send(NextSend),
     /// Wait this long, and then resume the plan.
     Wait(Duration),
+    /// No target takes the request now, and it can still be sent. It waits for one (`waitForTarget`), and then
+    /// gets a new plan, because the rule may have other targets by then.
+    AwaitTarget(SendFailure),
     /// Give up with the failure of the last attempt.
     Stop(StopReason, SendFailure),
 }

@@ -199,3 +199,22 @@ fn a_proven_path_repeats_a_read_but_no_post() {
         assert_eq!(matches!(request.step, Step::Send(_)), is_repeated);
     }
 }
+
+#[test]
+fn only_an_unsent_request_waits_for_a_target_and_only_after_the_standby() {
+    let waiting = Setup { waits_for_target: true, kind: RequestKind::Write, ..PLAIN };
+    let refused = (Cause::ConnectRefused, Delivery::Unsent);
+    let waits = |setup, failures: &[(Cause, Delivery)]| {
+        let rule = Rule::new(setup);
+        let mut request = rule.request();
+        failures.iter().for_each(|(cause, delivery)| request.fail(*cause, *delivery));
+        matches!(request.step, Step::AwaitTarget(_))
+    };
+
+    assert!(waits(waiting, &[refused, refused]));
+    assert!(waits(Setup { retries_per_second: 0, ..waiting }, &[refused]), "it needs no budget");
+    assert!(!waits(waiting, &[refused]), "the standby is left");
+    assert!(!waits(waiting, &[(Cause::StaleConnection, PossiblyDelivered)]));
+    assert!(!waits(Setup { scope: Scope::Target, ..waiting }, &[refused]), "the other node waits");
+    assert!(!waits(PLAIN, &[refused, refused]));
+}

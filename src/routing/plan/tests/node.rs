@@ -39,6 +39,7 @@ pub(super) struct Setup {
     pub(super) body: BodyState,
     pub(super) binding: Binding,
     pub(super) scope: Scope,
+    pub(super) waits_for_target: bool,
 }
 
 /// A GET under a default rule with a primary and a standby.
@@ -48,6 +49,7 @@ pub(super) const PLAIN: Setup = Setup {
     relays: 0,
     detours: 0,
     parents: 0,
+    waits_for_target: false,
     attempts: 2,
     on: &[],
     retries_per_second: u32::MAX,
@@ -162,6 +164,7 @@ impl Rule {
             has_default_on: self.setup.on.is_empty(),
             grpc_statuses: &[],
             connect_timeout: CONNECT_TIMEOUT,
+            waits_for_target: self.setup.waits_for_target,
             budget: &self.budget,
         };
         let node = Node {

@@ -1,0 +1,203 @@
+//! `waitForTarget`: keeps requests while no target of their rule accepts connections or passes its check.
+//!
+//! The requests send nothing meanwhile. One task for each rule and thread tests the targets, and then lets the
+//! requests go on one after another.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+use tradewind_model::ids::RuleId;
+
+use crate::compare::{Question, Tester};
+use crate::exchange::Exchange;
+use crate::exchange::worker::Worker;
+use crate::forward::waiting::unless_evicted;
+use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
+use crate::transport::body::Progress;
+use crate::transport::failure::Failure;
+
+/// The waiting requests of one rule at one node. That is a tenth of the default of `--max-requests`.
+const MAX_WAITING: u16 = 10_000;
+/// A request waits again if it finds no target after a passed test, but not without an end.
+const MAX_WAITS: u16 = 64;
+const TEST_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between two requests after a wait, as long as all go on within `MAX_RELEASE_TIME`.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_RELEASE_TIME: Duration = Duration::from_secs(3);
+
+/// The waits of one request.
+#[derive(Default)]
+pub(super) struct TargetWait {
+    deadline: Option<Instant>,
+    count: u16,
+    /// When the last wait has ended.
+    pub(super) ended: Option<Instant>,
+    /// Whether a target may have processed the request before.
+    pub(super) was_delivered: bool,
+}
+
+/// The waiting requests of one rule at this thread.
+#[derive(Default)]
+struct Queue {
+    /// Each request receives the delay after which it goes on.
+    requests: Vec<oneshot::Sender<Duration>>,
+    has_failed_test: bool,
+}
+
+/// Counts a waiting request until it is dropped.
+struct Counted<'r>(&'r AtomicU16);
+
+thread_local! {
+    static QUEUES: RefCell<BTreeMap<RuleId, Queue>> = RefCell::default();
+}
+
+/// Whether a new request would have to wait, so that an attempt is pointless.
+#[inline]
+pub(super) fn is_certain(route: &ActiveRoute) -> bool {
+    !route.payload.policy.forwarding.wait_for_target.is_zero()
+        && QUEUES.with_borrow(|queues| queues.get(&route.id).is_some_and(|it| it.has_failed_test))
+}
+
+impl TargetWait {
+    /// Waits until a target is available, and gives the exchange the present targets of its rule. Returns false
+    /// if the request may not wait, or not for so long.
+    pub(super) async fn until_target(
+        &mut self,
+        exchange: &mut Exchange,
+        progress: &Progress,
+    ) -> bool {
+        let Some(route) = exchange.route.clone() else { return false };
+        let head_deadline = exchange.head_deadline(progress.moved());
+        let deadline =
+            *self.deadline.get_or_insert(head_deadline.min(Instant::now() + limit(&route)));
+        self.count += 1;
+        if deadline <= Instant::now() || self.count > MAX_WAITS || exchange.mirrored.is_some() {
+            return false;
+        }
+        let Some(_counted) = Counted::below_limit(&route.payload.stats.waiting) else {
+            return false;
+        };
+
+        let turn = async { join_queue(exchange, &route).await.or(Err(Failure::NoTarget)) };
+        exchange.client.activity.has_awaited_target.set(true);
+        let Ok(Ok(delay)) = timeout_at(deadline, unless_evicted(progress, turn)).await else {
+            return false;
+        };
+        sleep(delay.min((head_deadline - Instant::now()) / 2)).await;
+
+        let Some(present) = with_present_targets(&exchange.worker, &route) else { return false };
+        exchange.start_over(present);
+        self.ended = Some(Instant::now());
+        true
+    }
+}
+
+impl<'r> Counted<'r> {
+    fn below_limit(waiting: &'r AtomicU16) -> Option<Counted<'r>> {
+        waiting
+            .fetch_update(Relaxed, Relaxed, |count| (count < MAX_WAITING).then_some(count + 1))
+            .ok()?;
+        Some(Counted(waiting))
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+/// How long a request may wait. It waits for the first results of a check for roles in any case.
+fn limit(route: &ActiveRoute) -> Duration {
+    let unchecked = route.payload.upstreams.iter().find(|target| target.awaits_role());
+    let first_result =
+        unchecked.and_then(|it| it.check.as_ref()).map(|it| it.max_first_result_time());
+    route.payload.policy.forwarding.wait_for_target.max(first_result.unwrap_or_default())
+}
+
+fn join_queue(exchange: &Exchange, route: &Arc<ActiveRoute>) -> oneshot::Receiver<Duration> {
+    let (request, turn) = oneshot::channel();
+    QUEUES.with_borrow_mut(|queues| {
+        let queue = queues.entry(route.id.clone()).or_insert_with(|| {
+            let tester = Tester::new(exchange, route, Question::Connects);
+            tokio::task::spawn_local(serve_queue(
+                exchange.worker.clone(),
+                route.id.clone(),
+                tester,
+            ));
+            Queue::default()
+        });
+        queue.requests.push(request);
+    });
+    turn
+}
+
+/// Tests the targets of a rule until one passes, all requests have left, or the rule is gone.
+async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
+    tracing::debug!(rule = rule.as_str(), "requests wait for a target");
+    let waiting_at_node = loop {
+        sleep(TEST_INTERVAL).await;
+        let route = worker.routes.load().route(&rule).cloned();
+        let Some(route) = route.filter(|route| route.forwards()) else { break 0 };
+
+        let failing = route.payload.upstreams.iter().filter(|target| target.is_down());
+        failing
+            .filter_map(|target| target.check.as_ref())
+            .for_each(|check| check.hurry.notify_one());
+        if tester.finds_any_target(&route, TEST_INTERVAL).await {
+            break route.payload.stats.waiting.load(Relaxed);
+        }
+
+        let is_empty = QUEUES.with_borrow_mut(|queues| {
+            let queue = queues.entry(rule.clone()).or_default();
+            queue.has_failed_test = true;
+            queue.requests.retain(|request| !request.is_closed());
+            queue.requests.is_empty()
+        });
+        if is_empty {
+            break 0;
+        }
+    };
+
+    let requests =
+        QUEUES.with_borrow_mut(|queues| queues.remove(&rule)).unwrap_or_default().requests;
+    tracing::debug!(
+        rule = rule.as_str(),
+        requests = requests.len(),
+        "the wait for a target is over"
+    );
+    let release_time = MAX_RELEASE_TIME.min(RELEASE_INTERVAL * u32::from(waiting_at_node));
+    let interval = release_time / requests.len().max(1) as u32;
+    for (position, request) in (0..).zip(requests) {
+        // This fails for a request whose client has left.
+        let _ = request.send(interval * position);
+    }
+}
+
+/// The route with the targets that its rule has now. None if the rule is gone, or might not admit the request.
+fn with_present_targets(worker: &Worker, route: &ActiveRoute) -> Option<Arc<ActiveRoute>> {
+    let present = worker.routes.load().route(&route.id)?.clone();
+    let admits_the_same = present.rule.hosts == route.rule.hosts
+        && present.rule.alternatives == route.rule.alternatives
+        && present.rule.listed_filters().eq(route.rule.listed_filters());
+    if !admits_the_same
+        || !present.forwards()
+        || !Arc::ptr_eq(&present.payload.stats, &route.payload.stats)
+    {
+        return None;
+    }
+
+    Some(Arc::new(present.with_payload(ActiveRule {
+        upstreams: present.payload.upstreams.clone(),
+        stats: route.payload.stats.clone(),
+        policy: route.payload.policy.clone(),
+        version: present.payload.version,
+    })))
+}
