@@ -35,6 +35,11 @@ pub(crate) struct ServeArguments {
     /// URL
     #[arg(long, env = "TRADEWIND_TO", value_name = "TARGET,…")]
     to: Vec<String>,
+    /// The Host that the targets of --to receive: the client's, or each its own name, as hosting platforms
+    /// require [default: client]
+    #[arg(long, env = "TRADEWIND_HOST_HEADER", value_name = "client|target")]
+    #[arg(value_parser = ["client", "target"], hide_possible_values = true)]
+    host_header: Option<String>,
     /// A rules file, applied again when it changes
     #[arg(long, env = "TRADEWIND_RULES", value_name = "FILE")]
     rules: Option<PathBuf>,
@@ -97,7 +102,13 @@ impl ServeArguments {
     pub(super) fn settings(mut self) -> Result<Settings, Failure> {
         let acme = self.acme.settings()?.map(|acme| AcmeSettings { from_rules: true, ..acme });
         self.choose_https(acme.is_some())?;
-        let source = RuleSource::new(&self.from, &self.to, self.rules, acme.as_ref())?;
+        let source = RuleSource::new(
+            &self.from,
+            &self.to,
+            self.host_header.as_deref(),
+            self.rules,
+            acme.as_ref(),
+        )?;
         let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
             Failure::usage("there is no home directory for the data").next("name one with --data")
         })?;

@@ -28,10 +28,11 @@ impl RuleSource {
     pub(super) fn new(
         from: &[String],
         to: &[String],
+        host_header: Option<&str>,
         file: Option<PathBuf>,
         acme: Option<&AcmeSettings>,
     ) -> Result<RuleSource, Failure> {
-        let of_flags = rule_of_flags(from, to)?;
+        let of_flags = rule_of_flags(from, to, host_header)?;
         if let (Some(flags), Some(acme)) = (&of_flags, acme) {
             check_hosts(&flags.rule.hosts, acme)?;
         }
@@ -113,7 +114,11 @@ pub(super) fn loopback_targets(rule: &Rule) -> Vec<SocketAddr> {
 }
 
 /// The rule that sends the requests for all hosts of `--from` to all targets of `--to`.
-fn rule_of_flags(from: &[String], to: &[String]) -> Result<Option<ParsedRule>, Failure> {
+fn rule_of_flags(
+    from: &[String],
+    to: &[String],
+    host_header: Option<&str>,
+) -> Result<Option<ParsedRule>, Failure> {
     if from.len() > 1 && to.len() > 1 {
         let cause = "--from and --to make one rule, and cannot be repeated in pairs";
         return Err(Failure::usage(cause).next(
@@ -123,6 +128,10 @@ fn rule_of_flags(from: &[String], to: &[String]) -> Result<Option<ParsedRule>, F
     }
     let (hosts, targets) = (entries(from), entries(to));
     if targets.is_empty() {
+        if host_header.is_some() {
+            return Err(Failure::usage("--host-header applies only to --to")
+                .next("write hostHeader in the rules of the file"));
+        }
         if hosts.is_empty() {
             return Ok(None);
         }
@@ -133,6 +142,10 @@ fn rule_of_flags(from: &[String], to: &[String]) -> Result<Option<ParsedRule>, F
     if !hosts.is_empty() {
         data["match"] = json!({ "hosts": hosts });
     }
+    if let Some(whose) = host_header {
+        data["hostHeader"] = json!(whose);
+    }
+
     rule_data_from_json(ID, &data).map(Some).map_err(|problems| {
         let lines = problems.list().iter().map(|problem| {
             let flag = if problem.pointer.contains("/match") { "--from" } else { "--to" };
@@ -197,7 +210,8 @@ mod tests {
     fn source(from: &[&str], to: &[&str], has_acme: bool) -> Result<RuleSource, String> {
         let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
         let acme = has_acme.then(|| AcmeSettings::at("https://ca.invalid/dir".to_owned()));
-        RuleSource::new(&owned(from), &owned(to), None, acme.as_ref()).map_err(|it| it.to_string())
+        RuleSource::new(&owned(from), &owned(to), None, None, acme.as_ref())
+            .map_err(|it| it.to_string())
     }
 
     #[test]
