@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::filters::{Kind, named};
 
@@ -37,6 +37,14 @@ impl Draft {
         let settings = if terminates { json!({ "terminateTls": true }) } else { json!({}) };
         self.filters.set(carried.filter(), settings);
         self.carried = Some(carried);
+    }
+
+    /// Sets a field of the filter `passthrough` or `tcp`.
+    pub(super) fn set_for_connections(&mut self, key: &str, value: Value) {
+        let Some(name) = self.carried.map(Carried::filter) else { return };
+        if let Some(settings) = self.filters.0.iter_mut().find_map(|it| it.get_mut(name)) {
+            settings[key] = value;
+        }
     }
 
     pub(super) fn passes(&self) -> bool {

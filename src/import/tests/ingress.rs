@@ -288,6 +288,7 @@ fn auth_signin_gets_the_url_to_return_to_and_never_closes_a_route() {
         ("https://id/?word=a", "", Some("https://id/?word=a&rd={url}")),
         ("https://id/?rd=a", "next", Some("https://id/?rd=a&next={url}")),
         ("/?rd=$scheme://${http_host}$request_uri", "", Some("/?rd={scheme}://{host}{uri}")),
+        ("/?rd=$uri&rm=$request_method", "", Some("/?rd={path}&rm={method}")),
         ("https://$hostname/start", "", None),
     ] {
         let draft = one(

@@ -41,7 +41,10 @@ fn a_check_keeps_its_port_scheme_and_status_or_is_left_out() {
         ),
         (json!({ "method": "HEAD", "port": 0 }), json!({ "path": "/" })),
         (json!({ "method": "POST" }), Value::Null),
-        (json!({ "headers": { "x-key": "a" } }), Value::Null),
+        (
+            json!({ "headers": { "X-Key": "a", "Host": "b" } }),
+            json!({ "path": "/", "headers": { "x-key": "a" } }),
+        ),
         (json!({ "port": "admin" }), Value::Null),
     ] {
         assert_eq!(check_of(file(&service(&check))), expected, "{check}");
@@ -81,7 +84,10 @@ fn a_check_over_tls_uses_the_transport_of_plain_servers() {
 fn a_tcp_service_is_checked_by_connecting() {
     for (check, expected) in [
         (json!({ "port": 81 }), json!({ "tcp": true, "port": 81 })),
-        (json!({ "send": "PING", "expect": "PONG" }), Value::Null),
+        (
+            json!({ "send": "PING\r\n", "expect": "PONG" }),
+            json!({ "tcp": true, "scheme": "http", "send": "PING\r\n", "expect": "PONG" }),
+        ),
     ] {
         let router = json!({ "rule": "HostSNI(`a.example`)", "tls": { "passthrough": true }, "service": "db" });
         let tcp = json!({ "routers": { "db": router }, "services": { "db": service(&check) } });
@@ -113,4 +119,49 @@ fn forward_authentication_keeps_its_sign_in_page() {
         json!({ "address": "http://id/auth", "authSigninURL": "https://id/start" });
     let (rules, notes) = import(&[file]);
     assert!(json!(rules).to_string().contains(r#""signInUrl":"https://id/start""#), "{notes}");
+}
+
+/// A file whose service fails over from `a` to `b`, with these further settings of their load balancers.
+fn failover(a: Value, b: Value) -> Value {
+    let mut file = file(&json!({ "failover": { "service": "a", "fallback": "b" } }));
+    for (name, mut balancer) in [("a", a), ("b", b)] {
+        balancer["servers"] = json!([{ "url": format!("http://{name}") }]);
+        file["http"]["services"][name]["loadBalancer"] = balancer;
+    }
+    file
+}
+
+#[test]
+fn a_fallback_keeps_its_own_check_and_gets_no_header_of_the_main_service() {
+    let main = json!({ "path": "/a", "headers": { "x-key": "a" } });
+    for (own, expected) in
+        [(json!({ "path": "/b" }), json!({ "path": "/b" })), (Value::Null, json!({ "tcp": true }))]
+    {
+        let (rules, notes) =
+            import(&[failover(json!({ "healthCheck": main }), json!({ "healthCheck": own }))]);
+        assert_eq!(rules[0]["health"], json!({ "active": main, "standby": expected }), "{notes}");
+    }
+}
+
+#[test]
+fn targets_get_their_own_names_if_no_service_passes_the_host() {
+    for other_passes in [false, true] {
+        let file =
+            failover(json!({ "passHostHeader": false }), json!({ "passHostHeader": other_passes }));
+        let (rules, notes) = import(&[file]);
+        assert_eq!(rules[0]["hostHeader"] == "target", !other_passes);
+        assert_eq!(notes.contains("passHostHeader"), other_passes, "{notes}");
+    }
+}
+
+#[test]
+fn a_router_to_a_database_answers_postgres_clients() {
+    for (address, is_postgres) in [("box:15432", true), ("box:443", false)] {
+        let router = json!({ "rule": "HostSNI(`a.example`)", "tls": { "passthrough": true }, "service": "box" });
+        let service = json!({ "loadBalancer": { "servers": [{ "address": address }] } });
+        let (rules, _) = import(&[
+            json!({ "tcp": { "routers": { "a": router }, "services": { "box": service } } }),
+        ]);
+        assert_eq!(rules[0]["filters"][0]["passthrough"]["startTls"] == "postgres", is_postgres);
+    }
 }

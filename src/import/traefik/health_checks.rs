@@ -1,9 +1,10 @@
-//! The `healthCheck` of Traefik's services as `health.active`.
+//! The `healthCheck` of Traefik's services as `health.active` and `health.standby`.
 //!
 //! Invariant: a check that cannot be translated is left out with a note, because a wrong check would
 //! take healthy servers out.
 
 use serde_json::{Value, json};
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::rules::Route;
@@ -13,43 +14,81 @@ use crate::left_out;
 use crate::missing::Note;
 use crate::weights::Set;
 
+/// The check of one service of a route.
+#[derive(Debug)]
+pub(super) struct ServiceCheck {
+    /// Null for a service without a check.
+    pub(super) active: Value,
+    is_fallback: bool,
+}
+
 /// Adds the check of one service of a route, or records that the service has none.
 pub(super) fn add(check: Option<Settings>, service: &str, is_fallback: bool, route: &mut Route) {
     let Some(mut check) = check else {
-        if is_fallback && route.checks.iter().any(|it| !it.is_null() && are_alike(it, &Value::Null))
-        {
+        let is_inherited =
+            |it: &ServiceCheck| !it.active.is_null() && are_alike(&it.active, &Value::Null);
+        if is_fallback && route.checks.iter().any(is_inherited) {
             let what = format!(
                 "service {service}: the fallback gets the health check of the main service"
             );
             route.draft.note(Note::new(what, "let it pass that check, or it is never used"));
         }
-        return route.checks.push(Value::Null);
+        return route.checks.push(ServiceCheck { active: Value::Null, is_fallback });
     };
-    let active = translate(&mut check, route.draft.passes());
+
+    let active = translate(&mut check, route.draft.carried);
     if let Err(why) = &active {
         route.draft.note(note(service, why));
     }
-    route.checks.push(active.unwrap_or_default());
+    route.checks.push(ServiceCheck { active: active.unwrap_or_default(), is_fallback });
     route.close_for_unknown(check, &format!("service {service}, healthCheck"));
 }
 
-/// Gives the rule its check, which applies to the targets of all its services.
+/// Gives the rule one check for all services, or else one for the main services and one for the fallbacks.
 pub(super) fn apply(service: &str, sets: &[Set], route: &mut Route) {
-    let Some(active) = route.checks.iter().rfind(|it| !it.is_null()) else { return };
-    let mut urls = sets.iter().flat_map(|set| &set.targets).filter_map(|it| it["url"].as_str());
-    if active.get("grpc").is_some() && urls.any(|url| url.starts_with("http://")) {
-        route.draft.note(note(service, "the mode grpc needs servers with h2c:// or https://"));
-    } else if route.checks.iter().all(|other| are_alike(active, other)) {
-        route.draft.set_in("health", "active", active.clone());
-    } else {
-        route.draft.note(note(service, "its services have different checks"));
+    if route.checks.iter().all(|it| it.active.is_null()) {
+        return;
     }
+
+    let of = |wanted: &[bool]| {
+        let checks = route.checks.iter().filter(|it| wanted.contains(&it.is_fallback));
+        let sets = sets.iter().filter(|set| wanted.contains(&(set.priority > 0)));
+        common_check(&Vec::from_iter(checks.map(|it| &it.active)), sets)
+    };
+    match (of(&[false, true]), of(&[false]), of(&[true])) {
+        (Ok(of_all), ..) => route.draft.set_in("health", "active", of_all),
+        (_, Ok(of_main), Ok(of_fallbacks)) => {
+            route.draft.set_in("health", "active", of_main);
+            route.draft.set_in("health", "standby", of_fallbacks);
+        }
+        (Err(why), ..) => route.draft.note(note(service, why)),
+    }
+}
+
+/// The check that suits all of these services. If none has one, their servers only have to accept connections.
+fn common_check<'s>(
+    checks: &[&Value],
+    sets: impl Iterator<Item = &'s Set>,
+) -> Result<Value, &'static str> {
+    let Some(&last) = checks.iter().rfind(|it| !it.is_null()) else {
+        return Ok(json!({ "tcp": true }));
+    };
+
+    let mut urls = sets.flat_map(|set| &set.targets).filter_map(|it| it["url"].as_str());
+    if last.get("grpc").is_some() && urls.any(|url| url.starts_with("http://")) {
+        return Err("the mode grpc needs servers with h2c:// or https://");
+    }
+    if !checks.iter().all(|other| are_alike(last, other)) {
+        return Err("its services have different checks");
+    }
+    Ok(last.clone())
 }
 
 /// Whether a check suits a service that has the `other` one, or none.
 fn are_alike(one: &Value, other: &Value) -> bool {
-    let agree = |keys: [&str; 3]| keys.iter().all(|key| one[key] == other[key]);
-    agree(["port", "scheme", "statuses"]) && (other.is_null() || agree(["path", "host", "grpc"]))
+    let agree = |keys: &[&str]| keys.iter().all(|key| one[key] == other[key]);
+    agree(&["port", "scheme", "statuses", "headers", "send", "expect"])
+        && (other.is_null() || agree(&["path", "host", "grpc"]))
 }
 
 fn note(service: &str, why: &str) -> Note {
@@ -60,8 +99,11 @@ fn note(service: &str, why: &str) -> Note {
 }
 
 /// Takes all known settings, and returns the check or why there is none.
-fn translate(check: &mut Settings, is_tcp: bool) -> Result<Value, String> {
-    let mut active = if is_tcp { json!({ "tcp": true }) } else { request(check) };
+fn translate(check: &mut Settings, carried: Option<Carried>) -> Result<Value, String> {
+    let mut active = match carried {
+        Some(carried) => dialogue(check, carried),
+        None => request(check),
+    };
     for key in ["interval", "timeout"] {
         if let Some(time) = check.text(key) {
             active[key] = json!(duration(&time));
@@ -70,19 +112,31 @@ fn translate(check: &mut Settings, is_tcp: bool) -> Result<Value, String> {
     if let Some(port) = number(check, "port") {
         active["port"] = port;
     }
-    check.ignore(&["unhealthyInterval"]);
-    let mut lacking = vec!["headers", "send", "expect"];
-    lacking.retain(|key| check.is_set(key));
+    check.ignore(&["unhealthyInterval", "headers", "send", "expect"]);
+
     // A GET has the same status as a HEAD (RFC 9110, section 9.3.2).
     if check.text("method").is_some_and(|it| !["GET", "HEAD"].contains(&&*it.to_uppercase())) {
-        lacking.push("method");
+        return Err(format!("method: {}", left_out::reason("method")));
     }
-    if let Some(key) = lacking.first() {
-        return Err(format!("{key}: {}", left_out::reason(key)));
-    }
+
     let rule = json!({ "targets": [{ "url": "https://a" }], "health": { "active": active } });
     rule_data_from_json("a", &rule).map_err(|problems| problems.to_string())?;
     Ok(active)
+}
+
+/// The fields that only checks of TCP services have.
+fn dialogue(check: &mut Settings, carried: Carried) -> Value {
+    let mut active = json!({ "tcp": true });
+    for key in ["send", "expect"] {
+        if let Some(text) = check.text(key) {
+            active[key] = json!(text);
+            // Traefik checks in clear text, also where it passes TLS through.
+            if carried == Carried::Tls {
+                active["scheme"] = json!("http");
+            }
+        }
+    }
+    active
 }
 
 /// The fields that only checks over HTTP or gRPC have.
@@ -100,6 +154,12 @@ fn request(check: &mut Settings) -> Value {
     };
     if let Some(host) = check.text("hostname") {
         active["host"] = json!(host);
+    }
+    // Traefik takes the host only from `hostname`.
+    for (name, value) in check.pairs("headers") {
+        if !name.eq_ignore_ascii_case("host") {
+            active["headers"][name.to_ascii_lowercase()] = json!(value);
+        }
     }
     if let Some(scheme) = check.text("scheme") {
         active["scheme"] = json!(if scheme == "h2c" { "http" } else { &scheme });

@@ -1,9 +1,10 @@
 //! Turns a router into rules: one for each redirect, and one for each way in which the path changes.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use super::conditions::Conditions;
 use super::entry_points::Scheme;
+use super::health_checks::ServiceCheck;
 use super::paths::{PathEdit, variants};
 use super::redirects::{UrlRedirect, exclude};
 use super::settings::Settings;
@@ -26,8 +27,9 @@ pub(super) struct Route {
     pub(super) redirects: Vec<UrlRedirect>,
     /// The `Host` that targets receive.
     pub(super) host: Option<String>,
-    /// `health.active` for each of its services; null for a service without a check.
-    pub(super) checks: Vec<Value>,
+    pub(super) checks: Vec<ServiceCheck>,
+    /// The services with `passHostHeader: false`, unless `host` stands for that.
+    pub(super) with_own_host: Vec<String>,
     references: usize,
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::limits::MAX_PRIORITY;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::schema::quantity::show_size;
 
 use super::configuration::{Configuration, FILE_PROVIDER, Part};
@@ -26,6 +27,10 @@ const TRANSPORT_TLS: [&str; 7] = [
     "peerCertSANs",
     "spiffe",
 ];
+
+/// The last digits of the ports of PostgreSQL, YugabyteDB, PgBouncer and CockroachDB.
+const POSTGRES_PORTS: [&str; 4] = ["5432", "5433", "6432", "26257"];
+const POSTGRES_NAMES: [&str; 5] = ["postg", "pg", "psql", "db", "database"];
 
 /// A service as a router or another service names it.
 #[derive(Clone, Copy)]
@@ -59,8 +64,36 @@ pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, 
     if sets.is_empty() {
         route.draft.set("respond", json!({ "status": 503 }));
     } else {
+        apply_own_hosts(&sets, route);
+        if route.draft.carried.is_some_and(|it| it != Carried::Tcp)
+            && sets.iter().any(may_be_postgres)
+        {
+            route.draft.set_for_connections("startTls", json!("postgres"));
+        }
         route.draft.set_services(sets);
     }
+}
+
+/// `passHostHeader: false`, which a rule has either for all targets or for none.
+fn apply_own_hosts(sets: &[Set], route: &mut Route) {
+    let Some(name) = route.with_own_host.first() else { return };
+    if route.with_own_host.len() == sets.len() {
+        route.host = None;
+        route.draft.set("hostHeader", json!("target"));
+    } else {
+        let what = format!(
+            "service {name}, passHostHeader: false: the other services of the router pass it"
+        );
+        route.draft.note(Note::new(what, "give all of them the same passHostHeader"));
+    }
+}
+
+/// Traefik answers PostgreSQL clients at every router with TLS. A rule does so if the name or a port of its
+/// service suggests a database.
+fn may_be_postgres(service: &Set) -> bool {
+    let has_usual_port = |url: &str| POSTGRES_PORTS.iter().any(|port| url.ends_with(port));
+    POSTGRES_NAMES.iter().any(|part| service.name.contains(part))
+        || service.targets.iter().filter_map(|it| it["url"].as_str()).any(has_usual_port)
 }
 
 /// Adds the targets of a service, and of those that it refers to.
@@ -154,6 +187,7 @@ fn add_mirrors(
         let (mut copy, mut sets) = (Route::default(), Vec::new());
         let name = &mirror.text("name").unwrap_or_default();
         collect(Reference { name, depth: 1, ..own }, configuration, &mut copy, &mut sets);
+        apply_own_hosts(&sets, &mut copy);
         copy.draft.set_services(sets);
         filter["percent"] = json!(format!("{}%", percent.min(100)));
         route.draft.mirrors.push((filter.clone(), copy.draft));
@@ -244,11 +278,7 @@ fn servers(
         let has_others = configuration.has_pools && part.provider != FILE_PROVIDER;
         match &hosts[..] {
             [host] if depth == 0 && !has_others => route.host = Some(host.clone()),
-            _ => {
-                let what =
-                    format!("service {name}, passHostHeader: false: there are other servers");
-                route.draft.note(Note::new(what, "filters: [{ rewrite: { host: … } }]"));
-            }
+            _ => route.with_own_host.push(name.to_owned()),
         }
     }
     health_checks::add(balancer.section("healthCheck"), name, reference.priority > 0, route);
@@ -320,14 +350,10 @@ fn find_transport<'a>(
 
 /// A TCP service or its transport can have `proxyProtocol`.
 fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
-    if let Some(carried) = route.draft.carried
+    if route.draft.passes()
         && let Some(mut header) = settings.section("proxyProtocol")
     {
-        let filters = &mut route.draft.filters;
-        let own = filters.0.iter().find_map(|it| it.get(carried.filter()));
-        let mut own = own.cloned().unwrap_or_default();
-        own["proxyProtocol"] = json!(true);
-        filters.set(carried.filter(), own);
+        route.draft.set_for_connections("proxyProtocol", json!(true));
         if header.number("version") == Some(1) {
             let what = format!("{location}, proxyProtocol: nodes send version 2");
             route.draft.note(Note::new(what, "check that the servers accept it"));
@@ -340,7 +366,7 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
     let mut transport = Settings::of(settings.clone());
     proxy_protocol(&mut transport, location, route);
     let server_name = transport.text("serverName");
-    let mut has_tls = route.checks.last().is_some_and(|check| check["scheme"] == "https");
+    let mut has_tls = route.checks.last().is_some_and(|check| check.active["scheme"] == "https");
     for target in targets {
         if target["url"].as_str().is_some_and(|url| url.starts_with("https://")) {
             has_tls = true;

@@ -64,6 +64,7 @@ const EXAMPLES: &[(u32, &str)] = &[
     (18, "TARGETS, filters: [{ redirect: { host: a.example, keepPort: true } }]"),
     (19, "TARGETS, balance: { policy: hash, hash: { header: a }, boundedLoad: true }"),
     (19, "TARGETS, notify: false"),
+    (19, "TARGETS, filters: [{ forwardAuth: { rule: a, path: /, signInUrl: '/?a={path}' } }]"),
     (19, "TARGETS, hostHeader: target"),
     (19, "TARGETS, waitForTarget: 30s"),
     (19, "TARGETS, connections: { reuse: false }"),

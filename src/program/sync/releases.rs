@@ -4,6 +4,8 @@
 //! dry run of a protecting rule for each format: it refuses the rule unless it and all nodes know the
 //! format. With `--force`, only the orchestrator's release matters.
 
+mod target_options;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -245,6 +247,9 @@ impl Releases {
                 if let Some(redirect) = data.get_mut("redirect").filter(|_| self.lacks(MIRROR)) {
                     take(redirect, "keepPort");
                 }
+                if self.lacks(target_options::FORMAT) {
+                    target_options::remove(data, one, !self.lacks(CHECK_OPTIONS));
+                }
                 // Without its options, a check could fail at healthy targets.
                 if self.lacks(CHECK_OPTIONS) && has_check_options(&rule.rule) {
                     take(&mut data["health"], "active");
@@ -284,7 +289,8 @@ fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
         (PEERS, checks_peers(rule)),
         (PASSTHROUGH, Passthrough::of(rule).is_some()),
         (ACCESS_LOG, has_filter::<AccessLog>(rule)),
-        (CHECK_OPTIONS, has_check_options(rule)),
+        (CHECK_OPTIONS, has_check_options(rule) || target_options::are_used(rule)),
+        (target_options::FORMAT, target_options::are_used(rule)),
         (AUTH_FIELDS, has_auth_fields(rule)),
         (PORTS, needs_ports(one)),
         (MIRROR, has_filter::<Mirror>(rule) || has_filter::<Abort>(rule)),
@@ -328,6 +334,10 @@ fn replace_auth_fields(filter: &mut Value, one: &Imported) {
     {
         settings["names"] = names;
     }
+    replace_sign_in_url(filter, one);
+}
+
+fn replace_sign_in_url(filter: &mut Value, one: &Imported) {
     if let Some(settings) = filter.get_mut("forwardAuth")
         && take(settings, "signInUrl").is_some()
         && let Some(path) = one.redirecting_auth_path

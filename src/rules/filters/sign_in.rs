@@ -22,12 +22,12 @@ impl SignInUrl {
     /// Reads a template for an absolute URL, or for a path of the requested host.
     pub fn parse(template: &str) -> Result<SignInUrl, Flaw> {
         let url = SignInUrl(text::header_value(template)?);
-        let example = url.fill("https", "a.example", "/");
+        let example = url.fill("GET", "https", "a.example", "/");
         if example.contains(['{', '}', '$']) {
             let flaw =
                 Flaw::new(format!("{} has a value that cannot be filled in", quoted(template)));
             return Err(
-                flaw.hint("it can contain {scheme} and {host}, and in its query {url} and {uri}")
+                flaw.hint("it can contain {scheme} and {host}, and in its query {url}, {uri}, {path} and {method}")
             );
         }
         let has_start = match example.strip_prefix("https://").or(example.strip_prefix("http://")) {
@@ -43,8 +43,17 @@ impl SignInUrl {
         Ok(url)
     }
 
+    /// Whether a template has a value that came with rule format 19.
+    pub fn uses_path_or_method(template: &str) -> bool {
+        template.contains("{path}") || template.contains("{method}")
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// The URL for a request. `uri` is its path with its query, as the client has sent them.
-    pub fn fill(&self, scheme: &str, authority: &str, uri: &str) -> String {
+    pub fn fill(&self, method: &str, scheme: &str, authority: &str, uri: &str) -> String {
         let host = text::split_port(authority).map_or(authority, |(host, _)| host);
         // A port in the template replaces that of the request.
         let with_origin = |part: &str, host: &str, authority: &str| {
@@ -55,7 +64,9 @@ impl SignInUrl {
         let (page, query) = self.0.split_at(self.0.find('?').unwrap_or(self.0.len()));
         let query = with_origin(query, &encoded(host), &encoded(authority))
             .replace("{url}", &encoded(&format!("{scheme}://{authority}{uri}")))
-            .replace("{uri}", &encoded(uri));
+            .replace("{uri}", &encoded(uri))
+            .replace("{path}", &encoded(uri.split_once('?').map_or(uri, |(path, _)| path)))
+            .replace("{method}", &encoded(method));
         with_origin(page, host, authority) + &query
     }
 }
@@ -80,7 +91,10 @@ mod tests {
             ("https://{host}:4180/?rd={uri}", "https://shop:4180/?rd="),
         ] {
             let url = SignInUrl::parse(template).unwrap();
-            assert_eq!(url.fill("http", "shop:81", "/a%20b?c={uri}&rd=x"), format!("{start}{uri}"));
+            assert_eq!(
+                url.fill("GET", "http", "shop:81", "/a%20b?c={uri}&rd=x"),
+                format!("{start}{uri}")
+            );
         }
     }
 
@@ -98,5 +112,15 @@ mod tests {
                 "{template}"
             );
         }
+    }
+
+    #[test]
+    fn the_path_and_the_method_are_filled_in_only_in_the_query() {
+        let url = SignInUrl::parse("/in?rd={path}&rm={method}").unwrap();
+        assert_eq!(
+            url.fill("PUT", "http", "shop", "/a&{method}?b"),
+            "/in?rd=%2Fa%26%7Bmethod%7D&rm=PUT"
+        );
+        assert!(SignInUrl::parse("/in{path}").is_err());
     }
 }

@@ -54,6 +54,9 @@ fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
         ("Target", "serverName") if text == NAME_OF_HOST => feature(10, "serverName: {host}"),
         ("Target", "via") if text == VIA_FALLBACK => feature(15, "via: fallback"),
         ("Target", "url") if text.starts_with(TCP_PREFIX) => feature(17, "a target with tcp://"),
+        ("ForwardAuth", "signInUrl") if filters::SignInUrl::uses_path_or_method(text) => {
+            feature(19, "signInUrl with {path} or {method}")
+        }
         _ => return None,
     })
 }

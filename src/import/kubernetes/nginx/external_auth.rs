@@ -118,7 +118,7 @@ impl ExternalAuth {
             return json!({ "path": self.path, "signInUrl": signin });
         }
         let what = "auth-signin: it is left out, so the auth service has to redirect by itself";
-        let instead = "write a URL with no variables but $scheme, $host and $escaped_request_uri";
+        let instead = "use only $scheme and $host, and in the query $escaped_request_uri, $uri and $request_method";
         draft.note(Note::new(what, instead));
         json!({ "path": draft.redirecting_auth_path.unwrap_or(&self.path) })
     }
@@ -138,6 +138,8 @@ fn signin_template(url: &str, parameter: &str) -> String {
         template += match variable.as_str() {
             "$scheme" | "$pass_access_scheme" => "{scheme}",
             "$escaped_request_uri" | "$request_uri" => "{uri}",
+            "$uri" => "{path}",
+            "$request_method" => "{method}",
             host if OWN_HOST.contains(&host) => "{host}",
             unknown => unknown,
         };

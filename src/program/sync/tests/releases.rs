@@ -194,3 +194,28 @@ tcp:
     older.keep_published(&protected, &held);
     assert_eq!(older.left_out(&protected).len(), 1);
 }
+
+#[test]
+fn earlier_releases_keep_a_check_without_the_fields_that_they_lack() {
+    let text = r#"
+http:
+  routers:
+    one: { rule: "Host(`a.example`)", service: a }
+    both: { rule: "Host(`b.example`)", service: both }
+  services:
+    both: { failover: { service: a, fallback: b } }
+    a: { loadBalancer: { servers: [{ url: "http://a" }], passHostHeader: false, healthCheck: { path: /a, headers: { x: y } } } }
+    b: { loadBalancer: { servers: [{ url: "http://b" }], passHostHeader: false, healthCheck: { path: /b, port: 81 } } }
+"#;
+    let [current, older] = forms(text, "one", &[target_options::FORMAT]);
+    assert_eq!(current["health"]["active"]["headers"]["x"], "y");
+    assert_eq!(
+        older["health"]["active"],
+        json!({ "path": "/a", "statuses": ["2xx", "3xx", "400", "401", "403"] })
+    );
+
+    let [current, older] = forms(text, "both", &[target_options::FORMAT, CHECK_OPTIONS]);
+    assert_eq!(current["hostHeader"], "target");
+    assert_eq!(older["hostHeader"], Value::Null);
+    assert_eq!(older["health"], json!({ "active": { "path": "/b" } }));
+}

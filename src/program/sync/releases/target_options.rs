@@ -1,0 +1,82 @@
+//! The fields for hosted services and databases (rule format 19), and what a fleet without them gets.
+
+use serde_json::{Value, json};
+use tradewind_import::translation::Imported;
+use tradewind_model::rule::Rule;
+use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_rules::filters::{ForwardAuth, SignInUrl};
+
+use super::{replace_sign_in_url, take};
+
+pub(super) const FORMAT: u32 = 19;
+
+pub(super) fn are_used(rule: &Rule) -> bool {
+    let RuleExtensions { check, standby_check, forwarding, .. } = RuleExtensions::of(rule);
+    let mut sign_in_urls = rule
+        .filters
+        .iter()
+        .filter_map(|it| it.parts().0.settings::<ForwardAuth>()?.sign_in.as_ref());
+
+    forwarding.sends_target_host
+        || standby_check.is_some()
+        || check.has_dialogue()
+        || !check.headers.is_empty()
+        || Passthrough::of(rule).is_some_and(|it| it.answers_postgres)
+        || sign_in_urls.any(|url| SignInUrl::uses_path_or_method(url.as_str()))
+}
+
+/// Removes these fields. `knows_statuses` says whether the fleet has `health.active.statuses`.
+pub(super) fn remove(data: &mut Value, one: &Imported, knows_statuses: bool) {
+    take(data, "hostHeader");
+    if let Some(health) = data.get_mut("health") {
+        simplify_check(health, knows_statuses);
+    }
+
+    for filter in data.get_mut("filters").and_then(Value::as_array_mut).into_iter().flatten() {
+        for kind in ["passthrough", "tcp"] {
+            filter.get_mut(kind).and_then(|settings| take(settings, "startTls"));
+        }
+        if filter["forwardAuth"]["signInUrl"].as_str().is_some_and(SignInUrl::uses_path_or_method) {
+            replace_sign_in_url(filter, one);
+        }
+    }
+}
+
+/// Leaves the check that 0.4.0 wrote: that of the last service with one, without its headers. The statuses
+/// with which a healthy server refuses such a probe pass, so that an upgrade takes none out of service.
+fn simplify_check(health: &mut Value, knows_statuses: bool) {
+    let Some(mut check) = take(health, "active") else { return };
+    let mut refusals = Vec::new();
+
+    if let Some(standby) = take(health, "standby") {
+        if standby.get("tcp").is_none() {
+            check = standby;
+        }
+        for key in ["port", "scheme", "statuses"] {
+            take(&mut check, key);
+        }
+        refusals = vec!["4xx"];
+        // The other service may not speak gRPC, which would make the rule invalid.
+        if check.get("grpc").is_some() {
+            return;
+        }
+    }
+    if take(&mut check, "headers").is_some() && refusals.is_empty() {
+        refusals = vec!["400", "401", "403"];
+    }
+    if check.get("tcp").is_some() {
+        for key in ["send", "expect", "scheme"] {
+            take(&mut check, key);
+        }
+    }
+
+    if knows_statuses && !refusals.is_empty() && check.get("path").is_some() {
+        let mut statuses =
+            check["statuses"].as_array().cloned().unwrap_or(vec![json!("2xx"), json!("3xx")]);
+        statuses.retain(|status| !refusals.iter().any(|refusal| status == refusal));
+        statuses.extend(refusals.into_iter().map(Value::from));
+        check["statuses"] = statuses.into();
+    }
+    health["active"] = check;
+}
