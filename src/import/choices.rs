@@ -20,6 +20,8 @@ pub struct Choices {
     pub mapped_entry_points: BTreeMap<String, NodePort>,
     /// `--map-listener`, by the `NAMESPACE/NAME` of a Gateway and the port of its listeners.
     pub mapped_listeners: BTreeMap<(String, u16), NodePort>,
+    /// `--map-tcp-service`, by the port of ingress-nginx.
+    pub mapped_tcp_services: BTreeMap<u16, NodePort>,
     pub ingress_classes: Vec<String>,
     pub gateway_classes: Vec<String>,
     /// Each as `NAMESPACE/NAME` or `NAME`.
@@ -65,7 +67,11 @@ pub struct MissingChoice {
 
 impl Choices {
     pub(crate) fn has_named_ports(&self) -> bool {
-        self.mapped_entry_points.values().chain(self.mapped_listeners.values()).any(Option::is_some)
+        self.mapped_entry_points
+            .values()
+            .chain(self.mapped_listeners.values())
+            .chain(self.mapped_tcp_services.values())
+            .any(Option::is_some)
     }
 
     /// The verdict of the Gateway with this `NAMESPACE/NAME`.

@@ -183,7 +183,8 @@ impl Draft {
         }
         if data.get("targets") == Some(&no_endpoints()) {
             // A health check would look the name up.
-            remove_in(&mut data, "health", "active"); remove_in(&mut data, "health", "standby");
+            remove_in(&mut data, "health", "active");
+            remove_in(&mut data, "health", "standby");
         }
         let mut matching = Map::new();
         if let Some(port) =

@@ -58,6 +58,7 @@ pub fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     unreadable::report(cluster, all);
     let states = routes::translate(cluster, all);
     ingress::translate(cluster, all);
+    nginx::tcp_services::translate(cluster, all);
     if all.choices.placement.has_pools() {
         all.services = backends::all_services(cluster);
     }

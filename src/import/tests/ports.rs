@@ -201,3 +201,24 @@ fn a_router_without_entry_points_is_at_mapped_ones_without_a_static_configuratio
     assert_eq!(found, [true, true, false, false], "{file}");
     assert_eq!(file.matches("takes the whole port ssh").count(), 1, "{file}");
 }
+
+#[test]
+fn the_tcp_services_of_ingress_nginx_are_rules_where_they_are_mapped_and_notes_otherwise() {
+    let text = r#"
+apiVersion: v1
+kind: ConfigMap
+metadata: { name: tcp-services, namespace: ingress-nginx }
+data: { 5432: "shop/postgres:5432::PROXY", "22": "git/ssh:2222", "23": "telnet" }
+"#;
+    let mapped_tcp_services = [(5432, Some("db".to_owned()))].into();
+    let (rules, file) = import(text, Choices { mapped_tcp_services, ..Choices::default() });
+
+    let [rule] = Vec::from_iter(rules.values())[..] else { panic!("{file}") };
+    assert_eq!(rule["match"], json!({ "ports": ["db"] }));
+    assert_eq!(rule["filters"], json!([{ "tcp": { "proxyProtocol": true } }]));
+    assert_eq!(rule["targets"][0]["url"], "tcp://postgres.shop.svc.cluster.local:5432");
+    assert!(
+        file.contains("--map-tcp-service 22=NAME") && file.contains("names no Service"),
+        "{file}"
+    );
+}

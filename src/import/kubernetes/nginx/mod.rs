@@ -17,6 +17,7 @@ mod external_auth;
 mod mirror;
 mod proxying;
 mod redirects;
+pub(super) mod tcp_services;
 mod untranslated;
 
 pub(super) use annotations::{Annotations, secret_references};

@@ -71,7 +71,7 @@ impl KubernetesEntrances {
 }
 
 /// The values of a flag, unless two of them contradict each other.
-fn unambiguous<K: Clone + Ord>(
+pub(super) fn unambiguous<K: Clone + Ord>(
     flag: &str,
     values: &[(K, NodePort)],
 ) -> Result<BTreeMap<K, NodePort>, Failure> {
@@ -97,6 +97,13 @@ fn mapped_listener(text: &str) -> Result<((String, u16), NodePort), String> {
     let (gateway, number) = listener.split_once(':').ok_or(form)?;
     object_name(gateway).map_err(|_| form)?;
     Ok(((gateway.to_owned(), number.parse().map_err(|_| form)?), node_port(port)?))
+}
+
+pub(super) fn mapped_tcp_service(text: &str) -> Result<(u16, NodePort), String> {
+    let form =
+        "write the port in tcp-services and the name of a --port of the nodes, such as 5432=db";
+    let (number, port) = text.split_once('=').ok_or(form)?;
+    Ok((number.parse().map_err(|_| form)?, node_port(port)?))
 }
 
 fn node_port(name: &str) -> Result<NodePort, String> {

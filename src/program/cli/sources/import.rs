@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clap::Args;
 use serde_json::Value;
+use tradewind_import::choices::NodePort;
 use tradewind_import::documents::Documents;
 use tradewind_import::host::Host;
 use tradewind_import::translation::Import;
@@ -13,7 +14,7 @@ use tradewind_model::text::file_text;
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
 
-use super::entrances::{KubernetesEntrances, TraefikEntrances};
+use super::entrances::{KubernetesEntrances, TraefikEntrances, mapped_tcp_service, unambiguous};
 use crate::cli::rules::rule_files::of_other_proxy;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
@@ -37,12 +38,17 @@ pub(crate) struct ImportArguments {
     traefik: TraefikEntrances,
     #[command(flatten)]
     kubernetes: KubernetesEntrances,
+    /// Serve a port of ingress-nginx's ConfigMap tcp-services at this named port of the nodes (repeatable)
+    #[arg(long, env = "TRADEWIND_MAP_TCP_SERVICE", value_name = "PORT=NAME", value_delimiter = ',', value_parser = mapped_tcp_service)]
+    map_tcp_service: Vec<(u16, NodePort)>,
 }
 
 /// `tradewind import FILE…`: prints the rules, and on standard error what they leave out.
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
-    let mut documents =
-        Documents::new(arguments.kubernetes.added_to(arguments.traefik.choices()?)?);
+    let mut choices = arguments.kubernetes.added_to(arguments.traefik.choices()?)?;
+    choices.mapped_tcp_services = unambiguous("--map-tcp-service", &arguments.map_tcp_service)?;
+
+    let mut documents = Documents::new(choices);
     let mut wrong = Vec::new();
     for InputFile { path: file, is_nested } in files(&arguments.files)? {
         let (name, text) = read(&file)?;

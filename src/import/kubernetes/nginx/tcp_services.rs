@@ -1,0 +1,96 @@
+//! The ConfigMaps `tcp-services` and `udp-services` of ingress-nginx, in files for `import`.
+//!
+//! Each key is a port of the controller. Its value is `NAMESPACE/SERVICE:PORT`, followed by `:PROXY` if clients
+//! send a PROXY header, and by a second one if the Service gets such a header.
+
+use serde_json::json;
+use tradewind_model::rule::passthrough::Carried;
+
+use crate::draft::{Draft, NodePort};
+use crate::kubernetes::api::object::ConfigMap;
+use crate::kubernetes::api::service::Port;
+use crate::kubernetes::backends::{Backends, Reference};
+use crate::kubernetes::cluster::Cluster;
+use crate::missing::{Missing, Note};
+use crate::translation::Translation;
+
+/// Adds a rule for each mapped port, and a note for each other one.
+pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
+    // In a cluster, any team could create a ConfigMap with such a name.
+    if cluster.is_live() {
+        return;
+    }
+
+    for config_map in cluster.all::<ConfigMap>() {
+        let is_named = |word| config_map.name().split('-').any(|part| part == word);
+        for (key, value) in &config_map.spec.data {
+            let (Ok(number), Some(value)) = (key.parse::<u16>(), value.as_str()) else { continue };
+            if is_named("udp") {
+                all.note(&config_map.source(), Missing::Udp.note(&format!("port {number}")));
+            } else if is_named("tcp") {
+                match draft(
+                    config_map,
+                    number,
+                    value,
+                    cluster,
+                    all.choices.mapped_tcp_services.get(&number),
+                ) {
+                    Ok(draft) => all.drafts.push(draft),
+                    Err(note) => all.note(&config_map.source(), note),
+                }
+            }
+        }
+    }
+}
+
+fn draft(
+    config_map: &ConfigMap,
+    number: u16,
+    value: &str,
+    cluster: &Cluster,
+    mapped: Option<&NodePort>,
+) -> Result<Draft, Note> {
+    let mut parts = value.trim().split(':');
+    let service = parts.next().and_then(|name| name.split_once('/'));
+    let Some(((namespace, name), port)) = service.zip(parts.next()) else {
+        return Err(Note::new(
+            format!("TCP port {number}: {value:?} names no Service"),
+            "write NAMESPACE/SERVICE:PORT",
+        ));
+    };
+    let Some(node_port) = mapped else {
+        let instead = format!(
+            "start nodes with --port NAME=:{number}, and import with --map-tcp-service {number}=NAME"
+        );
+        return Err(Note::new(
+            format!("TCP port {number}: it is left out, because it is not mapped"),
+            instead,
+        ));
+    };
+
+    let mut draft = Draft {
+        name: format!("{namespace}.{name}.tcp-{number}"),
+        source: format!("{}, port {number}", config_map.source()),
+        port: node_port.clone(),
+        ..Draft::default()
+    };
+    draft.carry(Carried::Tcp);
+
+    let mut has_proxy_header = || parts.next().is_some_and(|it| it.eq_ignore_ascii_case("PROXY"));
+    if has_proxy_header() {
+        draft.note(Note::advice(
+            "PROXY: a flag of nodes says who sends this header",
+            "start nodes with --proxy-protocol CIDR",
+        ));
+    }
+    if has_proxy_header() {
+        draft.set_for_connections("proxyProtocol", json!(true));
+        draft.note(Note::new("PROXY: nodes send version 2", "check that the servers accept it"));
+    }
+
+    let port = port.parse().map_or_else(|_| Port::Name(port.to_owned()), Port::Number);
+    let mut backends = Backends::default();
+    backends.add(&Reference::new(namespace, name, &port, "tcp"), cluster);
+    backends.write(&mut draft);
+    Ok(draft)
+}
