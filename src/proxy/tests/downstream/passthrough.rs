@@ -512,3 +512,43 @@ fn a_port_that_only_passes_connections_closes_those_for_other_names_without_an_a
     shop.bed = Bed::set_up(rule(&passing(closed_port())), setup);
     assert!(!answers(&shop));
 }
+
+pub(super) const SSL_REQUEST: &[u8] = b"\0\0\0\x08\x04\xd2\x16\x2f";
+
+#[test]
+fn postgres_passes_only_if_both_sides_agree_on_tls_and_send_no_clear_text() {
+    let mut shop =
+        Shop::start(|data, _| data["filters"][0]["passthrough"]["startTls"] = json!("postgres"));
+    let mut other = passing(shop.target.local_addr().unwrap());
+    other["match"]["hosts"] = json!(["other.example"]);
+    shop.bed.put("other", rule(&other));
+    let hello = shop.hello(DB);
+    let connect = |hello: &[u8]| {
+        let mut client = shop.bed.client();
+        client.write_all(SSL_REQUEST).unwrap();
+        assert_eq!(read_until(&mut client, "S").unwrap(), "S");
+        client.write_all(hello).unwrap();
+        client
+    };
+
+    let mut hasty = shop.bed.client();
+    hasty.write_all(&[SSL_REQUEST, b"Q"].concat()).unwrap();
+    assert_eq!(read_all(&mut hasty), "");
+    assert_eq!(read_all(&mut connect(b"clear text")), "");
+    assert_eq!(read_all(&mut connect(&shop.hello("other.example"))), "");
+
+    for refusal in ["N", "Sclear text"] {
+        let mut client = connect(&hello);
+        let mut server = shop.accept(SSL_REQUEST);
+        server.write_all(refusal.as_bytes()).unwrap();
+        assert_eq!(read_all(&mut client) + &read_all(&mut server), "");
+    }
+
+    let mut client = connect(&hello);
+    let mut server = shop.accept(SSL_REQUEST);
+    server.write_all(b"S").unwrap();
+    let mut received = vec![0; hello.len()];
+    server.read_exact(&mut received).unwrap();
+    assert_eq!(received, hello);
+    answer(&mut client, &mut server);
+}

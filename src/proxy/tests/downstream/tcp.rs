@@ -10,14 +10,16 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
 use tradewind_model::reports::responses::Responses;
+use tradewind_model::rule::Rule;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::request_record::RequestRecord;
 
-use super::passthrough::{reset, rule};
+use super::passthrough::{SSL_REQUEST, reset, rule};
 use super::tls::Wardrobe;
 use crate::tests::bed::{
-    Bed, PATIENCE, Setup, closed_port, eventually, read_all, read_until, status,
+    Bed, PATIENCE, Setup, closed_port, eventually, forward, read_all, read_until, status,
 };
+use crate::tests::relays::health::checks;
 use crate::tests::relays::requests::{address, knowing, relay};
 
 const BROKER: &str = "mqtt.shop.example";
@@ -27,7 +29,7 @@ struct Node {
     bed: Bed,
     target: TcpListener,
     wardrobe: Wardrobe,
-    _relay: Option<Bed>,
+    relay: Option<Bed>,
 }
 
 impl Node {
@@ -53,7 +55,7 @@ impl Node {
             let bed = sin.insert(relay(rule(&data), &Arc::default()));
             setup.relaying = knowing(&[address(bed)], &Arc::default());
         }
-        Node { bed: Bed::set_up(rule(&data), setup), target, wardrobe, _relay: sin }
+        Node { bed: Bed::set_up(rule(&data), setup), target, wardrobe, relay: sin }
     }
 
     fn accept(&self) -> TcpStream {
@@ -372,4 +374,49 @@ fn a_full_node_ends_a_half_closed_connection_and_no_other() {
     assert!(node.bed.shown().contains("\"half_closed\"} 1"));
     client.write_all(b"still here\n").unwrap();
     assert_eq!(read_until(&mut server, "\n").unwrap(), "still here\n");
+}
+
+#[test]
+fn a_connection_ends_with_its_target_and_not_with_another_edit() {
+    for (is_relayed, fails_check) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut node = Node::start(is_relayed, |data, _| {
+            data["connections"] = json!({ "closeWithTarget": true });
+            data["health"] = json!({ "active": { "tcp": true } });
+        });
+        let (mut client, mut server) = node.establish();
+        let routes = node.bed.state.published().load_full();
+        let mut edited = Rule::clone(&routes.routes().next().unwrap().rule);
+        edited.retry.attempts += 1;
+        node.bed.put("one", edited.clone());
+        // The subject is that nothing happens during several looks at the target.
+        client.set_read_timeout(Some(Duration::from_millis(400))).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+
+        if fails_check {
+            checks(node.relay.as_ref().unwrap_or(&node.bed))[0].record(false);
+        } else {
+            edited.action = forward(&[closed_port()]).action;
+            node.bed.put("one", edited);
+        }
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(server.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+}
+
+#[test]
+fn a_postgres_client_asks_for_the_tls_that_the_node_terminates() {
+    let node = Node::start(false, |data, _| {
+        data["match"]["hosts"] = json!([BROKER]);
+        data["filters"] = json!([{ "tcp": { "terminateTls": true, "startTls": "postgres" } }]);
+    });
+    let mut client = node.secured("ssh", BROKER, &["postgresql"]);
+    client.sock.write_all(b"\0\0\0\x08\x04\xd2\x16\x30").unwrap();
+    assert_eq!(read_until(&mut client.sock, "N").unwrap(), "N", "no GSS encryption");
+    client.sock.write_all(SSL_REQUEST).unwrap();
+    assert_eq!(read_until(&mut client.sock, "S").unwrap(), "S");
+
+    client.write_all(b"startup").unwrap();
+    assert_eq!(client.conn.alpn_protocol(), Some(&b"postgresql"[..]));
+    assert_eq!(read_until(&mut node.accept(), "startup").unwrap(), "startup");
 }

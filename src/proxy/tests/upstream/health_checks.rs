@@ -11,7 +11,7 @@ use crate::tests::bed::{Bed, Origin, closed_port, eventually, field};
 use crate::tests::relays::health::{checks, start_prober};
 use crate::upstream::relays::Relaying;
 
-fn rule(data: &Value) -> Rule {
+pub(super) fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule
 }
 

@@ -1,0 +1,52 @@
+//! Health checks that select a role, and those of standbys.
+
+use std::io::Write;
+
+use serde_json::json;
+
+use super::health_checks::rule;
+use crate::tests::bed::{Bed, Origin, closed_port, eventually, ok, read_all};
+use crate::tests::relays::health::{checks, start_prober};
+use crate::upstream::relays::Relaying;
+
+#[test]
+fn a_replica_gets_no_request_even_before_its_check_and_differs_from_a_dead_server() {
+    let replica = Origin::start(|_, stream| stream.write_all(b"role:slave").is_ok());
+    let primary = Origin::start(|head, stream| {
+        if head.starts_with("INFO") {
+            stream.write_all(b"role:master").is_ok()
+        } else {
+            ok(head, stream)
+        }
+    });
+    let targets =
+        [replica.address, closed_port(), primary.address].map(|it| format!("http://{it}"));
+    let check = json!({ "tcp": true, "send": "INFO\r\n\r\n", "expect": "master", "selectsRole": true, "timeout": "10s" });
+    let data = json!({ "targets": targets, "balance": { "policy": "first" }, "health": { "active": check } });
+    let mut bed = Bed::start(rule(&data));
+    let checks = checks(&bed);
+
+    let mut client = bed.client();
+    write!(client, "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
+    eventually("the request waits", || bed.metrics.in_flight.get() == 1);
+    let _prober = start_prober(&mut bed, Relaying::default());
+    assert!(read_all(&mut client).ends_with("ok"));
+
+    eventually("all have a result", || checks.iter().all(|it| !it.is_unchecked()));
+    let states = Vec::from_iter(checks.iter().map(|it| (it.is_down(), it.has_other_role())));
+    assert_eq!(states, [(true, true), (true, false), (false, false)]);
+    assert!(!checks[0].failure().unwrap().to_string().contains("slave"), "answers are never shown");
+}
+
+#[test]
+fn a_standby_has_its_own_check() {
+    let origins = [Origin::start(ok), Origin::start(ok)];
+    let targets = [0, 1]
+        .map(|at| json!({ "url": format!("http://{}", origins[at].address), "priority": at }));
+    let health = json!({ "active": { "path": "/main" }, "standby": { "path": "/spare" } });
+    let mut bed = Bed::start(rule(&json!({ "targets": targets, "health": health })));
+    let _prober = start_prober(&mut bed, Relaying::default());
+
+    assert!(origins[0].next().1.starts_with("GET /main "));
+    assert!(origins[1].next().1.starts_with("GET /spare "));
+}

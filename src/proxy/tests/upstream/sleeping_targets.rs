@@ -1,0 +1,105 @@
+//! `waitForTarget`.
+
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde_json::{Value, json};
+use socket2::{Domain, Socket, Type};
+use tradewind_model::ids::RuleId;
+
+use super::health_checks::rule;
+use crate::routes::active::RuleStats;
+use crate::tests::bed::{Bed, Origin, Setup, closed_port, echo, eventually, read_all, status};
+
+fn waiting_for(target: SocketAddr) -> Value {
+    json!({ "targets": [format!("http://{target}")], "waitForTarget": "5m" })
+}
+
+fn post(bed: &Bed) -> TcpStream {
+    let mut client = bed.client();
+    write!(
+        client,
+        "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 5\r\n\r\norder"
+    )
+    .unwrap();
+    client
+}
+
+fn stats(bed: &Bed) -> std::sync::Arc<RuleStats> {
+    bed.state
+        .published()
+        .load()
+        .route(&RuleId::parse("one").unwrap())
+        .unwrap()
+        .payload
+        .stats
+        .clone()
+}
+
+fn until_waiting(bed: &Bed, count: u16) {
+    eventually("so many requests wait", || stats(bed).waiting.load(Relaxed) == count);
+}
+
+#[test]
+fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+    let bed = Bed::start(rule(&waiting_for(socket.local_addr().unwrap().as_socket().unwrap())));
+    let mut clients: Vec<_> = (0..30).map(|_| post(&bed)).collect();
+    until_waiting(&bed, 30);
+    clients.truncate(20);
+    until_waiting(&bed, 20);
+
+    socket.listen(128).unwrap();
+    let origin = Origin::at(socket.into(), echo);
+    for mut client in clients {
+        assert!(read_all(&mut client).ends_with("order"));
+        origin.next();
+    }
+    assert!(origin.is_left_alone());
+}
+
+#[test]
+fn a_request_follows_new_targets_but_does_not_bypass_new_protection() {
+    let denies = json!([{ "access": { "deny": [{ "methods": ["POST"] }] } }]);
+    for (filters, is_served) in [(Value::Null, true), (denies, false)] {
+        let mut bed = Bed::start(rule(&waiting_for(closed_port())));
+        let mut client = post(&bed);
+        until_waiting(&bed, 1);
+
+        let origin = Origin::start(echo);
+        let mut data = waiting_for(origin.address);
+        data["filters"] = filters;
+        bed.put("one", rule(&data));
+        assert_eq!(read_all(&mut client).ends_with("order"), is_served);
+    }
+}
+
+#[test]
+fn the_time_and_the_number_of_waiting_requests_are_limited() {
+    let mut data = waiting_for(closed_port());
+    let full = Bed::start(rule(&data));
+    stats(&full).waiting.store(10_000, Relaxed);
+    assert_eq!(status(&read_all(&mut post(&full))), 502);
+
+    data["waitForTarget"] = json!("10ms");
+    assert_eq!(status(&read_all(&mut post(&Bed::start(rule(&data))))), 502);
+}
+
+#[test]
+fn a_tcp_client_that_gives_up_no_longer_waits() {
+    let data = json!({
+        "match": { "ports": ["db"] },
+        "filters": [{ "tcp": {} }],
+        "targets": [format!("tcp://{}", closed_port())],
+        "waitForTarget": "5m",
+    });
+    let bed = Bed::set_up(rule(&data), Setup { ports: &["db=127.0.0.1:0"], ..Setup::default() });
+    let mut client = bed.client_at("db");
+    client.write_all(b"SET a 1\r\n").unwrap();
+    until_waiting(&bed, 1);
+
+    drop(client);
+    until_waiting(&bed, 0);
+}
