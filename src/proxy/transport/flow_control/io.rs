@@ -29,7 +29,7 @@ pub(crate) const MAX_CORKED: usize = 47 << 10;
 const MIN_UNCOPIED: usize = 4 << 10;
 /// After reading so many bytes from a server, the connection lets the readers of its streams run. Until then,
 /// no response can pass its data on or stall, so the data of many streams would pile up.
-const READ_PER_TURN: usize = 64 << 10;
+const READ_PER_TURN: usize = 128 << 10;
 /// A read of this size from a client belongs to an upload, which may have stalled.
 const LARGE_READ: usize = 4 << 10;
 

@@ -19,6 +19,7 @@ use super::driver::{Driven, Driver};
 use super::liveness::Liveness;
 use super::observed::Observed;
 use super::pings::Pings;
+use super::read_buffer::ReadBuffer;
 use super::resettable::Resettable;
 use super::settings::{PeerSettings, UNKNOWN_LIMIT};
 use super::streams::Streams;
@@ -75,8 +76,9 @@ impl Multiplexed {
         let flow_control = FlowControl::new();
         let exchanges = Rc::<Cell<usize>>::default();
 
+        let read_buffer = stream.socket().map(|_| ReadBuffer::default());
         let (stream, socket) =
-            Resettable::new(Box::new(Watched::new(stream, remote.watch.clone())));
+            Resettable::new(Box::new(Watched::new(stream, remote.watch.clone())), read_buffer);
         let liveness = Liveness::new(socket, flow_control.clone(), &remote, exchanges.clone());
         let transport = Corkable::new(FlowControlled::to_server(stream, flow_control.clone()));
         let stream =

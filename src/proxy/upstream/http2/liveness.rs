@@ -184,7 +184,7 @@ mod tests {
     /// The connection of a detour with so many other exchanges, which has just sent a PING.
     fn pinged(others: usize) -> (Rc<Liveness>, Resettable) {
         let detour = Endpoint::of_detour(([127, 0, 0, 1], 1).into(), "iad", "sin");
-        let (stream, socket) = Resettable::new(Box::new(tokio::io::duplex(1).0));
+        let (stream, socket) = Resettable::new(Box::new(tokio::io::duplex(1).0), None);
         let exchanges = Rc::new(Cell::new(others));
         let remote = Remote { path: Path::new(detour.learned), ..Remote::default() };
         let liveness = Liveness::new(socket, FlowControl::new(), &remote, exchanges);

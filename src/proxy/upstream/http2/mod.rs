@@ -13,6 +13,7 @@ pub(crate) mod exchange;
 mod liveness;
 mod observed;
 mod pings;
+mod read_buffer;
 mod received;
 mod resettable;
 mod settings;

@@ -8,12 +8,15 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::read_buffer::ReadBuffer;
 use crate::upstream::stream::Stream;
 
 /// The stream for h2. Dropping it resets the connection, unless it was shut down in order.
 pub(super) struct Resettable {
     handle: Rc<ResetHandle>,
     is_shut_down: bool,
+    /// None with TLS, which has a buffer of its own.
+    read_buffer: Option<ReadBuffer>,
 }
 
 /// Access to that stream for other tasks.
@@ -25,29 +28,32 @@ pub(super) struct ResetHandle {
 }
 
 impl Resettable {
-    pub(super) fn new(stream: Box<dyn Stream>) -> (Resettable, Rc<ResetHandle>) {
+    pub(super) fn new(
+        stream: Box<dyn Stream>,
+        read_buffer: Option<ReadBuffer>,
+    ) -> (Resettable, Rc<ResetHandle>) {
         let driver = RefCell::new(Waker::noop().clone());
         let handle = Rc::new(ResetHandle { stream: RefCell::new(Some(stream)), driver });
-        (Resettable { handle: handle.clone(), is_shut_down: false }, handle)
+        (Resettable { handle: handle.clone(), is_shut_down: false, read_buffer }, handle)
     }
+}
 
+impl ResetHandle {
     fn poll<R>(
         &self,
         cx: &mut Context<'_>,
         poll: impl FnOnce(Pin<&mut dyn Stream>, &mut Context<'_>) -> Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
-        let polled = match &mut *self.handle.stream.borrow_mut() {
+        let polled = match &mut *self.stream.borrow_mut() {
             Some(stream) => poll(Pin::new(&mut **stream), cx),
             None => Poll::Ready(Err(ErrorKind::ConnectionAborted.into())),
         };
         if polled.is_pending() {
-            self.handle.driver.borrow_mut().clone_from(cx.waker());
+            self.driver.borrow_mut().clone_from(cx.waker());
         }
         polled
     }
-}
 
-impl ResetHandle {
     /// Ends the connection, and discards what the kernel has not delivered.
     pub(super) fn reset(&self) {
         if let Some(mut stream) = self.stream.take() {
@@ -80,7 +86,11 @@ impl AsyncRead for Resettable {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll(cx, |stream, cx| stream.poll_read(cx, buffer))
+        let Resettable { handle, read_buffer, .. } = self.get_mut();
+        handle.poll(cx, |stream, cx| match read_buffer {
+            Some(ahead) => ahead.poll_read(stream, cx, buffer),
+            None => stream.poll_read(cx, buffer),
+        })
     }
 }
 
@@ -90,7 +100,7 @@ impl AsyncWrite for Resettable {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll(cx, |stream, cx| stream.poll_write(cx, bytes))
+        self.handle.poll(cx, |stream, cx| stream.poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -98,7 +108,7 @@ impl AsyncWrite for Resettable {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.poll(cx, |stream, cx| stream.poll_write_vectored(cx, slices))
+        self.handle.poll(cx, |stream, cx| stream.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -106,11 +116,11 @@ impl AsyncWrite for Resettable {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll(cx, |stream, cx| stream.poll_flush(cx))
+        self.handle.poll(cx, |stream, cx| stream.poll_flush(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.is_shut_down = true;
-        self.poll(cx, |stream, cx| stream.poll_shutdown(cx))
+        self.handle.poll(cx, |stream, cx| stream.poll_shutdown(cx))
     }
 }
