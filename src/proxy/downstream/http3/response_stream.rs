@@ -104,7 +104,8 @@ impl SendWindow {
 
     /// Whether more may be written than before.
     fn grow(&self) -> bool {
-        let wanted = (self.connection.stats().path.cwnd * 2).min(WINDOW_MAX);
+        // Data behind a lost packet stays buffered for a second round trip, in which slow start doubles.
+        let wanted = (self.connection.stats().path.cwnd * 3).min(WINDOW_MAX);
         let grows = wanted > self.bytes.get();
         if grows {
             self.bytes.set(wanted);

@@ -18,6 +18,8 @@ const INITIAL_WINDOW: u64 = 32 * PACKET_BYTES;
 const ACKNOWLEDGED_PER_LOST: u64 = 50;
 /// Bytes that may be lost before any were acknowledged.
 const FIRST_ALLOWANCE: u64 = 5 * PACKET_BYTES;
+/// A full queue drops several packets in a row.
+const MAX_LOST_AT_ONCE: u64 = 3 * PACKET_BYTES;
 /// A path has a queue if its round trip has grown by an eighth, and at least by this time (RFC 9406).
 const MIN_QUEUE_DELAY: Duration = Duration::from_millis(4);
 
@@ -85,12 +87,15 @@ impl Controller for TolerantCubic {
         rtt: &RttEstimator,
     ) {
         self.acknowledged(now, sent, bytes, rtt.min());
-        self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+
+        // Slow start grows the window by these bytes, and overshoots less if it slows down at a queue (RFC 9406).
+        let growth = if self.queue.has_queue { bytes / 4 } else { bytes };
+        self.cubic.on_ack(now, sent, growth, app_limited, rtt);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
         // An event without lost bytes is a router's mark (ECN).
-        let is_light = !is_persistent && (1..=self.allowance).contains(&lost);
+        let is_light = !is_persistent && (1..=self.allowance.min(MAX_LOST_AT_ONCE)).contains(&lost);
         let shows_bottleneck = !is_light || self.queue.has_queue;
         self.allowance = self.allowance.saturating_sub(lost);
 
@@ -132,7 +137,7 @@ impl Controller for TolerantCubic {
 impl QueueDetector {
     fn record(&mut self, now: Instant, round_trip: Duration, min_round_trip: Duration) {
         self.fastest = self.fastest.min(round_trip);
-        if now - self.period_begun < min_round_trip / 4 {
+        if now - self.period_begun < min_round_trip / 2 {
             return;
         }
 
