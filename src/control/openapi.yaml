@@ -3753,10 +3753,20 @@ components:
       - required:
         - tcp
       properties:
+        expect:
+          description: The text that the answer to a check with tcp has to contain.
+          type: string
         grpc:
           allOf:
           - $ref: "#/components/schemas/RuleGrpcHealth"
           description: grpc.health.v1 has to say that it is serving.
+        headers:
+          additionalProperties:
+            type: string
+          description: >-
+            Headers for a check with path or grpc. Their values are hidden from those who
+            may not write the rule.
+          type: object
         host:
           description: The Host that is asked for; absent means what requests of the rule have.
           type: string
@@ -3780,6 +3790,17 @@ components:
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
           description: "\"http\" or \"https\"; absent means that the check uses TLS if the target does."
+          type: string
+        selectsRole:
+          description: >-
+            The check selects the targets with a role, such as the primary of a database. A
+            target with another answer gets no traffic, and is no problem as long as one
+            target passes.
+          type: boolean
+        send:
+          description: >-
+            The text that a check with tcp sends. It is hidden from those who may not write
+            the rule.
           type: string
         statuses:
           description: >-
@@ -4171,6 +4192,21 @@ components:
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
           description: "\"http\" or \"https\": how the client reached the fleet; absent means either."
           type: string
+      type: object
+    RuleConnections:
+      additionalProperties: false
+      description: The connections of a rule to its targets.
+      properties:
+        closeWithTarget:
+          description: >-
+            Ends TCP, passthrough and WebSocket connections when their target fails its
+            health check or leaves the rule, and when the rule is deleted.
+          type: boolean
+        reuse:
+          description: >-
+            With false, each request gets a new connection. That suits servers that handle
+            one connection at a time.
+          type: boolean
       type: object
     RuleCors:
       additionalProperties: false
@@ -4790,6 +4826,10 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleOutlier"
           description: The ejection of targets whose responses to clients fail. It is on by default.
+        standby:
+          allOf:
+          - $ref: "#/components/schemas/RuleActiveHealth"
+          description: The health check of the targets with a priority above 0, in place of active.
       type: object
     RuleJwt:
       additionalProperties: false
@@ -4954,6 +4994,13 @@ components:
             Begins each connection to a target with a header of the PROXY protocol, version
             2.
           type: boolean
+        startTls:
+          description: >-
+            The protocol with which clients may ask for TLS before their handshake; can
+            only be "postgres".
+          enum:
+          - postgres
+          type: string
       type: object
     RulePathMatch:
       additionalProperties: false
@@ -5377,6 +5424,10 @@ components:
           description: >-
             How much of a body is received ahead, so that slow clients do not occupy
             targets.
+        connections:
+          allOf:
+          - $ref: "#/components/schemas/RuleConnections"
+          description: When connections to targets are reused and closed.
         drain:
           allOf:
           - $ref: "#/components/schemas/RuleDrain"
@@ -5400,6 +5451,12 @@ components:
           description: >-
             A region. The nodes of this region prefer this rule to those that have the same
             host and another `home`.
+          type: string
+        hostHeader:
+          description: "The Host that a target receives: \"client\", the default, is the one that the client has sent. With \"target\", each target receives its own name, as hosting platforms require."
+          enum:
+          - client
+          - target
           type: string
         limits:
           allOf:
@@ -5462,6 +5519,12 @@ components:
           description: >-
             Time limits of one request; "0s" means no limit. The limit that ends first
             applies.
+        waitForTarget:
+          description: >-
+            How long a request waits while no target accepts connections or passes its
+            health check; absent means that it fails at once.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
       then:
         propertyNames:
           enum:
@@ -5621,6 +5684,13 @@ components:
             Begins each connection to a target with a header of the PROXY protocol, version
             2.
           type: boolean
+        startTls:
+          description: >-
+            With terminateTls, the protocol with which clients may ask for TLS; can only be
+            "postgres".
+          enum:
+          - postgres
+          type: string
         terminateTls:
           description: >-
             Clients use TLS, which the node terminates. The server name (SNI) is compared

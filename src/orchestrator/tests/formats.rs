@@ -71,7 +71,8 @@ const EXAMPLES: &[(u32, &str)] = &[
     (19, "TARGETS, connections: { closeWithTarget: true }"),
     (19, "TARGETS, health: { active: { path: /, headers: { a: b } } }"),
     (19, "TARGETS, health: { active: { path: /, selectsRole: true } }"),
-    (19, "TARGETS, health: { active: { tcp: true, send: a, expect: b } }"),
+    (19, "TARGETS, health: { active: { tcp: true, send: a } }"),
+    (19, "TARGETS, health: { active: { tcp: true, expect: b } }"),
     (19, "TARGETS, health: { active: { path: / }, standby: { tcp: true } }"),
     (
         19,

@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_template_that_gives_no_url_is_refused_with_its_cause() {
-        for template in ["{url}", "https://id{uri}", "/?rd={path}", "/?rd=$request_uri", "/{host"] {
+        for template in ["{url}", "https://id{uri}", "/?rd={query}", "/?rd=$request_uri", "/{host"]
+        {
             assert!(
                 SignInUrl::parse(template).unwrap_err().detail.contains("filled in"),
                 "{template}"

@@ -32,6 +32,9 @@ static MANUAL: LazyLock<String> = LazyLock::new(|| {
 fn every_field_of_a_rule_is_documented_and_no_other() {
     let mut fields = BTreeSet::new();
     collect_fields(rule_data(), "", &mut fields);
+    // The manual refers to the same fields of `health.active`.
+    fields.retain(|field| !field.starts_with("health.standby."));
+    fields.insert("health.standby".to_owned());
     let documented = documented_fields(&MANUAL);
     let missing: Vec<&String> =
         fields.iter().filter(|field| !documented.iter().any(|path| covers(path, field))).collect();

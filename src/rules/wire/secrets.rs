@@ -175,7 +175,9 @@ mod tests {
 
     #[test]
     fn what_health_checks_send_is_hidden_and_cannot_be_written_back() {
-        use crate::wire::document::{decode_rule_data, rule_data_from_json};
+        use crate::wire::document::{
+            decode_rule_data, rule_data_from_json, rules_from_yaml_or_json,
+        };
 
         let mut json = serde_json::json!({
             "targets": ["http://a"],
@@ -193,7 +195,8 @@ mod tests {
 
         hide_json(&mut json);
         assert!(!json.to_string().contains("s3cret"));
-        let problems = rule_data_from_json("a", &json).unwrap_err().to_string();
+        let problems =
+            rules_from_yaml_or_json(&format!("{{ id: a, data: {json} }}")).unwrap_err().to_string();
         assert_eq!(problems.matches("is not shown here").count(), 2, "{problems}");
     }
 }

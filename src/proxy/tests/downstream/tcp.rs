@@ -210,9 +210,12 @@ fn only_a_proxy_header_is_read_first_and_the_target_gets_one_at_once() {
     });
     let mut client = node.bed.client_at("ssh");
     client.write_all(b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 22\r\n").unwrap();
-    let mut header = [0; 26];
+    let mut header = [0; 28];
     node.accept().read_exact(&mut header).unwrap();
-    assert_eq!(&header, b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\x12\x34");
+    assert_eq!(
+        &header,
+        b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\xc0\0\x02\x01\x12\x34\0\x16"
+    );
 }
 
 #[test]

@@ -16,13 +16,15 @@ const GET: &str = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n
 
 /// The node for clients, and the relay through which it reaches the targets.
 fn nodes(mut data: Value, origins: &[&Origin], is_relayed: bool) -> (Bed, Option<Bed>) {
-    let via = is_relayed.then_some("region");
-    let target = |it: &&Origin| json!({ "url": format!("http://{}", it.address), "region": "sin", "via": via });
+    let target = |it: &&Origin| json!({ "url": format!("http://{}", it.address), "region": "sin" });
     data["targets"] = origins.iter().map(target).collect();
     if !is_relayed {
         return (Bed::start(rule(&data)), None);
     }
 
+    for target in data["targets"].as_array_mut().unwrap() {
+        target["via"] = json!("region");
+    }
     let relay = relay(rule(&data), &Arc::default());
     (first(rule(&data), &[address(&relay)]), Some(relay))
 }

@@ -63,7 +63,7 @@ fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
 #[test]
 fn a_request_follows_new_targets_but_does_not_bypass_new_protection() {
     let denies = json!([{ "access": { "deny": [{ "methods": ["POST"] }] } }]);
-    for (filters, is_served) in [(Value::Null, true), (denies, false)] {
+    for (filters, is_served) in [(json!([]), true), (denies, false)] {
         let mut bed = Bed::start(rule(&waiting_for(closed_port())));
         let mut client = post(&bed);
         until_waiting(&bed, 1);
