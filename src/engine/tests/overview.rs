@@ -7,8 +7,10 @@ use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::{Action, Filter};
 use tradewind_model::samples::{address, forwarding, hello};
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::*;
 use crate::fleet::followers::Followers;
@@ -585,5 +587,36 @@ fn a_dead_node_is_urgent_unless_the_others_gain_about_its_requests() {
             },
         );
         assert_eq!(found[0].urgency, expected, "{had} {gained}");
+    }
+}
+
+#[test]
+fn a_node_without_the_port_of_a_rule_does_not_vouch_for_its_target() {
+    let data =
+        serde_json::json!({ "match": { "ports": ["db"] }, "targets": ["http://10.1.0.10:8080"] });
+    let mut rules = shop(&[1]);
+    rules.values_mut().next().unwrap().1 =
+        Arc::new(rule_data_from_json("shop", &data).unwrap().rule);
+
+    let mut down = second(0, 0, TargetCondition::Down);
+    down.rules[0].targets[0].attempts = Attempts::default();
+    let no_check_fails = OutcomeSummary { lists_all_checks: true, ..OutcomeSummary::default() };
+    let [fra, iad] = ["fra1", "iad1"].map(|name| NodeId::parse(name).unwrap());
+
+    for (port, expected) in [("db=0.0.0.0:5432", "ejected"), ("ssh=0.0.0.0:22", "unreachable")] {
+        let mut traffic = FleetTraffic::default();
+        for now in 0..=20 {
+            traffic.add_summary(&fra, "fra", &down, None, at(now));
+            traffic.add_summary(
+                &iad,
+                "iad",
+                &TrafficSummary::default(),
+                Some(&no_check_fails),
+                at(now),
+            );
+            traffic.set_ports(&iad, &[NamedPort::parse(port).unwrap()]);
+        }
+        let overview = Overview::new(&traffic, &rules, at(20));
+        assert_eq!(overview.targets[&address(8_080)].state.as_str(), expected);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TargetError;
-use tradewind_model::rule::{Rule, Target};
+use tradewind_model::rule::{Rule, Target, ports};
 
 use super::fleet_traffic::FleetTraffic;
 use super::node_row::{NodeRow, NodeTraffic};
@@ -66,7 +66,8 @@ impl<'a> Disputes<'a> {
         let url = target.address.to_string();
         self.traffic.node_rows(self.now).any(|(_, NodeRow { last, watch })| {
             let NodeTraffic { region, window, .. } = last;
-            let checks_it = rule.nodes.selects(region, &Default::default())
+            let checks_it = ports::gets_traffic(rule, region, &watch.ports)
+                && rule.nodes.selects(region, &Default::default())
                 && rule.allows_region(region, &target.region)
                 && target.address.is_reached_from(region);
             checks_it

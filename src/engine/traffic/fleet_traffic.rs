@@ -15,6 +15,7 @@ use tradewind_model::reports::places::Place;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::reports::tunnels::Tunnels;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::target::TargetAddress;
 
 use super::arrival::{Arrival, Regions};
@@ -100,6 +101,14 @@ impl FleetTraffic {
             if self.targets.len() < MAX_TARGETS || self.targets.contains_key(url) {
                 Arc::make_mut(self.targets.entry(url.into()).or_default()).add(&report, &arrival);
             }
+        }
+    }
+
+    /// Notes the named ports of a node that has sent a summary.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn set_ports(&mut self, node: &NodeId, ports: &[NamedPort]) {
+        if let Some(row) = self.nodes.get_mut(node) {
+            ports.clone_into(&mut row.watch.ports);
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::tunnels::Tunnels;
+use tradewind_model::rule::ports::NamedPort;
 
 use super::arrival::Arrival;
 use super::window::{STEP, WINDOW};
@@ -29,6 +30,8 @@ pub(crate) struct NodeWatch {
     heard: u64,
     pub(super) failing_checks: Vec<(String, String)>,
     pub(super) lists_all_checks: bool,
+    /// The node's named ports. It runs no checks for the rules of other ports.
+    pub(super) ports: Vec<NamedPort>,
     pub(super) fallbacks: Vec<String>,
     pub(super) tunnels: Vec<Tunnels>,
     /// The relays that reach none of its targets, each with its region.
@@ -52,6 +55,7 @@ impl NodeWatch {
             heard: 0,
             failing_checks: Vec::new(),
             lists_all_checks: false,
+            ports: Vec::new(),
             fallbacks: Vec::new(),
             tunnels: Vec::new(),
             cut_off_relays: Vec::new(),

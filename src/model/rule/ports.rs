@@ -97,6 +97,16 @@ impl Ports {
     }
 }
 
+/// Whether a node of this region has one of the rule's ports, or may be a relay to its targets.
+pub fn gets_traffic(rule: &Rule, region: &str, own_ports: &[NamedPort]) -> bool {
+    let ports = Ports::of(rule);
+    let extensions = RuleExtensions::of(rule);
+    ports.has(None)
+        || ports.names().any(|name| own_ports.iter().any(|own| own.has_name(name)))
+        || rule.pools.is_some()
+        || rule.targets().iter().any(|target| extensions.is_relayed_by(target, region))
+}
+
 impl NamedPort {
     /// Reads `NAME=ADDRESS:PORT[-LAST][/http|/tls]`, where `read_address` reads `ADDRESS:PORT`.
     pub fn read(

@@ -19,8 +19,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::reports::outcome_counts::Observed;
-use tradewind_model::rule::extensions::RuleExtensions;
-use tradewind_model::rule::ports::{NamedPort, Ports};
+
+use tradewind_model::rule::ports::{NamedPort, gets_traffic};
 use tradewind_model::rule::{Action, Rule, TargetAddress};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::telemetry::histogram::Histogram;
@@ -297,7 +297,7 @@ impl LocalNode {
             return Ok(None);
         }
         // Such a rule stays active for `forwardAuth` and `explain`, but its targets may be out of reach.
-        let is_unused = !self.gets_traffic_of(&rule);
+        let is_unused = !gets_traffic(&rule, &self.region, &self.ports);
         if is_unused {
             rule.health.active = None;
         }
@@ -332,15 +332,6 @@ impl LocalNode {
             expect_distances(targets, &self.region);
         }
         Ok(Some(Arc::new(rule)))
-    }
-
-    /// Whether this node has one of a rule's ports, or may be a relay to its targets.
-    fn gets_traffic_of(&self, rule: &Rule) -> bool {
-        let (ports, extensions) = (Ports::of(rule), RuleExtensions::of(rule));
-        ports.has(None)
-            || ports.names().any(|name| self.ports.iter().any(|own| own.has_name(name)))
-            || rule.pools.is_some()
-            || rule.targets().iter().any(|target| extensions.is_relayed_by(target, &self.region))
     }
 
     /// The literal address of a target, if this node would connect to it and the address policy

@@ -23,6 +23,7 @@ use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::pools::Pools;
 use tradewind_rules::schema::problems::closest;
@@ -137,7 +138,13 @@ impl FleetState {
         }
         if self.summary_order.locked().admits_streamed(node, summary.made) {
             let outcomes = details.outcomes.map(|it| *it);
-            self.intake.add(node, region, TrafficReport { summary, outcomes }, now);
+            self.intake.add(
+                node,
+                region,
+                self.ports_of(node),
+                TrafficReport { summary, outcomes },
+                now,
+            );
         }
     }
 
@@ -148,8 +155,12 @@ impl FleetState {
         let is_admitted =
             self.summary_order.locked().admits_passed_on(node, &key, signed, self.clock.wall());
         if is_admitted && let Ok(report) = traffic_proto::decode(&signed.encoded) {
-            self.intake.add(node, &region, report, self.clock.now());
+            self.intake.add(node, &region, self.ports_of(node), report, self.clock.now());
         }
+    }
+
+    fn ports_of(&self, node: &NodeId) -> Vec<NamedPort> {
+        self.followers().get(node).and_then(|it| it.ports()).unwrap_or_default().to_vec()
     }
 
     /// The rules that the dashboard lists now, with the targets of their pools.

@@ -15,6 +15,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::rule::ports::NamedPort;
 
 /// Further summaries are dropped. The largest fleet sends this many in a few seconds.
 const MAX_QUEUED: usize = 8_192;
@@ -44,6 +45,7 @@ enum Update {
 struct Arrival {
     node: NodeId,
     region: String,
+    ports: Vec<NamedPort>,
     report: TrafficReport,
     at: Moment,
     /// The number of all summaries that were dropped before this one came.
@@ -62,14 +64,27 @@ impl TrafficIntake {
     }
 
     /// Queues a summary, or drops it if the queue is full.
-    pub(super) fn add(&self, node: &NodeId, region: &str, report: TrafficReport, at: Moment) {
+    pub(super) fn add(
+        &self,
+        node: &NodeId,
+        region: &str,
+        ports: Vec<NamedPort>,
+        report: TrafficReport,
+        at: Moment,
+    ) {
         if self.state.queued.load(Relaxed) >= MAX_QUEUED {
             self.state.dropped.fetch_add(1, Relaxed);
             return;
         }
         let dropped_before = self.dropped();
-        let arrival =
-            Arrival { node: node.clone(), region: region.to_owned(), report, at, dropped_before };
+        let arrival = Arrival {
+            node: node.clone(),
+            region: region.to_owned(),
+            ports,
+            report,
+            at,
+            dropped_before,
+        };
         self.send(Update::Summary(Box::new(arrival)));
     }
 
@@ -150,11 +165,12 @@ impl State {
     }
 
     fn add(&self, arrival: &Arrival, traffic: &mut FleetTraffic) {
-        let Arrival { node, region, report, at, .. } = arrival;
+        let Arrival { node, region, ports, report, at, .. } = arrival;
         let add =
             || traffic.add_summary(node, region, &report.summary, report.outcomes.as_ref(), *at);
         // A panic has been printed, and must not end the telemetry of all nodes.
         drop(catch_unwind(AssertUnwindSafe(add)));
+        traffic.set_ports(node, ports);
         traffic.copy_relay_report(node, &mut self.relay_reports.locked());
     }
 }
@@ -174,7 +190,7 @@ mod tests {
 
     fn add(intake: &TrafficIntake, node: &str, summary: TrafficSummary, second: u64) {
         let report = TrafficReport { summary, outcomes: None };
-        intake.add(&NodeId::parse(node).unwrap(), node, report, s(second));
+        intake.add(&NodeId::parse(node).unwrap(), node, Vec::new(), report, s(second));
     }
 
     fn requests(answered: u64) -> TrafficSummary {
