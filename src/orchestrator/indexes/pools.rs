@@ -182,8 +182,10 @@ impl<'a> Fault<'a> {
             let empty: Vec<&PoolName> = weighted.collect();
             // A rule whose pools all have weight 0 is meant to get no requests.
             let is_meant = empty.is_empty() && !used.pools.is_empty();
+            let is_asleep = used.waits_for_target
+                && empty.iter().all(|name| pools.sources(name).next().is_some());
             let fault = if used.is_mirror { Fault::EmptyMirror } else { Fault::NoTargets(empty) };
-            return if is_meant { Vec::new() } else { vec![fault] };
+            return if is_meant || is_asleep { Vec::new() } else { vec![fault] };
         }
         let unknown = weighted.filter(|name| pools.sources(name).next().is_none());
         let mut faults: Vec<Fault<'a>> = unknown.map(Fault::Unknown).collect();

@@ -72,6 +72,7 @@ async fn rules_without_targets_or_with_too_many_are_problems() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let placeholder = json!({ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 });
+    let sleeping = |pool| json!({ "targets": [{ "pool": pool }], "waitForTarget": "30s" });
     for (write, expected) in [
         (json!({ "shop": route(&["a", "b"]) }), &["no_targets"][..]),
         (json!({ "a": pool("a", 1, 1) }), &["pool_unknown"]),
@@ -84,6 +85,8 @@ async fn rules_without_targets_or_with_too_many_are_problems() {
             &["mirror_empty"],
         ),
         (json!({ "shop": { "targets": [placeholder] } }), &["no_targets"]),
+        (json!({ "shop": sleeping("a"), "a": pool("a", 1, 0) }), &[]),
+        (json!({ "shop": sleeping("misspelt") }), &["no_targets"]),
         (json!({ "shop": null }), &[]),
     ] {
         apply(&orchestrator, write).await.unwrap();

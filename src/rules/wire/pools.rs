@@ -27,6 +27,8 @@ pub struct PoolUse {
     pub has_own_weight: bool,
     /// Whether it is a translated rule that gets only copies of requests.
     pub is_mirror: bool,
+    /// Whether its requests wait for a target, so that its pools may be scaled to zero.
+    pub waits_for_target: bool,
 }
 
 /// What the host of such a rule ends with. The token of every `sync` allows it.
@@ -108,6 +110,7 @@ fn pool_use(data: &[u8]) -> Option<PoolUse> {
             .iter()
             .flat_map(|it| &it.hosts)
             .any(|host| host.ends_with(MIRROR_HOST_SUFFIX)),
+        waits_for_target: !data.wait_for_target.is_empty(),
         own: own.len(),
         has_own_weight: own.into_iter().any(has_weight),
     })
