@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
-use tradewind_model::rule::{PathRewrite, Rewrite, TargetAddress};
+use tradewind_model::rule::{PathRewrite, Rewrite, Scheme, TargetAddress};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::kinds::rewrite::changes_host;
 
@@ -21,6 +21,8 @@ struct Mapping<'r> {
     target: &'r TargetAddress,
     /// The Host that the target saw, if it is not the requested one.
     rewritten: Option<&'r str>,
+    /// Whether the rule has `hostHeader: target`.
+    is_own_host: bool,
     /// The scheme and the authority that the client asked for.
     scheme: &'static str,
     requested: &'r str,
@@ -50,6 +52,7 @@ pub(crate) fn map(
         return;
     };
     mapping.rewritten = mapping.rewritten.or(own_host.as_deref());
+    mapping.is_own_host = own_host.is_some();
 
     if presence.location {
         edit(headers, &LOCATION, |url| mapping.url(url));
@@ -128,6 +131,7 @@ impl<'r> Mapping<'r> {
         Some(Mapping {
             target,
             rewritten: rewritten.and_then(|host| host.to_str().ok()),
+            is_own_host: false,
             scheme: exchange.scheme(),
             requested,
             prefix,
@@ -141,7 +145,7 @@ impl<'r> Mapping<'r> {
         if url.starts_with('/') && !url.starts_with("//") {
             return self.relative.then(|| self.path(url).into_owned());
         }
-        let without_scheme = url.strip_prefix("//").filter(|_| self.relative);
+        let without_scheme = url.strip_prefix("//").filter(|_| self.relative || self.is_own_host);
         let (scheme, rest) =
             without_scheme.map(|rest| (self.scheme, rest)).or(url.split_once("://"))?;
         let default = match scheme.to_ascii_lowercase().as_str() {
@@ -161,7 +165,11 @@ impl<'r> Mapping<'r> {
         // An application behind TLS may write `http` for a page that only has a rule for HTTPS.
         let next_scheme = if is_upgrade { "https" } else { self.scheme };
         let (scheme, authority) = if self.names_target(authority, default) {
-            (self.scheme, self.requested)
+            if is_upgrade && self.is_own_host && self.target.scheme != Scheme::Https {
+                ("https", url::split_port(self.requested).0)
+            } else {
+                (self.scheme, self.requested)
+            }
         } else if self.relative
             && self.names_requested(authority, default)
             && (mapped == path || !(self.is_of_other_rule)(next_scheme, path))
@@ -261,7 +269,6 @@ impl<'r> Mapping<'r> {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::rule::Scheme;
 
     use super::*;
 
@@ -273,11 +280,25 @@ mod tests {
         Mapping {
             target,
             rewritten: Some("shop.internal"),
+            is_own_host: false,
             scheme: "https",
             requested: "shop.example:8443",
             prefix,
             relative: false,
             is_of_other_rule: &|_, _| false,
+        }
+    }
+
+    #[test]
+    fn a_target_with_its_own_host_can_send_a_visitor_to_https() {
+        for (scheme, expected) in [
+            (Scheme::Http, "https://shop.example/a"),
+            (Scheme::Https, "http://shop.example:8443/a"),
+        ] {
+            let target = TargetAddress { scheme, ..target() };
+            let mapping = Mapping { scheme: "http", is_own_host: true, ..mapping(&target, None) };
+            assert_eq!(mapping.url("https://shop.internal/a").unwrap(), expected);
+            assert_eq!(mapping.url("//shop.internal/a").unwrap(), "http://shop.example:8443/a");
         }
     }
 
