@@ -524,7 +524,12 @@ impl Upstream {
 
     /// What the last probe of this node got, while the target fails its health check.
     pub fn check_failure(&self) -> Option<String> {
-        self.check.as_ref()?.failure().map(|failure| failure.to_string())
+        let failure = self.check.as_ref()?.failure()?;
+        Some(if self.has_other_role() {
+            format!("it has another role: {failure}")
+        } else {
+            failure.to_string()
+        })
     }
 }
 

@@ -82,3 +82,24 @@ fn a_server_that_announces_its_restart_is_a_warning_and_its_next_crash_an_error(
     status.store(500, SeqCst);
     on_call.until_named("target_unreachable", &["status 500"]);
 }
+
+#[test]
+fn a_replica_is_a_problem_only_while_there_is_no_primary() {
+    let fleet = Fleet::start(1);
+    let status = Arc::new(AtomicU16::new(500));
+    let current = status.clone();
+    let promoted = serve(move |_| response(current.load(SeqCst), &[], ""));
+    let replica = serve(|_| response(500, &[], ""));
+
+    let targets = [promoted, replica].map(|at| format!("http://{at}"));
+    let check = json!({ "path": "/primary", "interval": "1s", "selectsRole": true });
+    let rule = json!({ "id": "db", "data": { "targets": targets, "health": { "active": check } } });
+    let file = fleet.rules_file("db.json", &rule.to_string());
+    let on_call =
+        OnCall(|arguments: &[&str]| run(&[arguments, &["--orchestrator", &fleet.url()]].concat()));
+    assert!(on_call.0(&["apply", "-f", &file]).status.success());
+    on_call.until_named("target_unreachable", &["status 500"]);
+
+    status.store(200, SeqCst);
+    on_call.until_well();
+}
