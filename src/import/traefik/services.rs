@@ -28,8 +28,8 @@ const TRANSPORT_TLS: [&str; 7] = [
     "spiffe",
 ];
 
-/// The last digits of the ports of PostgreSQL, YugabyteDB, PgBouncer and CockroachDB.
-const POSTGRES_PORTS: [&str; 4] = ["5432", "5433", "6432", "26257"];
+/// The last digits of the ports of PostgreSQL, YugabyteDB, PgBouncer, CockroachDB and DigitalOcean's databases.
+const POSTGRES_PORTS: [&str; 5] = ["5432", "5433", "6432", "26257", "25060"];
 const POSTGRES_NAMES: [&str; 5] = ["postg", "pg", "psql", "db", "database"];
 
 /// A service as a router or another service names it.
