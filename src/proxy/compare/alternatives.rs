@@ -1,5 +1,6 @@
 //! Which paths and which other targets a comparison tests.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
 use super::tester::{Paths, Tester, Via};
 use crate::routes::active::{ActiveRoute, RouteTargets};
-use crate::upstream::shared_tests::Test;
+use crate::upstream::shared_tests::{Test, TestResult};
 
 /// Targets of one level and region often fail together, so only a few of them are tested.
 const MAX_ALIKE: usize = 2;
@@ -62,6 +63,8 @@ impl Tester {
     ) -> bool {
         self.route = route.clone();
         let upstreams = &route.payload.upstreams;
+        self.hurry_checks(0..upstreams.len());
+
         let cells = route.payload.cells();
         let mut usable: Vec<usize> = (0..upstreams.len())
             .filter(|index| {
@@ -73,6 +76,29 @@ impl Tester {
         let start = |target: &usize| self.start_all(*target, &self.paths_to(*target), max_age);
         let tests: Vec<_> = usable.iter().take(MAX_ALTERNATIVES).flat_map(start).collect();
         Test::first_answer(&tests).await.is_some()
+    }
+
+    /// Has a few failing health checks of these targets repeated soon, because requests wait for them.
+    pub(super) fn hurry_checks(&self, targets: Range<usize>) {
+        let mut failing: Vec<usize> =
+            targets.filter(|target| self.upstream(*target).is_down()).collect();
+        failing.shuffle(&mut *self.worker.rng.borrow_mut());
+
+        for target in failing.into_iter().take(MAX_ALTERNATIVES) {
+            let Some(check) = &self.upstream(target).check else { continue };
+            check.hurry.notify_one();
+
+            // A relay hurries its own check when it is asked, and passes the test only once that check does.
+            let Some(relay) = self.paths_to(target).into_iter().flatten().next() else { continue };
+            let test = self.start(target, &Some(relay.clone()), Duration::ZERO);
+            let check = check.clone();
+            let clock = self.worker.clock;
+            tokio::task::spawn_local(async move {
+                if test.result().await == TestResult::Passed {
+                    check.apply_reports(&[(&relay, false)], &[], clock.now());
+                }
+            });
+        }
     }
 
     /// The paths to a target, the best first. A relay that has failed its probe may be back by now.

@@ -28,6 +28,20 @@ const PADDING: [u8; 1_500] = [b'X'; 1_500];
 const MAX_HELLO_BYTES: usize = 128 << 10;
 
 impl Tester {
+    /// Whether one of a few replicas of a target passes the test at this relay.
+    pub(crate) async fn finds_replica(&self, target: usize) -> bool {
+        let rule = &self.route.payload;
+        if !rule.policy.forwarding.wait_for_target.is_zero() {
+            self.hurry_checks(rule.upstreams.replicas_of(target));
+        }
+
+        let mut replicas = self.alternatives(target, |_| true);
+        if !self.upstream(target).is_down() {
+            replicas.insert(replicas.len().min(1), target);
+        }
+        self.first_passing(&replicas).await.is_some()
+    }
+
     pub(super) async fn ask_relay(&self, target: usize, relay: &Relay) -> TestResult {
         let request = self
             .root_request(target, Method::OPTIONS)
@@ -69,13 +83,9 @@ pub(crate) async fn answer(
     };
 
     let tester = Tester::new(exchange, route, question);
-    let mut replicas = tester.alternatives(target, |_| true);
-    if !tester.upstream(target).is_down() {
-        replicas.insert(replicas.len().min(1), target);
-    }
 
     let mut response = Response::new(ProxyBody::empty());
-    if tester.first_passing(&replicas).await.is_none() {
+    if !tester.finds_replica(target).await {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     response.headers_mut().insert(relay_headers::PADDING, HeaderValue::from_bytes(&PADDING).ok()?);

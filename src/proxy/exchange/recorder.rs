@@ -404,13 +404,13 @@ impl RequestRecorder {
     }
 
     /// A target has responded at this moment, and was waited for this long in total.
-    pub(crate) fn target_responded(&self, at: Moment, waited: Duration) {
+    pub(crate) fn target_responded(&self, at: Moment, waited: Duration, unavailable: Duration) {
         let mut record = self.record.borrow_mut();
         let took = at.since(record.begun);
         record.overhead = Some(took.saturating_sub(waited));
         record.responded = Some(took);
         if let Some((counters, counted_at)) = self.counted() {
-            counters.exchanges(counted_at).responded(took);
+            counters.exchanges(counted_at).responded(took.saturating_sub(unavailable));
         }
     }
 

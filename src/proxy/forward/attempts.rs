@@ -96,6 +96,8 @@ async fn follow_plan(
         sender.waited = ended - exchange.begun();
         sender.path_since = ended;
     }
+    // The time without any target does not count as the latency of this one.
+    let unavailable = sender.waited;
     sender.announce_attempt(&plan, now);
 
     let result = if is_hedged && wait.ended.is_none() {
@@ -109,7 +111,7 @@ async fn follow_plan(
     match result {
         Ok(response) => {
             if !sender.attempt.is_from_parents_cache() {
-                exchange.recorder.target_responded(response.at, sender.waited);
+                exchange.recorder.target_responded(response.at, sender.waited, unavailable);
             }
             Ok(response::for_client(&mut sender.attempt, response, exchange)?)
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use http::header::SET_COOKIE;
 use http::{HeaderName, Response};
+use http_body::Body;
 use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
 use tradewind_routing::balance::Standing;
@@ -19,13 +20,14 @@ use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::selection::pick_replica;
 use crate::forward::sender::{GivenUp, Sender};
+use crate::forward::target_wait::TargetWait;
 use crate::forward::{attempts, plan_loop, response, retry, witness};
 use crate::routes::active::{ActiveRoute, Upstream};
-use crate::transport::body::Progress;
+use crate::transport::body::{Progress, RequestBody};
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
-use crate::transport::relay_headers;
 use crate::transport::relay_headers::RelayFailure;
+use crate::transport::{relay_headers, replay};
 
 /// The rule that a request names as it is active at this node, and the place of the named target in it.
 pub(crate) fn own_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
@@ -54,29 +56,59 @@ pub(crate) async fn send(
     body: ClientBody,
     body_deadline: Option<Instant>,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
-    let Some(index) = first_replica(exchange, route, target).await else {
-        return Err(RelayFailure::Target { failure: Failure::NoTarget, unsent: true });
-    };
-    let Exchange { worker, recorder, .. } = exchange;
+    let worker = &exchange.worker;
     let own = |failure| RelayFailure::Target { failure, unsent: false };
-    let progress = Progress::new(worker.clock, recorder.begun);
+    let progress = Progress::new(worker.clock, exchange.begun());
     let until = body_deadline.or(exchange.deadline);
-    let body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
+    let mut body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
+    let may_wait = waits_here(route, &body);
+    let mut wait = TargetWait::default();
 
-    let (mut retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
-    if text(exchange, &relay_headers::REPEATABLE) != Some("1") {
-        retries = retries.used_up();
+    loop {
+        let mut reported = RelayFailure::Target { failure: Failure::NoTarget, unsent: true };
+        if let Some(index) = first_replica(exchange, route, target).await {
+            let (mut retries, kept) = retry::prepare(&route.payload, &exchange.parts, body);
+            if text(exchange, &relay_headers::REPEATABLE) != Some("1") {
+                retries = retries.used_up();
+            }
+            let now = worker.clock.now();
+            let mut plan = Plan::new(retries, Scope::Target, index);
+            let attempt = TargetAttempt::begin(worker, route, index, &progress, now);
+            let mut sender = Sender::new(exchange, Scope::Target, attempt, kept);
+            sender.announce_attempt(&plan, now);
+
+            let first = plan.first(&sender);
+            match plan_loop::follow(&mut plan, &mut sender, first).await {
+                Ok(answered) => {
+                    let response = respond(&mut sender.attempt, answered, exchange).map_err(own)?;
+                    return Ok((response, sender.waited));
+                }
+                Err(given_up) => reported = report(given_up),
+            }
+            body = sender.body.take(&progress).ok_or(reported)?;
+        }
+
+        let is_waiting = may_wait && matches!(reported, RelayFailure::Target { unsent: true, .. });
+        if !is_waiting || !Box::pin(wait.until_replica(exchange, route, target, &progress)).await {
+            return Err(reported);
+        }
     }
-    let now = worker.clock.now();
-    let mut plan = Plan::new(retries, Scope::Target, index);
-    let attempt = TargetAttempt::begin(worker, route, index, &progress, now);
-    let mut sender = Sender::new(exchange, Scope::Target, attempt, body);
-    sender.announce_attempt(&plan, now);
+}
 
-    let first = plan.first(&sender);
-    let answered = plan_loop::follow(&mut plan, &mut sender, first).await.map_err(report)?;
-    let response = respond(&mut sender.attempt, answered, exchange).map_err(own)?;
-    Ok((response, sender.waited))
+/// Whether `waitForTarget` is up to this node, because the other one may not have kept the body.
+fn waits_here(route: &ActiveRoute, body: &RequestBody) -> bool {
+    let policy = &route.payload.policy;
+    if policy.forwarding.wait_for_target.is_zero() || policy.passthrough.is_some() {
+        return false;
+    }
+
+    match body.size_hint().exact() {
+        Some(length) => {
+            length > policy.buffering.request.unwrap_or(0).max(replay::BYTES_MAX as u64)
+        }
+        // A stream that has only just begun can still go to another target.
+        None => !body.is_end_stream() && route.payload.upstreams.by_name().count() == 1,
+    }
 }
 
 /// A failure as the other node learns it.

@@ -75,13 +75,7 @@ impl TargetWait {
     ) -> bool {
         let Some(route) = exchange.route.clone() else { return false };
         let head_deadline = exchange.head_deadline(progress.moved());
-        let deadline =
-            *self.deadline.get_or_insert(head_deadline.min(Instant::now() + limit(&route)));
-        self.count += 1;
-        if deadline <= Instant::now() || self.count > MAX_WAITS || exchange.mirrored.is_some() {
-            return false;
-        }
-        let Some(_counted) = Counted::below_limit(&route.payload.stats.waiting) else {
+        let Some((_counted, deadline)) = self.begin(exchange, &route, progress) else {
             return false;
         };
 
@@ -96,6 +90,49 @@ impl TargetWait {
         exchange.start_over(present);
         self.ended = Some(Instant::now());
         true
+    }
+
+    /// Waits at a relay until a replica of the target is available. Other requests wait at the client's node,
+    /// but that cannot send a large upload again.
+    pub(super) async fn until_replica(
+        &mut self,
+        exchange: &Exchange,
+        route: &Arc<ActiveRoute>,
+        target: usize,
+        progress: &Progress,
+    ) -> bool {
+        let Some((_counted, deadline)) = self.begin(exchange, route, progress) else {
+            return false;
+        };
+
+        let tester = Tester::new(exchange, route, Question::Connects);
+        let available = async {
+            loop {
+                // The jitter spreads the arrivals.
+                sleep(rand::random_range(TEST_INTERVAL..2 * TEST_INTERVAL)).await;
+                if tester.finds_replica(target).await {
+                    return Ok(());
+                }
+            }
+        };
+        matches!(timeout_at(deadline, unless_evicted(progress, available)).await, Ok(Ok(())))
+    }
+
+    /// Counts a further wait and returns its deadline, if the request may have one.
+    fn begin<'r>(
+        &mut self,
+        exchange: &Exchange,
+        route: &'r ActiveRoute,
+        progress: &Progress,
+    ) -> Option<(Counted<'r>, Instant)> {
+        let head_deadline = exchange.head_deadline(progress.moved());
+        let deadline =
+            *self.deadline.get_or_insert(head_deadline.min(Instant::now() + limit(route)));
+        self.count += 1;
+        if deadline <= Instant::now() || self.count > MAX_WAITS || exchange.mirrored.is_some() {
+            return None;
+        }
+        Some((Counted::below_limit(&route.payload.stats.waiting)?, deadline))
     }
 }
 
@@ -147,10 +184,6 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
         let route = worker.routes.load().route(&rule).cloned();
         let Some(route) = route.filter(|route| route.forwards()) else { break 0 };
 
-        let failing = route.payload.upstreams.iter().filter(|target| target.is_down());
-        failing
-            .filter_map(|target| target.check.as_ref())
-            .for_each(|check| check.hurry.notify_one());
         if tester.finds_any_target(&route, TEST_INTERVAL).await {
             break route.payload.stats.waiting.load(Relaxed);
         }

@@ -106,7 +106,7 @@ impl Replay {
 }
 
 /// Bytes to keep of a body: as many as may wait in h2 for a target that reads nothing.
-const BYTES_MAX: usize = 64 << 10;
+pub(crate) const BYTES_MAX: usize = 64 << 10;
 /// What each piece of a body takes besides its bytes.
 pub(crate) const PIECE_OVERHEAD: usize = 128;
 

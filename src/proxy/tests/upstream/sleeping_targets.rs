@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Value, json};
@@ -11,9 +12,24 @@ use tradewind_model::ids::RuleId;
 use super::health_checks::rule;
 use crate::routes::active::RuleStats;
 use crate::tests::bed::{Bed, Origin, Setup, closed_port, echo, eventually, read_all, status};
+use crate::tests::relays::health::{checks, start_prober};
+use crate::tests::relays::requests::{address, first, node, relay};
 
 fn waiting_for(target: SocketAddr) -> Value {
     json!({ "targets": [format!("http://{target}")], "waitForTarget": "5m" })
+}
+
+fn behind_relay(target: SocketAddr) -> Value {
+    let target = json!({ "url": format!("http://{target}"), "region": "sin", "via": "region" });
+    json!({ "targets": [target], "waitForTarget": "5m" })
+}
+
+/// A socket that refuses connections until it listens.
+fn sleeping_server() -> (Socket, SocketAddr) {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+    let address = socket.local_addr().unwrap().as_socket().unwrap();
+    (socket, address)
 }
 
 fn post(bed: &Bed) -> TcpStream {
@@ -26,7 +42,7 @@ fn post(bed: &Bed) -> TcpStream {
     client
 }
 
-fn stats(bed: &Bed) -> std::sync::Arc<RuleStats> {
+fn stats(bed: &Bed) -> Arc<RuleStats> {
     bed.state
         .published()
         .load()
@@ -43,9 +59,8 @@ fn until_waiting(bed: &Bed, count: u16) {
 
 #[test]
 fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
-    let bed = Bed::start(rule(&waiting_for(socket.local_addr().unwrap().as_socket().unwrap())));
+    let (socket, target) = sleeping_server();
+    let bed = Bed::start(rule(&waiting_for(target)));
     let mut clients: Vec<_> = (0..30).map(|_| post(&bed)).collect();
     until_waiting(&bed, 30);
     clients.truncate(20);
@@ -102,4 +117,43 @@ fn a_tcp_client_that_gives_up_no_longer_waits() {
 
     drop(client);
     until_waiting(&bed, 0);
+}
+
+#[test]
+fn an_upload_that_is_too_large_to_be_kept_waits_at_its_relay() {
+    let (socket, target) = sleeping_server();
+    let relay = relay(rule(&behind_relay(target)), &Arc::default());
+    let bed = first(rule(&behind_relay(target)), &[address(&relay)]);
+
+    let body = "x".repeat(100_000);
+    let mut client = bed.client();
+    write!(
+        client,
+        "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 100000\r\n\r\n{body}"
+    )
+    .unwrap();
+    until_waiting(&relay, 1);
+
+    socket.listen(128).unwrap();
+    let _origin = Origin::at(socket.into(), echo);
+    assert!(read_all(&mut client).ends_with(&body));
+}
+
+#[test]
+fn a_waiting_request_hurries_the_health_check_of_a_relay() {
+    let (socket, target) = sleeping_server();
+    let mut data = behind_relay(target);
+    data["health"] = json!({ "active": { "path": "/", "interval": "5m" } });
+    let mut relay = relay(rule(&data), &Arc::default());
+    let check = checks(&relay).remove(0);
+    let _prober = start_prober(&mut relay, node("sin", &Arc::default()));
+    eventually("the check fails", || check.is_down());
+
+    let bed = first(rule(&data), &[address(&relay)]);
+    let mut client = post(&bed);
+    until_waiting(&bed, 1);
+
+    socket.listen(128).unwrap();
+    let _origin = Origin::at(socket.into(), echo);
+    assert!(read_all(&mut client).ends_with("order"));
 }
