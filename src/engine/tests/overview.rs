@@ -6,11 +6,11 @@ use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::{Action, Filter};
 use tradewind_model::samples::{address, forwarding, hello};
-use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::*;
 use crate::fleet::followers::Followers;
@@ -592,11 +592,10 @@ fn a_dead_node_is_urgent_unless_the_others_gain_about_its_requests() {
 
 #[test]
 fn a_node_without_the_port_of_a_rule_does_not_vouch_for_its_target() {
-    let data =
-        serde_json::json!({ "match": { "ports": ["db"] }, "targets": ["http://10.1.0.10:8080"] });
+    let extensions = RuleExtensions { ports: vec!["db".to_owned()], ..RuleExtensions::NONE };
     let mut rules = shop(&[1]);
-    rules.values_mut().next().unwrap().1 =
-        Arc::new(rule_data_from_json("shop", &data).unwrap().rule);
+    let (_, rule) = rules.values_mut().next().unwrap();
+    Arc::make_mut(rule).filters.extend(extensions.into_entry());
 
     let mut down = second(0, 0, TargetCondition::Down);
     down.rules[0].targets[0].attempts = Attempts::default();
