@@ -21,6 +21,16 @@ pub(super) enum Waiting {
     KeepAlive(u8),
 }
 
+/// What a TCP connection has carried, in both directions together.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counters {
+    pub delivered_bytes: u64,
+    /// The packets that were sent again, or have arrived behind a gap.
+    pub disturbed_packets: u32,
+    /// The bytes that wait for room on the line now.
+    pub unsent_bytes: u32,
+}
+
 /// What the connection between these addresses waits for.
 pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting> {
     let reply = ask::<REPLY_BYTES>(local, peer, 0)?;
@@ -41,16 +51,36 @@ pub(super) fn send_queue(local: SocketAddr, peer: SocketAddr) -> io::Result<u32>
 
 /// The smoothed round trip of the connection between these addresses.
 pub(super) fn round_trip(local: SocketAddr, peer: SocketAddr) -> Option<Duration> {
+    let micros = u32::from_ne_bytes(field(&tcp_info(local, peer)?, ROUND_TRIP_AT)?);
+    Some(Duration::from_micros(micros.into()))
+}
+
+/// The counters of the connection between these addresses. They need Linux 5.4.
+pub fn counters(local: SocketAddr, peer: SocketAddr) -> Option<Counters> {
+    let info = tcp_info(local, peer)?;
+    let small = |at| field(&info, at).map(u32::from_ne_bytes);
+    let large = |at| field(&info, at).map(u64::from_ne_bytes);
+    Some(Counters {
+        delivered_bytes: large(BYTES_ACKED_AT)? + large(BYTES_RECEIVED_AT)?,
+        disturbed_packets: small(TOTAL_RETRANS_AT)?.wrapping_add(small(RCV_OOOPACK_AT)?),
+        unsent_bytes: small(NOTSENT_BYTES_AT)?,
+    })
+}
+
+fn field<const N: usize>(info: &[u8], at: usize) -> Option<[u8; N]> {
+    info.get(at..)?.first_chunk().copied()
+}
+
+fn tcp_info(local: SocketAddr, peer: SocketAddr) -> Option<Vec<u8>> {
     let reply = ask::<EXTENDED_REPLY_BYTES>(local, peer, 1 << (INET_DIAG_INFO - 1)).ok()?;
 
     // Each attribute begins with its length and its type (rtnetlink(7)).
     let mut attributes = &reply[ATTRIBUTES_AT..];
     while let Some((&[a, b, c, d], content)) = attributes.split_first_chunk() {
-        if u16::from_ne_bytes([c, d]) == INET_DIAG_INFO {
-            let micros = u32::from_ne_bytes(*content.get(ROUND_TRIP_AT..)?.first_chunk()?);
-            return Some(Duration::from_micros(micros.into()));
-        }
         let length = usize::from(u16::from_ne_bytes([a, b]));
+        if u16::from_ne_bytes([c, d]) == INET_DIAG_INFO {
+            return Some(content[..length.saturating_sub(4).min(content.len())].to_vec());
+        }
         attributes = attributes.get(length.max(1).next_multiple_of(4)..)?;
     }
     None
@@ -108,9 +138,14 @@ const TIMER_AT: usize = 18;
 /// Attributes follow `inet_diag_msg`.
 const ATTRIBUTES_AT: usize = 88;
 const EXTENDED_REPLY_BYTES: usize = 512;
-/// The attribute with `tcp_info`, and the position of `tcpi_rtt` in that.
+/// The attribute with `tcp_info`, and the positions of its fields.
 const INET_DIAG_INFO: u16 = 2;
 const ROUND_TRIP_AT: usize = 68;
+const TOTAL_RETRANS_AT: usize = 100;
+const BYTES_ACKED_AT: usize = 120;
+const BYTES_RECEIVED_AT: usize = 128;
+const NOTSENT_BYTES_AT: usize = 144;
+const RCV_OOOPACK_AT: usize = 224;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
@@ -139,6 +174,22 @@ mod tests {
             let _ = server.write(&[0; 1 << 16]);
             assert!(begun.elapsed() < Duration::from_secs(60));
         }
+    }
+
+    #[test]
+    fn the_kernel_counts_the_received_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let local = listener.local_addr().unwrap();
+        let mut client = TcpStream::connect(local).unwrap();
+        let (server, peer) = listener.accept().unwrap();
+        client.write_all(&[0; 500]).unwrap();
+        server.peek(&mut [0]).unwrap();
+
+        let counted = counters(local, peer).unwrap();
+        assert_eq!(
+            (counted.delivered_bytes, counted.disturbed_packets, counted.unsent_bytes),
+            (500, 0, 0)
+        );
     }
 
     #[test]

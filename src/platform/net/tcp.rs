@@ -10,6 +10,7 @@ use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::sock_diag::{self, Waiting};
+pub use super::sock_diag::{Counters, counters};
 
 /// Connects without completing the handshake, so that the server's application sees nothing. MySQL, for
 /// example, blocks an address after 100 connections without a login.

@@ -272,6 +272,8 @@ impl Dialer {
             stands_in,
             is_relay: endpoint.is_relay,
             is_distant: false,
+            is_end_to_end: endpoint.learned.transit_region.is_none()
+                && self.distance_of(endpoint).is_none(),
             own_certificate: None,
             path,
             watch,

@@ -18,6 +18,8 @@ pub(crate) struct Remote {
     pub(crate) is_relay: bool,
     /// Whether a lost packet delays the other streams of an HTTP/2 connection noticeably.
     pub(crate) is_distant: bool,
+    /// Whether the TCP connection spans the whole distance, unlike that of a detour.
+    pub(crate) is_end_to_end: bool,
     /// The certificate that this node has shown, if the connection leads to a relay.
     pub(crate) own_certificate: Option<OwnCertificate>,
     pub(crate) path: Path,

@@ -2,12 +2,15 @@
 //!
 //! TCP delivers in order, so a small response waits for every lost packet of a download before it, and all
 //! downloads of a connection share one congestion window. The pool therefore avoids such a connection.
-//! Quiet streams and paused downloads occupy nothing, however much they have transferred.
+//! Quiet streams and paused downloads occupy nothing, however much they have transferred, and neither do
+//! transfers on a clear line.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 use tokio::time::Instant;
+
+use super::line_quality::LineQuality;
 
 /// A body is large after so many bytes.
 const LARGE_BYTES: u64 = 64 << 10;
@@ -22,6 +25,7 @@ const MAX_LEVEL: u64 = 4 * OCCUPYING_RATE;
 /// The large transfers of one connection.
 pub(crate) struct BulkLoad {
     is_distant: bool,
+    line: RefCell<LineQuality>,
     transfers: Cell<usize>,
     /// A leaky bucket of the bytes of large bodies, as it was at `updated`.
     level: Cell<u64>,
@@ -36,9 +40,10 @@ pub(super) struct Transfer {
 }
 
 impl BulkLoad {
-    pub(super) fn new(is_distant: bool) -> Rc<BulkLoad> {
+    pub(super) fn new(is_distant: bool, line: LineQuality) -> Rc<BulkLoad> {
         Rc::new(BulkLoad {
             is_distant,
+            line: RefCell::new(line),
             transfers: Cell::new(0),
             level: Cell::new(0),
             updated: Cell::new(Instant::now()),
@@ -54,7 +59,7 @@ impl BulkLoad {
     /// How many large transfers occupy the connection.
     pub(crate) fn occupants(&self) -> usize {
         let transfers = self.transfers.get();
-        if transfers > 0 && self.level_at(Instant::now()) > OCCUPYING_RATE { transfers } else { 0 }
+        if transfers > 0 && self.is_occupied_at(Instant::now()) { transfers } else { 0 }
     }
 
     fn add(&self, bytes: u64) {
@@ -63,16 +68,21 @@ impl BulkLoad {
         }
 
         let now = Instant::now();
-        let before = self.level_at(now);
-        self.level.set((before + bytes).min(MAX_LEVEL));
+        let was_occupied = self.is_occupied_at(now);
+        self.line.borrow_mut().sample(now);
+        self.level.set((self.level_at(now) + bytes).min(MAX_LEVEL));
         self.updated.set(now);
 
-        if before <= OCCUPYING_RATE
-            && self.level.get() > OCCUPYING_RATE
+        if !was_occupied
+            && self.is_occupied_at(now)
             && let Some(notify) = self.on_occupied.get()
         {
             notify();
         }
+    }
+
+    fn is_occupied_at(&self, now: Instant) -> bool {
+        !self.line.borrow().is_clear() && self.level_at(now) > OCCUPYING_RATE
     }
 
     fn level_at(&self, now: Instant) -> u64 {

@@ -16,6 +16,7 @@ use tradewind_platform::net::tcp;
 
 use super::bulk::BulkLoad;
 use super::driver::{Driven, Driver};
+use super::line_quality::LineQuality;
 use super::liveness::Liveness;
 use super::observed::Observed;
 use super::pings::Pings;
@@ -67,8 +68,12 @@ impl Multiplexed {
         stream: Box<dyn Stream>,
         remote: Remote,
     ) -> Result<Multiplexed, Failure> {
+        let mut addresses = None;
         if let Some(socket) = stream.carrier() {
             tcp::limit_unsent(socket);
+            if remote.is_end_to_end {
+                addresses = socket.local_addr().ok().zip(socket.peer_addr().ok());
+            }
         }
 
         let settings = Rc::<PeerSettings>::default();
@@ -102,7 +107,7 @@ impl Multiplexed {
             _in_use: spawn_tasks(driver.clone(), liveness.clone()),
             sender,
             driver,
-            bulk: BulkLoad::new(remote.is_distant),
+            bulk: BulkLoad::new(remote.is_distant, LineQuality::between(addresses)),
             is_spare: false,
             settings,
             streams,

@@ -10,6 +10,7 @@ mod bulk;
 pub(crate) mod connection;
 mod driver;
 pub(crate) mod exchange;
+mod line_quality;
 mod liveness;
 mod observed;
 mod pings;
