@@ -149,9 +149,16 @@ def single(binary: str) -> None:
         for http2, (name, start) in itertools.product((False, True), starters.items()):
             url = f"http://{FAR}:{start(lab.target, http2)}"
             version = "--http2-prior-knowledge" if http2 else "--http1.1"
-            up = statistics.median(curl(f"{url}/0", version, "-HExpect:", f"-T{file}") for _ in range(3))
-            down = statistics.median(curl(f"{url}/{32 * MIB}", version) for _ in range(3))
-            print(f"  {name}, HTTP/{2 if http2 else 1.1}: {32 / up:.0f} MiB/s up, {32 / down:.0f} MiB/s down")
+            up = rate_of_32_mib(f"{url}/0", version, "-HExpect:", f"-T{file}")
+            down = rate_of_32_mib(f"{url}/{32 * MIB}", version)
+            print(f"  {name}, HTTP/{2 if http2 else 1.1}: upload {up}, download {down}")
+
+
+def rate_of_32_mib(url: str, *flags: str) -> str:
+    try:
+        return f"{32 / statistics.median(curl(url, *flags) for _ in range(3)):.1f} MiB/s"
+    except subprocess.CalledProcessError as error:
+        return f"fails with curl error {error.returncode}"
 
 
 def downloads(binary: str) -> None:
