@@ -62,9 +62,12 @@ const SERVERS: [&str; 3] = ["serve", "orchestrator", "node"];
 
 /// Headings with their flags. A command has only some of them.
 const FLAGS: [(&str, &str); 13] = [
-    ("Rules", "from to rules rollout"),
+    ("Rules", "from to host-header rules rollout"),
     ("Name and data", "config data keys id region label cluster"),
-    ("Clients", "listen listen-tls port certificate redirect-https http3 keep-alive"),
+    (
+        "Clients",
+        "listen listen-tls port certificate redirect-https http3 http3-congestion keep-alive",
+    ),
     (
         "Automatic certificates (ACME)",
         "acme acme-contact acme-rules acme-ask acme-ask-ca acme-dns-hook acme-profile \
@@ -85,7 +88,7 @@ const FLAGS: [(&str, &str); 13] = [
     (
         "Capacity",
         "traffic-threads max-connections max-idle-target-connections max-requests max-memory \
-         cache-memory max-request-body",
+         cache-memory max-request-body max-streams",
     ),
     (
         "Logs, metrics and traces",

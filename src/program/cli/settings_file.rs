@@ -275,6 +275,8 @@ mod tests {
                     "'signed'",
                     "'off'",
                     "'classic'",
+                    "'cubic'",
+                    "'target'",
                     "'json'",
                     "'rule'",
                     "500",
