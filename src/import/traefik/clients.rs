@@ -5,8 +5,9 @@ use tradewind_rules::filters::SignInUrl;
 use tradewind_rules::filters::kinds::passwords;
 use tradewind_rules::schema::quantity::parse_duration;
 
+use super::durations::duration;
 use super::rules::Route;
-use super::services::{duration, split_url};
+use super::services::split_url;
 use super::settings::Settings;
 use crate::left_out;
 use crate::missing::{Missing, Note};

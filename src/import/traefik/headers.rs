@@ -65,7 +65,7 @@ fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
         cors["credentials"] = json!(true);
     }
     if let Some(seconds) = headers.number("accessControlMaxAge").filter(|seconds| *seconds > 0) {
-        cors["maxAge"] = json!(super::services::duration(&seconds.min(86_400).to_string()));
+        cors["maxAge"] = json!(super::durations::duration(&seconds.min(86_400).to_string()));
     }
     headers.ignore(&["addVaryHeader"]);
     if !expressions.is_empty() {

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::wire::document::rule_data_from_json;
 
+use super::durations::duration;
 use super::rules::Route;
-use super::services::duration;
 use super::settings::Settings;
 use crate::left_out;
 use crate::missing::Note;

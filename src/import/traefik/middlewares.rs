@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use super::configuration::Configuration;
+use super::durations::duration;
 use super::paths::PathEdit;
 use super::redirects::UrlRedirect;
 use super::rules::Route;
-use super::services::duration;
 use super::settings::Settings;
 use super::{clients, headers};
 use crate::missing::{Missing, Note};

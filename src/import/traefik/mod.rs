@@ -3,6 +3,7 @@
 //! Invariant: every setting is translated, listed as harmless, or closes the routers that it affects.
 
 mod configuration;
+mod durations;
 mod settings;
 mod static_settings;
 

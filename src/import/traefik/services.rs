@@ -8,6 +8,7 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::schema::quantity::show_size;
 
 use super::configuration::{Configuration, FILE_PROVIDER, Part};
+use super::durations::duration;
 use super::rules::Route;
 use super::settings::Settings;
 use super::{health_checks, middlewares};
@@ -402,23 +403,6 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
     transport.ignore(&TRANSPORT_TLS);
     transport.ignore(&["maxIdleConnsPerHost", "disableHTTP2"]);
     route.close_for_unknown(transport, location);
-}
-
-/// A duration as rules write it: a number alone means seconds, and there are no fractions.
-pub(crate) fn duration(text: &str) -> String {
-    let digits = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-    let (number, unit) = text.split_at(digits);
-    match (number.parse::<f64>(), unit) {
-        (Ok(seconds), "") => whole_seconds(seconds),
-        (Ok(seconds), "s") if number.contains('.') || number.len() > 5 => whole_seconds(seconds),
-        _ => text.to_owned(),
-    }
-}
-
-fn whole_seconds(seconds: f64) -> String {
-    use tradewind_rules::schema::quantity::show_duration;
-    let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    show_duration(time)
 }
 
 /// The group of its targets: a region or label has the same letters.

@@ -21,6 +21,7 @@ mod inherited;
 mod refusals;
 mod releases;
 mod stored_input;
+mod target_options;
 
 #[cfg(test)]
 #[path = "tests/earlier_rules.rs"]

@@ -4,8 +4,6 @@
 //! dry run of a protecting rule for each format: it refuses the rule unless it and all nodes know the
 //! format. With `--force`, only the orchestrator's release matters.
 
-mod target_options;
-
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,6 +33,7 @@ use tradewind_rules::wire::protection::format_already_lacking;
 use super::fallbacks::{Refusal, closed, edited};
 use super::health::Activity;
 use super::prefix::SharedPrefix;
+use super::target_options::{self, replace_sign_in_url, take};
 use crate::console::client::Write;
 use crate::console::failure::Failure;
 
@@ -335,19 +334,6 @@ fn replace_auth_fields(filter: &mut Value, one: &Imported) {
         settings["names"] = names;
     }
     replace_sign_in_url(filter, one);
-}
-
-fn replace_sign_in_url(filter: &mut Value, one: &Imported) {
-    if let Some(settings) = filter.get_mut("forwardAuth")
-        && take(settings, "signInUrl").is_some()
-        && let Some(path) = one.redirecting_auth_path
-    {
-        settings["path"] = json!(path);
-    }
-}
-
-fn take(settings: &mut Value, key: &str) -> Option<Value> {
-    settings.as_object_mut()?.remove(key)
 }
 
 fn checks_peers(rule: &Rule) -> bool {

@@ -7,8 +7,6 @@ use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_rules::filters::{ForwardAuth, SignInUrl};
 
-use super::{replace_sign_in_url, take};
-
 pub(super) const FORMAT: u32 = 19;
 
 pub(super) fn are_used(rule: &Rule) -> bool {
@@ -79,4 +77,17 @@ fn simplify_check(health: &mut Value, knows_statuses: bool) {
         check["statuses"] = statuses.into();
     }
     health["active"] = check;
+}
+
+pub(super) fn replace_sign_in_url(filter: &mut Value, one: &Imported) {
+    if let Some(settings) = filter.get_mut("forwardAuth")
+        && take(settings, "signInUrl").is_some()
+        && let Some(path) = one.redirecting_auth_path
+    {
+        settings["path"] = json!(path);
+    }
+}
+
+pub(super) fn take(settings: &mut Value, key: &str) -> Option<Value> {
+    settings.as_object_mut()?.remove(key)
 }
