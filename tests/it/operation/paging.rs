@@ -93,7 +93,11 @@ fn a_replica_is_a_problem_only_while_there_is_no_primary() {
 
     let targets = [promoted, replica].map(|at| format!("http://{at}"));
     let check = json!({ "path": "/primary", "interval": "1s", "selectsRole": true });
-    let rule = json!({ "id": "db", "data": { "targets": targets, "health": { "active": check } } });
+    let rule = json!({ "id": "db", "data": {
+        "match": { "hosts": ["db"] },
+        "targets": targets,
+        "health": { "active": check },
+    } });
     let file = fleet.rules_file("db.json", &rule.to_string());
     let on_call =
         OnCall(|arguments: &[&str]| run(&[arguments, &["--orchestrator", &fleet.url()]].concat()));

@@ -370,8 +370,8 @@ fn the_proxy_header_names_the_real_client_and_a_health_check_has_one_too() {
     client
         .write_all(&[b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 443\r\n", &hello[..]].concat())
         .unwrap();
-    let port = client.peer_addr().unwrap().port().to_be_bytes();
-    let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\x12\x34";
+    let port = 443_u16.to_be_bytes();
+    let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\xc0\0\x02\x01\x12\x34";
     shop.accept(&[&header[..], &port, &hello].concat());
 
     let mut data = passing(shop.target.local_addr().unwrap());
