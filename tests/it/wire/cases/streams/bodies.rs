@@ -117,8 +117,12 @@ fn behind_a_length() -> Vec<Case> {
     // With Expect a proxy receives no body before it has chosen an origin.
     let fields = [("content-length", "5"), ("expect", "100-continue")];
     let post = request(name, "POST", 0, 1, &fields);
-    let sent = [post, data(0, b"hello"), frame(RESET, 0, 1, &[0, 0, 0, 8])].concat();
-    let case = begun(must, name, "RFC 9113 8.1").send(sent).then(Step::Left);
+    let case = begun(must, name, "RFC 9113 8.1")
+        .send(post)
+        .then(Step::Await("begun"))
+        .send([data(0, b"hello"), frame(RESET, 0, 1, &[0, 0, 0, 8])].concat())
+        .plays([Play::Mark("begun"), Play::Body])
+        .then(Step::Left);
     cases.push(case.check(|seen| {
         same("whole requests at the origin", seen.requests()?.len(), 0)?;
         demand(seen.far().end.is_some(), || "the origin is not left".into())
