@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::{Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::task::{LocalSet, yield_now};
+use tokio::task::{LocalSet, spawn_blocking, yield_now};
 use tokio::time::sleep;
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
@@ -82,7 +82,8 @@ async fn only_a_running_download_from_afar_occupies_a_connection() {
     LocalSet::new().run_until(test).await;
 }
 
-#[tokio::test]
+/// The clock stands still, so each download sends one piece. After more of them, loopback would count as a clear line.
+#[tokio::test(start_paused = true)]
 async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behind() {
     let test = async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -103,7 +104,7 @@ async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behi
 
         let mut downloads = tokio::task::JoinSet::new();
         for count in 1..=MAX_CONNECTIONS + 2 {
-            let mut lease = ask(pool.open(&to, false).await.unwrap().0, 100_000).await;
+            let mut lease = ask(pool.open(&to, false).await.unwrap().0, 200_000).await;
             downloads.spawn_local(async move { read(&mut lease).await });
 
             let connections = MAX_CONNECTIONS.min(count + FREE_CONNECTIONS);
@@ -119,8 +120,13 @@ async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behi
         pool.sweep(Instant::now() + SPARE_IDLE_AGE);
         assert_eq!(occupants(), [0]);
     };
-    LocalSet::new()
-        .run_until(timeout(Duration::from_secs(60), test))
-        .await
-        .expect("spares are opened");
+
+    // Tokio does not advance a paused clock while a blocking task runs.
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    let deadline = spawn_blocking(move || ended.recv_timeout(Duration::from_secs(60)));
+    let tasks = LocalSet::new();
+    tokio::select! {
+        () = tasks.run_until(test) => {}
+        _ = deadline => panic!("no spares were opened"),
+    }
 }
