@@ -11,6 +11,7 @@ use http::{HeaderName, Response};
 use http_body::Body;
 use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
 use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::sticky::Visit;
 use tradewind_routing::plan::{Blame, Plan, Scope};
@@ -63,10 +64,11 @@ pub(crate) async fn send(
     let mut body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
     let may_wait = waits_here(route, &body);
     let mut wait = TargetWait::default();
+    let mut ready_at = exchange.recorder.begun_at();
 
     loop {
         let mut reported = RelayFailure::Target { failure: Failure::NoTarget, unsent: true };
-        if let Some(index) = first_replica(exchange, route, target).await {
+        if let Some(index) = first_replica(exchange, route, target, ready_at).await {
             let (mut retries, kept) = retry::prepare(&route.payload, &exchange.parts, body);
             if text(exchange, &relay_headers::REPEATABLE) != Some("1") {
                 retries = retries.used_up();
@@ -92,6 +94,7 @@ pub(crate) async fn send(
         if !is_waiting || !Box::pin(wait.until_replica(exchange, route, target, &progress)).await {
             return Err(reported);
         }
+        ready_at = worker.clock.now();
     }
 }
 
@@ -124,8 +127,13 @@ fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
 }
 
 /// The replica for the first attempt; none if the target is down.
-async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) -> Option<usize> {
-    let (rule, now) = (&route.payload, exchange.recorder.begun_at());
+async fn first_replica(
+    exchange: &Exchange,
+    route: &ActiveRoute,
+    target: usize,
+    now: Moment,
+) -> Option<usize> {
+    let rule = &route.payload;
     let replicas = &rule.upstreams[rule.upstreams.replicas_of(target)];
     for unchecked in
         replicas.iter().filter(|it| it.awaits_role()).filter_map(|it| it.check.as_ref())
