@@ -12,7 +12,7 @@ const RULE_SYNONYMS: [(&str, &str); 4] =
     [("ls", "list"), ("rules", "list"), ("rm", "delete"), ("remove", "delete")];
 
 /// What people type in place of a command, and the next step.
-const POINTERS: [(&[&str], &str); 5] = [
+const POINTERS: [(&[&str], &str); 7] = [
     (
         &["dashboard", "ui", "web"],
         "open the HTTP port of an orchestrator in a browser, by default http://127.0.0.1:7401/, \
@@ -26,6 +26,11 @@ const POINTERS: [(&[&str], &str); 5] = [
         &["logs", "log", "tail"],
         "tradewind tap shows live requests; each node writes its own access log (--access-log)",
     ),
+    (
+        &["problems", "alerts", "incidents"],
+        "tradewind check; with --since 1d it also lists past problems",
+    ),
+    (&["mute", "unmute", "snooze"], "tradewind silence add, list or remove"),
     (&["nodes", "node list", "node ls", "node status"], "tradewind status"),
     (&["target", "backends", "upstreams", "endpoints"], "tradewind targets"),
 ];
@@ -145,6 +150,9 @@ mod tests {
             ("nodes", "tradewind status"),
             ("node list", "tradewind status"),
             ("backends", "tradewind targets"),
+            ("problems", "tradewind check"),
+            ("alerts", "tradewind check"),
+            ("mute shop", "tradewind silence add"),
             ("token create bob --role writer", "tradewind token bob --role writer"),
             ("token revoke bob", "tradewind revoke bob"),
         ] {

@@ -1,19 +1,28 @@
-//! The layout of `--help`: commands and flags under headings, by task.
+//! The layout of `--help`: examples, and commands and flags under headings, by task.
 
 use std::fmt::Write;
 
 use clap::Command;
-use clap::builder::StyledStr;
 
-/// The same command line with its commands, and the flags of its servers, under headings.
+/// The command line with examples, and with its commands and the flags of its servers under headings.
 pub(super) fn grouped(command: Command) -> Command {
-    let commands = command_list(&command);
-    let command = command.before_help(commands).help_template(TEMPLATE);
+    let header = *command.get_styles().get_header();
+    let first_steps =
+        FIRST_STEPS.map(|(purpose, line)| format!("\n  # {purpose}\n  tradewind {line}")).concat();
+    let overview =
+        format!("{header}Examples:{header:#}{first_steps}\n\n{}", command_list(&command));
+    let mut command = command.before_help(overview).help_template(TEMPLATE);
+
+    for (name, arguments) in EXAMPLES {
+        let example = format!("{header}Example:{header:#}\n  tradewind {name} {arguments}");
+        command = command.mut_subcommand(name, |below| below.after_help(example));
+    }
+
     SERVERS.iter().fold(command, |command, server| command.mut_subcommand(server, group_flags))
 }
 
 /// clap has no headings for subcommands, so this text takes the place of its list.
-fn command_list(command: &Command) -> StyledStr {
+fn command_list(command: &Command) -> String {
     let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
     let width = command.get_subcommands().map(|one| one.get_name().len()).max().unwrap_or(0);
     let mut sections = Vec::new();
@@ -26,7 +35,7 @@ fn command_list(command: &Command) -> StyledStr {
         }
         sections.push(section);
     }
-    sections.join("\n\n").into()
+    sections.join("\n\n")
 }
 
 fn group_flags(mut server: Command) -> Command {
@@ -45,6 +54,32 @@ fn group_flags(mut server: Command) -> Command {
 
 const TEMPLATE: &str =
     "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}";
+
+/// The examples of `tradewind --help`, each after its purpose.
+const FIRST_STEPS: [(&str, &str); 3] = [
+    ("Try a fleet with three regions on this machine", "demo"),
+    (
+        "Put an application behind HTTPS",
+        "serve --from shop.example.com --to 127.0.0.1:3000 --acme letsencrypt",
+    ),
+    ("Send rules to all nodes", "apply rules.yaml --wait"),
+];
+
+/// The commonest commands, each with the arguments of its example.
+const EXAMPLES: [(&str, &str); 12] = [
+    ("demo", "slow 127.0.0.1:9001 300ms"),
+    ("serve", "--from shop.example.com --to 127.0.0.1:3000 --acme letsencrypt"),
+    ("orchestrator", "--data ./orchestrator --advertise one.example.com"),
+    ("node", "--id fra1 --data ./fra1 --orchestrator http://127.0.0.1:7400"),
+    ("apply", "rules.yaml --wait"),
+    ("diff", "rules.yaml"),
+    ("get", "shop"),
+    ("rollback", "42 --dry-run"),
+    ("status", "fra1"),
+    ("check", "--since 1h"),
+    ("tap", "--rule shop --status 5xx"),
+    ("explain", "https://shop.example.com/cart --node fra1"),
+];
 
 /// Headings with their commands.
 pub(super) const COMMANDS: [(&str, &str); 7] = [
@@ -123,6 +158,20 @@ mod tests {
         let servers = SERVERS.iter().map(|name| command.find_subcommand(name).unwrap());
         let flags = servers.flat_map(Command::get_arguments).filter_map(|flag| flag.get_long());
         assert_eq!(sorted(&FLAGS), Vec::from_iter(flags.collect::<BTreeSet<&str>>()));
+    }
+
+    #[test]
+    fn every_example_is_shown_and_is_a_valid_command() {
+        let root = grouped(Arguments::command());
+        let of_root = FIRST_STEPS.map(|(_, line)| (&root, format!("tradewind {line}")));
+        let of_commands = EXAMPLES.map(|(name, arguments)| {
+            (root.find_subcommand(name).unwrap(), format!("tradewind {name} {arguments}"))
+        });
+
+        for (command, line) in of_root.into_iter().chain(of_commands) {
+            assert!(command.clone().render_help().to_string().contains(&line), "{line}");
+            root.clone().try_get_matches_from(line.split(' ')).expect(&line);
+        }
     }
 
     #[test]

@@ -21,9 +21,6 @@ use crate::console::failure::Failure;
 use crate::console::local_data;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  tradewind serve --from shop.example.com --to 127.0.0.1:3000 --acme letsencrypt"
-)]
 pub(crate) struct ServeArguments {
     /// A TOML file whose keys are flags of this command; flags and variables take precedence
     #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
