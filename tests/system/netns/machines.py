@@ -53,8 +53,8 @@ def eventually(machine, script, text="", fails=False):
         raise
 
 
-def start_application(machine):
-    command = documented("application")
+def start_application(machine, region):
+    command = documented("application").replace("REGION", region)
     if ":" in machine.address:
         command = command.replace("0.0.0.0:3000", "'[::]:3000'")
     process = machine.starts(command)
@@ -79,11 +79,12 @@ def set_up(one, two, fra, iad):
         machine.does(documented("node").replace("TOKEN", token))
     connected(one, 2)
 
-    start_application(fra)
-    application = start_application(iad)
+    start_application(fra, "fra")
+    application = start_application(iad, "iad")
     one.does(documented("rule"))
     one.does(documented("certificate"))
-    eventually(one, documented("requests"), '"path":"/"')
+    for name in ["app-fra", "app-iad"]:
+        eventually(one, documented("requests"), name)
     for node in [one, two]:
         plain = "curl -sfL --connect-to ::localhost: -w '%{url_effective}' http://shop.example.com/cart"
         assert node.does(plain).endswith("https://shop.example.com/cart")
@@ -107,8 +108,8 @@ def stop_the_application(one, iad, application):
     # A node that has only seen requests fail reports the target until it sends it another request.
     for node in ["fra1", "iad1"]:
         eventually(one, f"tradewind explain https://shop.example.com/ --node {node}", "fails its health check")
-    one.does(documented("requests"))
-    start_application(iad)
+    assert one.does(documented("requests")).count("app-fra") == 2
+    start_application(iad, "iad")
     eventually(one, documented("check"), "2 nodes, all well")
 
 
