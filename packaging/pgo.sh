@@ -20,9 +20,6 @@ fail() {
 host=$(rustc -vV | sed -n 's/^host: //p')
 out=$(realpath -m "${CARGO_TARGET_DIR:-target}/pgo")
 profile=$out/tradewind.profdata
-# jemalloc refuses to start on a kernel with larger pages than it was built for. Kernels for aarch64
-# have pages of up to 64 KiB.
-[[ $host != aarch64-* ]] || export JEMALLOC_SYS_WITH_LG_PAGE=16
 
 find_profdata() {
     local llvm tool

@@ -23,7 +23,7 @@ jobs:
       - run: .ci/toolchain
       - run: packaging/pgo.sh
       - run: packaging/release.sh pack target/pgo/tradewind
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: dist/release/
@@ -39,7 +39,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: dist/release/
           merge-multiple: true

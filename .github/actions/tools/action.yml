@@ -13,6 +13,6 @@ runs:
       with:
         key: ${{ inputs.cache }}
         cache-on-failure: true
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none

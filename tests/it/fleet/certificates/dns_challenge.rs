@@ -31,7 +31,11 @@ impl Bind {
             skip_without("BIND", "bind9 bind9-dnsutils");
             return None;
         }
-        let (home, address) = (tempfile::tempdir().unwrap(), free_ports(1)[0]);
+
+        // The AppArmor profile of Debian and Ubuntu lets `named` write only in its own folders, which need root.
+        let home =
+            tempfile::tempdir_in("/var/cache/bind").or_else(|_| tempfile::tempdir()).unwrap();
+        let address = free_ports(1)[0];
         let (folder, ip, port) = (home.path().display(), address.ip(), address.port());
         let write = |name: &str, text: &str| std::fs::write(home.path().join(name), text).unwrap();
         write("key", KEY);
