@@ -36,7 +36,8 @@ x-node: &node
     TRADEWIND_LISTEN: 0.0.0.0:8080
     TRADEWIND_PEER_LISTEN: 0.0.0.0:7500
     TRADEWIND_SIMULATE: /etc/tradewind/distances.toml
-    # --peer-auth stays at its default, `compatible`, so that you can send digests with curl.
+    # With `signed`, you could not send digests with curl.
+    TRADEWIND_PEER_AUTH: compatible
     # Three hundred lines a second would hide everything else.
     TRADEWIND_ACCESS_LOG: "off"
   healthcheck: &node-health

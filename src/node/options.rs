@@ -65,8 +65,8 @@ pub struct NodeOptions {
     /// Trusted cluster keys; if empty, the node trusts the first key it sees.
     pub trusted: Vec<PublicKey>,
     pub token: Option<String>,
-    /// How this node and its peers prove that they have the token.
-    pub peer_auth: PeerAuth,
+    /// How this node and its peers prove that they have the token, if the operator has chosen that.
+    pub peer_auth: Option<PeerAuth>,
     /// The access log.
     pub access_log: Option<Arc<AccessLog>>,
     /// The membership in a cluster with a CA.
@@ -168,7 +168,7 @@ impl NodeOptions {
     pub(crate) fn access(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Access {
         let token = self.port_token(view, clock);
         Access::new(token, self.peer_listen.ip(), vec![self.id.to_string()])
-            .for_peers(self.peer_auth, self.peer_advertise)
+            .for_peers(self.peer_auth.unwrap_or_default(), self.peer_advertise)
     }
 
     /// What a port requires of others.

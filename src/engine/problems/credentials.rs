@@ -60,7 +60,7 @@ mod tests {
             }
             peer_auth_problem(&nodes).map(|problem| problem.next)
         };
-        assert_eq!(problem(&["signed", "none"]), None);
+        assert_eq!(problem(&["signed", "none", "compatible-by-choice"]), None);
         assert_eq!(problem(&["compatible", ""]), None, "an older node needs the token");
         assert!(problem(&["compatible", "signed"]).unwrap().contains("--peer-auth signed"));
     }

@@ -51,7 +51,7 @@ pub struct Hello {
     /// Which fields of rules it knows: `rule::RULE_FORMAT` of its release.
     pub rule_format: u32,
     /// `compatible` or `signed`: how it proves to peers that it has the cluster token. `none` without one,
-    /// and empty from earlier releases.
+    /// `compatible-by-choice` if a flag states the default, and empty from earlier releases.
     pub peer_auth: String,
     /// Where it takes requests of other regions, `ADDRESS:PORT`; an unspecified address stands for that of
     /// the peer port. `none` where it does not, and empty from releases that know no relays.

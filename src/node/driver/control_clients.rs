@@ -14,6 +14,7 @@ use tradewind_proxy::listener::threads::ProxyConfig;
 use crate::net::announced_address::AnnouncedAddress;
 use crate::net::connect::Connector;
 use crate::options::NodeOptions;
+use crate::options::PeerAuth;
 use crate::peers::client::PeerClient;
 use crate::reports::metrics::NodeMetrics;
 use crate::subscriber::writes::Orchestrators;
@@ -79,7 +80,7 @@ impl ControlClients {
         ControlClients {
             peers: PeerClient::new(
                 connector.clone().until_revoked(options.port_token(view, clock)),
-                Signer::new(header, options.peer_auth),
+                Signer::new(header, options.peer_auth.unwrap_or_default()),
                 own,
                 metrics.peer_bytes.clone(),
             ),
@@ -100,7 +101,16 @@ impl ControlClients {
                 proxy_protocol: !proxy.proxy_protocol_peers.is_empty(),
             },
             relays,
-            peer_auth: options.token.as_ref().map_or("none", |_| options.peer_auth.as_str()),
+            peer_auth: reported_peer_auth(options),
         }
+    }
+}
+
+/// The value of `Hello::peer_auth`.
+fn reported_peer_auth(options: &NodeOptions) -> &'static str {
+    match options.peer_auth {
+        _ if options.token.is_none() => "none",
+        Some(PeerAuth::Compatible) => "compatible-by-choice",
+        mode => mode.unwrap_or_default().as_str(),
     }
 }

@@ -29,7 +29,7 @@ use tradewind_model::protocol::follow::Welcome;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::follow_service_server::{FollowService, FollowServiceServer};
 
-use crate::{Node, NodeOptions, PeerAuth, TrafficOptions};
+use crate::{Node, NodeOptions, TrafficOptions};
 
 /// What the orchestrators of the cluster share.
 #[derive(Clone)]
@@ -158,7 +158,7 @@ fn options(data: &Path, first: SocketAddr) -> NodeOptions {
         rules: None,
         trusted: Vec::new(),
         token: Some("a-token-for-this-test".to_owned()),
-        peer_auth: PeerAuth::default(),
+        peer_auth: None,
         access_log: None,
         joined: None,
         allow_targets: Vec::new(),

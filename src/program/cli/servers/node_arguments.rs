@@ -99,14 +99,9 @@ pub(crate) struct NodeArguments {
     pub(crate) token_file: Option<PathBuf>,
     /// How nodes prove to each other that they have the shared token. With signed, they only sign
     /// their requests. With compatible, they also send the token itself to nodes that accept no
-    /// signatures
-    #[arg(
-        long,
-        env = "TRADEWIND_PEER_AUTH",
-        value_name = "compatible|signed",
-        default_value_t = PeerAuth::Compatible
-    )]
-    pub(crate) peer_auth: PeerAuth,
+    /// signatures [default: compatible, with a notice once all nodes accept signatures]
+    #[arg(long, env = "TRADEWIND_PEER_AUTH", value_name = "compatible|signed")]
+    pub(crate) peer_auth: Option<PeerAuth>,
 }
 
 /// The flags that `tradewind serve` has, too.
@@ -175,7 +170,7 @@ impl NodeArguments {
             hand_over: None,
             simulate: None,
             token_file: None,
-            peer_auth: PeerAuth::Compatible,
+            peer_auth: None,
         }
     }
 }

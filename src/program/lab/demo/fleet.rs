@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tradewind_engine::config::Pace;
 use tradewind_model::ids::NodeId;
-use tradewind_node::{Node, NodeOptions, PeerAuth, TrafficOptions};
+use tradewind_node::{Node, NodeOptions, TrafficOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 use tradewind_platform::telemetry::access_log::AccessLog;
 
@@ -507,7 +507,7 @@ fn node_options(
         rules: None,
         trusted: Vec::new(),
         token: None,
-        peer_auth: PeerAuth::default(),
+        peer_auth: None,
         // For `tradewind tap`.
         access_log: AccessLog::unwritten().ok().map(Arc::new),
         joined: None,
