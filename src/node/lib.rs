@@ -41,9 +41,9 @@ mod view;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_proxy::listener::threads::ProxyHandle;
 
 use self::disk::Disk;
@@ -64,7 +64,7 @@ pub struct Node {
     ended: watch::Sender<bool>,
     disk: Disk,
     proxy: ProxyHandle,
-    server: Arc<PeerState>,
+    server: ErasedArc<PeerState>,
     driver: tokio::task::JoinHandle<()>,
     /// Dropped after the last request, which ends the memory watch and the health checks.
     _served: watch::Sender<()>,

@@ -1,10 +1,10 @@
 //! Connects the `ready` rules to the state of the node, and to the clock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tradewind_control::port::background;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::readiness::NotReadyCause;
 use tradewind_platform::ticks;
 use tradewind_proxy::routes::readiness::ReadinessWatch;
@@ -15,9 +15,14 @@ use super::peer_server::{PeerState, not_ready_cause};
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the answers of the `ready` rules up to date until the node has `ended`.
-pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>, is_hand_over: bool) {
+pub(super) fn start(
+    server: &ErasedArc<PeerState>,
+    ended: &watch::Receiver<bool>,
+    is_hand_over: bool,
+) {
     let (routes, clock) = (server.published.clone(), server.clock);
-    let (server, replaced) = (Arc::downgrade(server), ended.clone());
+    let live_server = ErasedArc::downgrade(server);
+    let replaced = ended.clone();
     if !is_hand_over {
         routes.load().readiness.set_starting();
     }
@@ -25,9 +30,9 @@ pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>, is_h
         // After a hand-over this process drains, but another one serves the same ports. A checker
         // that still reaches this one must not take the node out of DNS, unless the drain is kept.
         if *replaced.borrow() {
-            return server.upgrade()?.view.load().keeps_drain.then_some(NotReadyCause::Draining);
+            return live_server()?.view.load().keeps_drain.then_some(NotReadyCause::Draining);
         }
-        not_ready_cause(&*server.upgrade()?)
+        not_ready_cause(&*live_server()?)
     });
     let mut ended = ended.clone();
     background::spawn(async move {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::token::{ClusterState, Token};
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::problems::groups::groups_with_token_of;
@@ -216,7 +217,7 @@ pub(crate) fn issue_time(ledger: &Ledger) -> WallTime {
 /// Renews the own certificate and the token for this machine each day, once the clock was corrected, and
 /// once the token was revoked, until the orchestrator ends.
 pub(crate) async fn renew(
-    cluster: Arc<ClusterIdentity>,
+    cluster: ErasedArc<ClusterIdentity>,
     data: PathBuf,
     stopping: CancellationToken,
 ) {

@@ -2,11 +2,11 @@
 //!
 //! They do not wait for each other, so a disk or a receiver that hangs delays nothing else.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_model::lock::Locked;
 
@@ -26,12 +26,12 @@ const FIRST_TURN_DELAY: Duration = Duration::from_secs(15);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs until the orchestrator ends.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: ErasedArc<Shared>) {
     let timers = async { tokio::join!(evaluate(&shared), notify(&shared)) };
     tokio::join!(shared.stopping.run_until_cancelled(timers), save(&shared));
 }
 
-async fn evaluate(shared: &Arc<Shared>) {
+async fn evaluate(shared: &ErasedArc<Shared>) {
     let baselines = shared.on_call.baselines.locked().clone();
     let started = shared.clock.now();
     shared.fleet.intake.change(move |traffic| traffic.resume(&baselines, started));
@@ -98,7 +98,7 @@ fn is_own_turn(others: &Others, turn: u64) -> bool {
     turn % count as u64 == before as u64
 }
 
-async fn save(shared: &Arc<Shared>) {
+async fn save(shared: &ErasedArc<Shared>) {
     let mut has_failed = false;
     loop {
         let has_changed = tokio::select! {

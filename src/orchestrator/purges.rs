@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::purges::batch_proto::{decode_batch, encode_batch};
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::{Purged, limit_warnings};
@@ -37,7 +38,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The logs, and the way to the task that adds to this orchestrator's own.
 pub(crate) struct Purges {
-    cluster: Arc<ClusterIdentity>,
+    cluster: ErasedArc<ClusterIdentity>,
     logs: watch::Sender<PurgeLogs>,
     requests: mpsc::Sender<Submission>,
     cached_hosts: CachedHosts,
@@ -66,7 +67,10 @@ type Reply = oneshot::Sender<Receipt>;
 
 impl Purges {
     /// Reads the batches that earlier processes have stored. This blocks.
-    pub(crate) fn open(data: &Path, cluster: Arc<ClusterIdentity>) -> (Arc<Purges>, PurgeWriter) {
+    pub(crate) fn open(
+        data: &Path,
+        cluster: ErasedArc<ClusterIdentity>,
+    ) -> (Arc<Purges>, PurgeWriter) {
         let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let (logs, cached_hosts) = (watch::Sender::default(), CachedHosts::default());
         let started = cluster.clock.now();

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::access::Access;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::explain::Explain;
 use tradewind_control::port::token::Token;
 use tradewind_control::port::{background, connections};
@@ -112,7 +113,7 @@ pub struct OrchestratorOptions {
 
 /// A running orchestrator.
 pub struct Orchestrator {
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     grpc_addr: SocketAddr,
     http_addr: SocketAddr,
     driver: Option<Driver>,
@@ -323,7 +324,7 @@ fn share(
     changes: RecentChanges,
     commands: mpsc::Sender<Command>,
     opened: Opened,
-) -> std::io::Result<(Arc<Shared>, PurgeWriter)> {
+) -> std::io::Result<(ErasedArc<Shared>, PurgeWriter)> {
     let Opened { store, keys, held: Held { commits, nodes, .. }, .. } = opened;
     let followers = known_followers(nodes, *commits.ledger().signed());
     // With an empty directory the rules are read next.
@@ -348,7 +349,7 @@ fn share(
     };
 
     let token = Token::new(options.token.as_deref());
-    let cluster = Arc::new(ClusterIdentity {
+    let cluster = ErasedArc::new(ClusterIdentity {
         id: cluster,
         name: options.cluster.clone(),
         keys,
@@ -365,8 +366,8 @@ fn share(
     let rollouts = Rollouts::new(options.rollouts.clone());
     let records = Records::new(published, store, commands, changes, rollouts, clock);
     let shared = Shared {
-        records: Arc::new(records),
-        fleet: Arc::new(FleetState::new(
+        records: ErasedArc::new(records),
+        fleet: ErasedArc::new(FleetState::new(
             followers,
             TrafficIntake::start()?,
             options.beacon_interval,
@@ -386,11 +387,11 @@ fn share(
         clock,
         stopping: CancellationToken::new(),
     };
-    Ok((Arc::new(shared), purge_writer))
+    Ok((ErasedArc::new(shared), purge_writer))
 }
 
 /// Starts the tasks that run in the background of every orchestrator.
-fn spawn_tasks(shared: &Arc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
+fn spawn_tasks(shared: &ErasedArc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
     let Shared { records, fleet, cluster, clock, .. } = &**shared;
     let stopping = || shared.stopping.clone();
     let never_matching = records.never_matching.clone();
@@ -463,7 +464,7 @@ fn start_tracer(
 }
 
 /// Sends nodes the addresses of the relays of other regions.
-async fn follow_relays(shared: Arc<Shared>, stopping: CancellationToken) {
+async fn follow_relays(shared: ErasedArc<Shared>, stopping: CancellationToken) {
     let relays = || {
         let (view, now) = (shared.records.view(), shared.clock.now());
         AnnouncedRelays::of(&shared.fleet.followers(), |node| is_revoked(&view.ledger, node), now)
@@ -490,7 +491,7 @@ fn address(listener: &TcpListener) -> Result<SocketAddr, OrchestratorError> {
 }
 
 /// Makes the driver send beacons.
-async fn beat(shared: Arc<Shared>) {
+async fn beat(shared: ErasedArc<Shared>) {
     let mut ticks = interval(shared.fleet.beacon_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -504,7 +505,12 @@ async fn beat(shared: Arc<Shared>) {
     }
 }
 
-async fn serve_http(shared: Arc<Shared>, access: Access, tls: PortTls, listener: TcpListener) {
+async fn serve_http(
+    shared: ErasedArc<Shared>,
+    access: Access,
+    tls: PortTls,
+    listener: TcpListener,
+) {
     let stopping = shared.stopping.clone();
     let router = router::router(shared, access);
     let (end, ended) = watch::channel(false);

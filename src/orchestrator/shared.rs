@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::explain::Explain;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::tracer::Tracer;
@@ -23,9 +24,9 @@ use super::records::Records;
 
 /// One orchestrator's shared state.
 pub(crate) struct Shared {
-    pub(crate) records: Arc<Records>,
-    pub(crate) fleet: Arc<FleetState>,
-    pub(crate) cluster: Arc<ClusterIdentity>,
+    pub(crate) records: ErasedArc<Records>,
+    pub(crate) fleet: ErasedArc<FleetState>,
+    pub(crate) cluster: ErasedArc<ClusterIdentity>,
     pub(crate) others: Others,
     pub(crate) on_call: OnCall,
     pub(crate) purges: Arc<Purges>,

@@ -13,6 +13,7 @@ pub mod background;
 pub mod bodies;
 pub mod caller;
 pub mod connections;
+pub mod erased_arc;
 pub mod event_stream;
 pub mod explain;
 pub mod exposition;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tradewind_control::port::background;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_engine::Engine;
 use tradewind_engine::config::{EngineConfig, StoredState, Topology};
@@ -100,7 +101,7 @@ impl Node {
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
         let (routes, relays) = (serving.published.clone(), clients.relays.clone());
         let page = FleetPage::new(&options, view.clone(), routes, relays, process, clock);
-        let server = Arc::new(peer_server::PeerState {
+        let server = ErasedArc::new(peer_server::PeerState {
             release: options.release,
             node: options.id.clone(),
             region: options.region.clone(),

@@ -1,7 +1,6 @@
 //! GET configuration: JSON for people and programs, pull frames for peers.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -15,6 +14,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::peer::pull::pull_frame_chunks;
 use tradewind_control::wire::problem_document::ProblemDocument;
@@ -38,7 +38,7 @@ use crate::peers::client::PROTOBUF;
 
 /// GET /v1/configuration.
 pub(super) async fn many(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
@@ -72,7 +72,7 @@ pub(super) async fn many(
 
 /// GET /v1/configuration/{rule}.
 pub(super) async fn one(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     Path(rule): Path<String>,
     headers: HeaderMap,

@@ -1,12 +1,12 @@
 //! GET /v1/explain: what this node would do with a request, and the state of the rule's targets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use http::{Request, StatusCode};
 use serde_json::json;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::latency::AddressLatency;
@@ -30,7 +30,7 @@ use super::state::PeerState;
 
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201`.
 pub(super) async fn explain(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
     match described_request(query.as_deref().unwrap_or_default()) {

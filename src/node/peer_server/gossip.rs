@@ -1,7 +1,6 @@
 //! The requests that nodes send each other regularly: digests, neighbours, relays, latency.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Bytes;
@@ -11,6 +10,7 @@ use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::oneshot;
 use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::peer::json;
 use tradewind_control::wire::peer::json::ListedNeighbour;
@@ -27,7 +27,7 @@ use crate::peers::client::PROTOBUF;
 
 /// POST configuration-update: a digest; the response says what each side lacks.
 pub(super) async fn update(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Response {
@@ -85,7 +85,7 @@ fn busy() -> Response {
 }
 
 /// POST usage: what clients have used of shared rate limits at nodes without an orchestrator.
-pub(super) async fn usage(State(server): State<Arc<PeerState>>, body: Bytes) -> Response {
+pub(super) async fn usage(State(server): State<ErasedArc<PeerState>>, body: Bytes) -> Response {
     match usage_proto::decode(&body) {
         Ok(reports) => {
             let own = usage_proto::encode(&server.shared_limits.heard(reports));
@@ -99,7 +99,7 @@ pub(super) async fn usage(State(server): State<Arc<PeerState>>, body: Bytes) -> 
 }
 
 /// GET usage: the levels of the buckets of shared rate limits, for a node that has missed reports.
-pub(super) async fn levels(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn levels(State(server): State<ErasedArc<PeerState>>) -> Response {
     let encode = || {
         let mut levels = server.shared_limits.limiter.levels(server.clock.now());
         levels.retain(|level| level.is_shared);
@@ -110,7 +110,7 @@ pub(super) async fn levels(State(server): State<Arc<PeerState>>) -> Response {
 
 /// GET neighbours. With `?short=true` it has only what other nodes read.
 pub(super) async fn neighbours(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
     let (view, is_whole) = (server.view.load(), !is_set(&query, "short"));
@@ -125,20 +125,20 @@ pub(super) async fn neighbours(
 }
 
 /// GET relays.
-pub(super) async fn relays(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn relays(State(server): State<ErasedArc<PeerState>>) -> Response {
     let relays = server.relays.for_neighbours();
     json_bytes(json::relays_with_detours_to_json(&relays, |it| server.relays.reached_through(it)))
 }
 
 /// GET parents.
-pub(super) async fn parents(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn parents(State(server): State<ErasedArc<PeerState>>) -> Response {
     json_bytes(json::relay_list_to_json(&server.relays.parents.list().unwrap_or_default()))
 }
 
 /// GET latency-info, of all targets or of those in `?target=`. With `?places=true` it is for
 /// people, and also has the places of the rules.
 pub(super) async fn latency_info(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
     let has_places = is_set(&query, "places");

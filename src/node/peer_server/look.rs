@@ -1,6 +1,5 @@
 //! Status, events, health and metrics of a node; and taking it out of service.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use axum::extract::{RawQuery, State};
@@ -12,6 +11,7 @@ use serde_json::json;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::{exposition, problem};
 use tradewind_control::wire::peer::json::RejectedJson;
 use tradewind_control::wire::peer::json::status::{KnownOrchestrator, RuleCounts, StatusDocument};
@@ -35,7 +35,7 @@ use crate::reports::{cache_summary, readiness};
 use crate::traffic::limits;
 
 /// GET /v1/status: the state of this node.
-pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Response {
     let view = server.view.load();
     let status = &view.status;
     let now = server.clock.now();
@@ -117,7 +117,7 @@ pub(crate) fn event_json(event: &Event) -> String {
 }
 
 /// GET /v1/traffic: what the last requests were like, for the pages of neighbours.
-pub(super) async fn traffic(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn traffic(State(server): State<ErasedArc<PeerState>>) -> Response {
     let (number, summary) = server.page.own_summary();
     let headers = [(CONTENT_TYPE.as_str(), PROTOBUF), (SUMMARY_HEADER, &number.to_string())];
     (headers, traffic_proto::encode(&summary)).into_response()
@@ -125,7 +125,7 @@ pub(super) async fn traffic(State(server): State<Arc<PeerState>>) -> Response {
 
 /// GET /v1/events: all events from now on, as server-sent events. A slow reader gets the number of
 /// events that it missed.
-pub(super) async fn events(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn events(State(server): State<ErasedArc<PeerState>>) -> Response {
     let lines = BroadcastStream::new(server.events.subscribe()).map(|line| {
         let line = match line {
             Ok(line) => format!("data: {line}\n\n"),
@@ -140,7 +140,7 @@ pub(super) async fn events(State(server): State<Arc<PeerState>>) -> Response {
 
 /// POST /v1/drain, /v1/undrain.
 pub(super) async fn set_draining(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
     draining: bool,
 ) -> Response {
@@ -173,7 +173,7 @@ pub(super) async fn livez() -> Response {
 
 /// GET /readyz, /healthz: a first rule set is active and the node is in service.
 pub(super) async fn readyz(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let view = server.view.load();
@@ -265,7 +265,10 @@ fn write_warnings(server: &PeerState, view: &View, text: &mut String) {
 }
 
 /// GET /metrics.
-pub(super) async fn metrics(State(server): State<Arc<PeerState>>, headers: HeaderMap) -> Response {
+pub(super) async fn metrics(
+    State(server): State<ErasedArc<PeerState>>,
+    headers: HeaderMap,
+) -> Response {
     exposition::response(&headers, exposition::Usual::Text, server.make(|| scrape(&server)).await)
 }
 
@@ -330,7 +333,7 @@ fn write_process(server: &PeerState, text: &mut String) {
 }
 
 /// GET /version.
-pub(super) async fn version(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn version(State(server): State<ErasedArc<PeerState>>) -> Response {
     problem::json(
         StatusCode::OK,
         &json!({ "version": VERSION, "commit": release::commit_of(server.release) }),

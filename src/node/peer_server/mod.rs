@@ -36,6 +36,7 @@ use tradewind_control::port::access::{Access, head_of, refused};
 use tradewind_control::port::bodies::{BodyError, HeldBody};
 use tradewind_control::port::caller::{Caller, Port};
 use tradewind_control::port::connections::PortBounds;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::signature::ContentDigest;
 use tradewind_control::port::{connections, openapi, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
@@ -49,7 +50,7 @@ use self::state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 use super::peers::bytes::Direction;
 use super::peers::client::{NODE_HEADER, REGION_HEADER};
 
-fn router(server: Arc<PeerState>) -> Router {
+fn router(server: ErasedArc<PeerState>) -> Router {
     let shown = server.clone();
     let page = page::router(
         server.access.clone(),
@@ -106,7 +107,7 @@ async fn not_found(uri: Uri) -> Response {
 /// Serves the peer port until `ended` says so.
 pub(crate) async fn serve(
     listener: TcpListener,
-    server: Arc<PeerState>,
+    server: ErasedArc<PeerState>,
     files: Option<Arc<Certificates>>,
     ended: watch::Receiver<bool>,
 ) {
@@ -116,7 +117,11 @@ pub(crate) async fn serve(
 }
 
 /// Checks a request before its body is read.
-async fn guard(State(server): State<Arc<PeerState>>, mut request: Request, next: Next) -> Response {
+async fn guard(
+    State(server): State<ErasedArc<PeerState>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     // What only nodes send.
     let is_digest = matches!(request.uri().path(), "/v1/configuration-update" | "/v1/usage");
     let accept_signature = server.access.accept_signature(&request);

@@ -4,7 +4,6 @@
 //! A purge goes through an orchestrator if one takes it; otherwise this node issues it in its own log.
 //! A purge that is issued twice does no harm, so an orchestrator that does not answer needs no care.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -19,6 +18,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::port::purge_endpoint::read_request;
 use tradewind_control::wire::purges::batch_proto::{encode_update, parse_positions};
@@ -42,7 +42,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// POST purge.
 pub(super) async fn purge(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Response {
@@ -62,7 +62,7 @@ pub(super) async fn purge(
 
 /// Issues the purges of `PURGE` requests until the traffic threads have ended.
 pub(crate) async fn issue_client_purges(
-    server: Arc<PeerState>,
+    server: ErasedArc<PeerState>,
     mut queue: mpsc::Receiver<ClientPurge>,
 ) {
     while let Some(ClientPurge { purges, reply }) = queue.recv().await {
@@ -141,7 +141,7 @@ pub(super) struct ListQuery {
 
 /// GET purges: the recent ones as JSON, or for a node the batches beyond its positions.
 pub(super) async fn list(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Response {

@@ -1,18 +1,17 @@
 //! The keys that open the private keys of the fleet's certificates, for another node: it may have an empty
 //! disk while no orchestrator runs.
 
-use std::sync::Arc;
-
 use axum::extract::{Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::Value;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 
 use super::state::PeerState;
 
 /// GET sealing-keys.
-pub(super) async fn all(State(server): State<Arc<PeerState>>, request: Request) -> Response {
+pub(super) async fn all(State(server): State<ErasedArc<PeerState>>, request: Request) -> Response {
     if !server.access.is_certified_node(&request) {
         let detail = "only nodes that show their certificate get these keys";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);

@@ -5,7 +5,6 @@
 //! check, as refusing any other token does.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Extension;
@@ -14,6 +13,7 @@ use axum::response::Response;
 use http::StatusCode;
 use http::header::AUTHORIZATION;
 use tradewind_control::port::connections::Addresses;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_model::ids::RuleId;
@@ -76,7 +76,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
 }
 
 /// GET /v1/seed/status: a provisional node polls this, and reads what has changed.
-pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
+pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Response {
     let view = server.view.load();
     let position = view.status.accepted;
     let mut keys = blake3::Hasher::new();
@@ -95,7 +95,7 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
 
 /// GET /v1/seed/ledger?since=EPOCH:REVISION: the frames of a pull.
 pub(super) async fn ledger(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let since = query.as_deref().and_then(|query| parse_position(query.strip_prefix("since=")?));
@@ -106,7 +106,7 @@ pub(super) async fn ledger(
 
 /// GET /v1/seed/overrides?after=ID: one page of the overrides, in the order of their ids.
 pub(super) async fn overrides(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let after = query.map(|query| RuleId::parse(query.strip_prefix("after=")?));
@@ -118,7 +118,7 @@ pub(super) async fn overrides(
 
 /// GET /v1/seed/sealing-keys. The log is the only trace that these keys were handed out.
 pub(super) async fn sealing_keys(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Extension(ends): Extension<Addresses>,
 ) -> Response {
     let to = ends.remote.ip().to_canonical();

@@ -17,6 +17,7 @@ use rand::RngExt;
 use serde_json::{Map, Value, json};
 use tokio::sync::oneshot;
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::host_rights::refuse_changes;
 use tradewind_control::port::problem;
 use tradewind_control::wire::commit_note::note_from_headers;
@@ -79,7 +80,7 @@ type Made = (StatusCode, Value);
 
 /// POST /v1/configuration: all or nothing.
 pub(super) async fn many(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     options: Options,
     body: Bytes,
 ) -> Response {
@@ -91,7 +92,7 @@ pub(super) async fn many(
 
 /// POST /v1/configuration/{rule}.
 pub(super) async fn one(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Path(rule): Path<String>,
     options: Options,
     body: Bytes,
@@ -108,7 +109,7 @@ pub(super) async fn one(
 
 /// DELETE /v1/configuration/{rule}.
 pub(super) async fn delete(
-    State(server): State<Arc<PeerState>>,
+    State(server): State<ErasedArc<PeerState>>,
     Path(rule): Path<String>,
     options: Options,
 ) -> Response {
@@ -250,7 +251,7 @@ fn override_write(parsed: ParsedRule) -> OverrideWrite {
 
 /// Makes the writes, once for each Idempotency-Key.
 async fn respond(
-    server: &Arc<PeerState>,
+    server: &ErasedArc<PeerState>,
     writes: Vec<OverrideWrite>,
     options: Options,
 ) -> Response {
@@ -339,7 +340,7 @@ fn note_ended_rollouts(mut body: Value, in_rollouts: &[RuleId]) -> Value {
 
 /// Writes through an orchestrator, or here where none can be reached.
 async fn write(
-    server: &Arc<PeerState>,
+    server: &ErasedArc<PeerState>,
     mut writes: Vec<OverrideWrite>,
     options: &Options,
 ) -> Result<Made, NotMade> {

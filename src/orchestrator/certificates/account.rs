@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use instant_acme::{Account, Error, ExternalAccountKey, NewAccount};
 use tokio::sync::Mutex;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::lock::Locked;
@@ -32,8 +33,8 @@ use crate::records::Records;
 pub(super) struct Authority {
     pub(super) settings: AcmeSettings,
     client: AuthorityClient,
-    records: Arc<Records>,
-    cluster: Arc<ClusterIdentity>,
+    records: ErasedArc<Records>,
+    cluster: ErasedArc<ClusterIdentity>,
     status: Arc<AcmeStatus>,
     /// The account in use. Locked while one is made, so that this orchestrator makes one only.
     open: Mutex<Option<OpenAccount>>,
@@ -53,8 +54,8 @@ struct OpenAccount {
 impl Authority {
     pub(super) fn new(
         settings: AcmeSettings,
-        records: Arc<Records>,
-        cluster: Arc<ClusterIdentity>,
+        records: ErasedArc<Records>,
+        cluster: ErasedArc<ClusterIdentity>,
         status: Arc<AcmeStatus>,
     ) -> Result<Authority, String> {
         let client = AuthorityClient::new(settings.authorities.as_deref())?;

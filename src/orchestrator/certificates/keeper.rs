@@ -8,6 +8,7 @@ use instant_acme::Account;
 use tokio::sync::Notify;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord};
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -44,9 +45,9 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 
 /// The state of an orchestrator that orders certificates.
 pub(crate) struct Keeper {
-    pub(super) records: Arc<Records>,
-    pub(super) fleet: Arc<FleetState>,
-    pub(super) cluster: Arc<ClusterIdentity>,
+    pub(super) records: ErasedArc<Records>,
+    pub(super) fleet: ErasedArc<FleetState>,
+    pub(super) cluster: ErasedArc<ClusterIdentity>,
     pub(super) authority: Authority,
     /// How the ledger names this orchestrator.
     pub(super) own: String,
@@ -62,7 +63,7 @@ pub(crate) fn check(settings: &AcmeSettings) -> Result<(), String> {
 }
 
 /// Runs until the orchestrator ends; without ACME settings there is nothing to do.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: ErasedArc<Shared>) {
     let Some(settings) = shared.acme.clone() else { return };
     let Shared { records, cluster, acme_status: status, .. } = &*shared;
     let authority = Authority::new(settings, records.clone(), cluster.clone(), status.clone());

@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::followers::{Forgetting, Gate};
 use tradewind_engine::times::TIMES;
@@ -34,7 +35,7 @@ pub(crate) struct Driver {
 
 /// The state of the thread.
 pub(crate) struct Loop {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: ErasedArc<Shared>,
     pub(crate) store: Arc<Store>,
     /// What is stored, and published.
     pub(crate) state: State,
@@ -58,7 +59,7 @@ pub(crate) struct Loop {
 impl Driver {
     /// Starts the thread.
     pub(crate) fn spawn(
-        shared: Arc<Shared>,
+        shared: ErasedArc<Shared>,
         state: State,
         sharing: Option<Sharing>,
         tick: u64,

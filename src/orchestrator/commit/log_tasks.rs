@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tradewind_control::port::background;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::own_address::OwnAddress;
 
 use super::log_writer::POLL_INTERVAL;
@@ -20,7 +21,7 @@ use crate::records::Records;
 use crate::shared::Shared;
 
 /// Runs until the orchestrator ends.
-pub(crate) async fn follow(shared: Arc<Shared>, log: Arc<SharedLog>) {
+pub(crate) async fn follow(shared: ErasedArc<Shared>, log: Arc<SharedLog>) {
     tokio::select! {
         () = watch(&shared.records, &log) => {}
         () = warn_of_old_revisions(&log) => {}

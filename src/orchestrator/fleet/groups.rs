@@ -3,11 +3,11 @@
 //! They are forgotten as an operator would do it, so the store and the other orchestrators follow.
 //! The ledger does not change.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_engine::problems::groups::departed;
 use tradewind_model::ids::NodeId;
@@ -21,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets departed nodes until the orchestrator ends.
 pub(crate) async fn run(
-    records: Arc<Records>,
-    fleet: Arc<FleetState>,
+    records: ErasedArc<Records>,
+    fleet: ErasedArc<FleetState>,
     stopping: CancellationToken,
 ) {
     loop {

@@ -4,8 +4,6 @@
 //! These endpoints have no body: the URL says everything. `control/port/access.rs` accepts the
 //! cookie of the dashboard for them.
 
-use std::sync::Arc;
-
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{self, Next};
@@ -16,6 +14,7 @@ use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::{NodeId, Revision, RuleId};
@@ -35,7 +34,7 @@ use crate::store::history::HistoryEntry;
 use crate::store::recent_changes::Period;
 
 /// The endpoints.
-pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> Router<S> {
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: ErasedArc<Shared>) -> Router<S> {
     Router::new()
         .route("/v1/history", get(history))
         .route("/v1/changes", get(changes))
@@ -76,7 +75,7 @@ struct HistoryQuery {
 }
 
 async fn history(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<HistoryQuery>, QueryRejection>,
 ) -> Response {
@@ -121,7 +120,7 @@ struct ChangesQuery {
 }
 
 async fn changes(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     query: Result<Query<ChangesQuery>, QueryRejection>,
 ) -> Response {
     let Ok(Query(ChangesQuery { since, before })) = query else {
@@ -148,7 +147,7 @@ async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, B
 }
 
 async fn set_draining(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(node): Path<String>,
     draining: bool,
 ) -> Response {
@@ -182,7 +181,7 @@ struct RollbackQuery {
 
 /// Writes an earlier version of a rule again.
 async fn rollback(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(id): Path<String>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<RollbackQuery>, QueryRejection>,

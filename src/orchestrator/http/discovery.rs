@@ -1,20 +1,19 @@
 //! The nodes in the format of Prometheus's `http_sd_configs`.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::extract::State;
 use http::header::HOST;
 use http::uri::Authority;
 use http::{HeaderMap, Uri};
 use serde_json::{Value, json};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::fleet::node_state::node_state;
 
 use crate::shared::Shared;
 
 /// `GET /v1/scrape-targets`. It leaves out the nodes that nobody expects to run.
 pub(super) async fn scrape_targets(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Json<Value> {

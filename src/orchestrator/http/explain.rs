@@ -12,6 +12,7 @@ use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
 use tokio::sync::Semaphore;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::explain::{ActiveRules, Explain, Explained};
 use tradewind_control::port::problem;
 use tradewind_engine::fleet::followers::Follower;
@@ -34,8 +35,8 @@ use crate::records::Records;
 /// What the endpoint needs.
 #[derive(Clone)]
 pub(crate) struct Explainer {
-    records: Arc<Records>,
-    fleet: Arc<FleetState>,
+    records: ErasedArc<Records>,
+    fleet: ErasedArc<FleetState>,
     explain: Option<Explain>,
     /// Each request reads all rules: one at a time.
     turn: Arc<Semaphore>,
@@ -43,8 +44,8 @@ pub(crate) struct Explainer {
 
 impl Explainer {
     pub(crate) fn new(
-        records: Arc<Records>,
-        fleet: Arc<FleetState>,
+        records: ErasedArc<Records>,
+        fleet: ErasedArc<FleetState>,
         explain: Option<Explain>,
     ) -> Explainer {
         Explainer { records, fleet, explain, turn: Arc::new(Semaphore::new(1)) }

@@ -1,8 +1,6 @@
 //! What the dashboard writes during an incident: `tradewind rollback`, `drain --region` and
 //! `maintenance`, with the checks and the rights of these commands.
 
-use std::sync::Arc;
-
 use axum::Extension;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
@@ -11,6 +9,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::fleet::region_drain::Regions;
 use tradewind_control::wire::fleet::selection::Selection;
@@ -82,7 +81,7 @@ pub(super) async fn commit(
 
 /// Undoes a commit as one new commit, unless one of its rules has changed since.
 pub(super) async fn undo(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(revision): Path<String>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
@@ -122,7 +121,7 @@ pub(super) async fn undo(
 }
 
 pub(super) async fn drain(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(region): Path<String>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<Reason>, QueryRejection>,
@@ -157,7 +156,7 @@ pub(super) async fn drain(
 }
 
 pub(super) async fn undrain(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(region): Path<String>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
@@ -172,7 +171,7 @@ pub(super) async fn undrain(
 }
 
 pub(super) async fn begin_maintenance(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(host): Path<String>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<Reason>, QueryRejection>,
@@ -193,7 +192,7 @@ pub(super) async fn begin_maintenance(
 }
 
 pub(super) async fn end_maintenance(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(host): Path<String>,
     Extension(caller): Extension<Caller>,
 ) -> Response {

@@ -1,7 +1,5 @@
 //! The problem journal and silences, for the dashboard. `ProblemService` offers the same to commands.
 
-use std::sync::Arc;
-
 use axum::Extension;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -10,6 +8,7 @@ use http::StatusCode;
 use serde_json::json;
 use tonic::Code;
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::fleet::selection::MAX_LISTED;
 
@@ -17,14 +16,14 @@ use crate::service::problems::{SilenceChange, set_silence};
 use crate::shared::Shared;
 
 /// `GET /v1/ended-problems`: the errors and warnings that have ended last.
-pub(super) async fn ended(State(shared): State<Arc<Shared>>) -> Response {
+pub(super) async fn ended(State(shared): State<ErasedArc<Shared>>) -> Response {
     let problems = shared.on_call.past(MAX_LISTED);
     problem::json(StatusCode::OK, &json!({ "problems": problems }))
 }
 
 /// `POST /v1/silences`.
 pub(super) async fn silence(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<SilenceChange>, QueryRejection>,
 ) -> Response {

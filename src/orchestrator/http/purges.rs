@@ -1,6 +1,5 @@
 //! Purges over HTTP: `POST /v1/purge`, the only endpoint of this port with a body, and the list.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -10,6 +9,7 @@ use http::StatusCode;
 use serde_json::json;
 use tradewind_control::port::access::{Access, refused};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::port::purge_endpoint::{read_request, too_large};
 use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
@@ -22,7 +22,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// POST purge.
 pub(super) async fn purge(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Response {
@@ -49,7 +49,7 @@ pub(super) async fn purge(
 }
 
 /// GET purges.
-pub(super) async fn list(State(shared): State<Arc<Shared>>) -> Response {
+pub(super) async fn list(State(shared): State<ErasedArc<Shared>>) -> Response {
     let purges = list_json(&shared.purges.logs(), LISTED_PURGES);
     problem::json(StatusCode::OK, &json!({ "purges": purges }))
 }

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tradewind_control::port::access::{Access, head_of, refused};
 use tradewind_control::port::caller::{Caller, Port};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::{exposition, openapi, page, problem};
 use tradewind_control::wire::fleet::messages::NodePage;
 use tradewind_model::ids::PeerAddr;
@@ -34,12 +35,12 @@ use crate::shared::Shared;
 
 #[derive(Clone)]
 struct Site {
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     access: Access,
 }
 
 /// All endpoints of the HTTP port.
-pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
+pub(crate) fn router(shared: ErasedArc<Shared>, access: Access) -> Router {
     let documented = shared.clone();
     let page = page::router(
         access.clone(),

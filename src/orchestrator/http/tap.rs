@@ -5,7 +5,6 @@
 //! nor have its answer taken for a page.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::BoxError;
@@ -16,6 +15,7 @@ use http::header::{AUTHORIZATION, HOST};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::{background, event_stream, problem};
 use tradewind_model::ids::NodeId;
 
@@ -26,7 +26,7 @@ use crate::shared::Shared;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn requests(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<ErasedArc<Shared>>,
     Path(node): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Response {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_engine::rollout::decision::{Decision, Situation};
@@ -31,8 +32,8 @@ use crate::store::history::OWN_AUTHOR;
 
 /// Runs until the orchestrator ends.
 pub(crate) async fn carry_on(
-    records: Arc<Records>,
-    fleet: Arc<FleetState>,
+    records: ErasedArc<Records>,
+    fleet: ErasedArc<FleetState>,
     stopping: CancellationToken,
 ) {
     let mut ticks = interval(POLL_INTERVAL);

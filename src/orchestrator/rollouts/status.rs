@@ -1,7 +1,6 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
-use std::sync::Arc;
-
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_model::moment::Moment;
@@ -47,8 +46,8 @@ impl Status {
 
 /// All rollouts under way.
 pub(crate) async fn under_way(
-    records: &Arc<Records>,
-    fleet: &Arc<FleetState>,
+    records: &ErasedArc<Records>,
+    fleet: &ErasedArc<FleetState>,
     now: Moment,
 ) -> Vec<Status> {
     let groups = records.rollouts_under_way();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::ledger::certificate::{Challenge, NameOrigin};
 use tradewind_model::limits;
 use tradewind_platform::identity::sealing::SealingKey;
@@ -36,8 +37,8 @@ use crate::records::Records;
 
 /// Shows and changes the fleet's certificates.
 pub(crate) struct FleetCertificates {
-    pub(crate) records: Arc<Records>,
-    pub(crate) cluster: Arc<ClusterIdentity>,
+    pub(crate) records: ErasedArc<Records>,
+    pub(crate) cluster: ErasedArc<ClusterIdentity>,
     /// Where this orchestrator orders certificates; none if it does not.
     pub(crate) acme: Option<AcmeSettings>,
     pub(crate) status: Arc<AcmeStatus>,

@@ -1,7 +1,6 @@
 //! Commits the write of a person or a program, and finds what its author should be warned of.
 
-use std::sync::Arc;
-
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::rules::relay_use::relay_use;
 use tradewind_engine::commits::write::{Answer, Intent, Write};
 use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
@@ -19,8 +18,8 @@ use crate::records::Records;
 
 /// Commits a write, and logs its warnings unless it is a dry run.
 pub(crate) async fn write_and_warn(
-    records: &Arc<Records>,
-    fleet: &Arc<FleetState>,
+    records: &ErasedArc<Records>,
+    fleet: &ErasedArc<FleetState>,
     write: Write,
     claim: Option<Box<HostClaim>>,
 ) -> Result<(Answer, Vec<Warning>), DriverError> {

@@ -14,6 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
 use tradewind_control::port::background;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::node_reports_proto::{NodeReport, read_node_report};
 use tradewind_control::wire::paging::Paging;
 use tradewind_control::wire::sync_source::read_heartbeat;
@@ -40,7 +41,7 @@ use crate::identity::ClusterIdentity;
 use crate::shared::Shared;
 
 /// Listens to all orchestrators that the shared log names, until this one ends.
-pub(crate) async fn listen_to_all(shared: Arc<Shared>) {
+pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
     let mut members = shared.others.members.subscribe();
     let mut listening: BTreeMap<String, Listener> = BTreeMap::new();
     loop {
@@ -72,14 +73,14 @@ impl Drop for Listener {
 
 /// The nodes of another orchestrator, by name: its number of their stream, and the own one.
 struct RemoteNodes {
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     url: Arc<str>,
     streams: BTreeMap<NodeId, (u64, StreamId)>,
     /// A revision that nodes report and that has not come from the shared log in time.
     missing: Option<Position>,
 }
 
-async fn listen_to(shared: Arc<Shared>, url: String) {
+async fn listen_to(shared: ErasedArc<Shared>, url: String) {
     let channel = channel(&shared.cluster, &url);
     loop {
         let (shared, via) = (shared.clone(), Arc::from(url.as_str()));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::recovery::{Consent, Recovered};
@@ -34,7 +35,7 @@ use crate::{command, recover};
 
 /// Mends the orchestrator.
 pub(crate) struct Control {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: ErasedArc<Shared>,
     /// For the nodes that are asked.
     pub(crate) token: Option<Arc<str>>,
 }

@@ -3,11 +3,11 @@
 mod progress;
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::messages as words;
 use tradewind_control::wire::fleet::messages::NodePage;
@@ -44,7 +44,7 @@ use crate::shared::Shared;
 
 /// Shows the fleet.
 pub(crate) struct Fleet {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: ErasedArc<Shared>,
 }
 
 #[tonic::async_trait]

@@ -6,7 +6,6 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 use tower::Service;
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::limits;
 use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_service_server::SERVICE_NAME;
@@ -30,7 +30,7 @@ use crate::shared::Shared;
 /// Serves `tradewind.v1.FollowService`.
 #[derive(Clone)]
 pub(crate) struct FollowServer {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: ErasedArc<Shared>,
 }
 
 impl NamedService for FollowServer {
@@ -63,7 +63,7 @@ impl Service<http::Request<Body>> for FollowServer {
 
 /// Starts a session, and returns what it sends as the body of the response.
 fn serve(
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     extensions: &http::Extensions,
     inbound: Streaming<FollowRequest>,
 ) -> http::Response<Body> {

@@ -1,9 +1,8 @@
 //! Which rules that were written at nodes an orchestrator may adopt.
 
-use std::sync::Arc;
-
 use tonic::{Code, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::ledger::writer::may_write;
@@ -37,7 +36,7 @@ pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bo
 
 /// Why the person who wrote a rule at a node may not write it for its hosts, if so.
 pub(super) async fn refused_hosts(
-    records: &Arc<Records>,
+    records: &ErasedArc<Records>,
     offered: &Override,
 ) -> Result<Option<String>, Status> {
     let Some(writer) = &offered.writer else { return Ok(None) };

@@ -4,13 +4,14 @@
 //! the fleet has told it, and nodes know them, too.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::write::Write;
 use tradewind_engine::commits::write_error::WriteError;
@@ -41,9 +42,9 @@ use crate::records::Records;
 
 /// Issues what the CA certifies.
 pub(crate) struct Identities {
-    pub(crate) records: Arc<Records>,
-    pub(crate) fleet: Arc<FleetState>,
-    pub(crate) cluster: Arc<ClusterIdentity>,
+    pub(crate) records: ErasedArc<Records>,
+    pub(crate) fleet: ErasedArc<FleetState>,
+    pub(crate) cluster: ErasedArc<ClusterIdentity>,
     /// The gRPC URLs of all orchestrators that share a log.
     pub(crate) members: watch::Receiver<Vec<String>>,
     /// When a refusal was logged last.

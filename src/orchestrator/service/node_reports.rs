@@ -1,7 +1,6 @@
 //! Streams node reports to other orchestrators. The released name of the service is `RelayService`.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::background;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::node_reports_proto::{
     NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
@@ -37,7 +37,7 @@ use crate::shared::Shared;
 
 /// Reports the nodes of this orchestrator to the others.
 pub(super) struct NodeReportService {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: ErasedArc<Shared>,
 }
 
 type Out = mpsc::Sender<Result<RelayResponse, Status>>;

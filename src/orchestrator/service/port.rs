@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::server::HealthReporter;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
 use tradewind_model::limits;
 use tradewind_platform::identity::stream::PortTls;
@@ -38,7 +39,7 @@ use crate::shared::Shared;
 
 /// Serves until the orchestrator shuts down.
 pub(crate) async fn serve_grpc(
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     token: Option<String>,
     tls: PortTls,
     listener: TcpListener,
@@ -88,7 +89,7 @@ pub(crate) async fn serve_grpc(
 }
 
 /// The services of Tradewind itself, each behind the check of credentials.
-fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
+fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
     let guard = shared.cluster.token.clone();
     let rules = rules::Rules {
         records: shared.records.clone(),

@@ -1,10 +1,9 @@
 //! The service for the problem journal, silences and the test of `--notify`.
 
-use std::sync::Arc;
-
 use serde::Deserialize;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::problems::Silence;
 use tradewind_control::wire::paging::SilenceScope;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -24,7 +23,7 @@ use crate::on_call::webhook::Undelivered;
 use crate::shared::Shared;
 
 pub(super) struct Problems {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: ErasedArc<Shared>,
 }
 
 /// A `SetSilenceRequest`, or the query of `POST /v1/silences`.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::purge_rights::limit_purges;
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::{LISTED_PURGES, list_message};
@@ -18,8 +19,8 @@ use crate::records::Records;
 /// Passes calls to the purge logs.
 pub(super) struct PurgeCalls {
     pub(super) purges: Arc<Purges>,
-    pub(super) records: Arc<Records>,
-    pub(super) fleet: Arc<FleetState>,
+    pub(super) records: ErasedArc<Records>,
+    pub(super) fleet: ErasedArc<FleetState>,
 }
 
 #[tonic::async_trait]

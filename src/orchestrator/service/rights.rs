@@ -2,10 +2,9 @@
 //!
 //! `authorize` has checked the role before. A call without a caller comes from this process.
 
-use std::sync::Arc;
-
 use tonic::{Request, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::host_rights::RuleChange;
 use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::RuleId;
@@ -54,7 +53,7 @@ impl Rights {
     /// again, because another write may take the hosts first.
     pub(crate) async fn check_write(
         &self,
-        records: &Arc<Records>,
+        records: &ErasedArc<Records>,
         intents: &[Intent],
     ) -> Result<Option<Box<HostClaim>>, Status> {
         let change = |intent: &Intent| (intent.id.clone(), intent.body.data().cloned());
@@ -65,7 +64,7 @@ impl Rights {
     /// hosts now, even if the caller could not have written them. Pools are always checked.
     pub(crate) async fn check_rollback(
         &self,
-        records: &Arc<Records>,
+        records: &ErasedArc<Records>,
         id: &RuleId,
         earlier: &Body,
     ) -> Result<Option<Box<HostClaim>>, Status> {
@@ -84,7 +83,7 @@ impl Rights {
     /// The same for changes that are no intents.
     pub(super) async fn check_changes(
         &self,
-        records: &Arc<Records>,
+        records: &ErasedArc<Records>,
         changes: Vec<RuleChange>,
     ) -> Result<Option<Box<HostClaim>>, Status> {
         let Rights(caller) = self;
@@ -105,7 +104,7 @@ impl Rights {
     /// Refuses to change certificates for hosts that the caller may not write rules for.
     pub(super) async fn check_certificates(
         &self,
-        records: &Arc<Records>,
+        records: &ErasedArc<Records>,
         names: Vec<HostPattern>,
     ) -> Result<(), Status> {
         let Some(identity) = self.0.limited_to_hosts().cloned() else { return Ok(()) };

@@ -1,11 +1,11 @@
 //! The rollout service: writes in stages, and what is under way.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::{Code, Request, Response, Status};
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::rollout::figures::Group as Nodes;
@@ -36,8 +36,8 @@ use crate::store::recent_changes::RecentChange;
 
 /// Writes rules in stages.
 pub(crate) struct Rollouts {
-    pub(crate) records: Arc<Records>,
-    pub(crate) fleet: Arc<FleetState>,
+    pub(crate) records: ErasedArc<Records>,
+    pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) rules: Rules,
 }
 

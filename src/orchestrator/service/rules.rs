@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 use tradewind_control::port::background;
 use tradewind_control::port::bodies::HeldBody;
 use tradewind_control::port::caller::Caller;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::sequencer::Write;
@@ -58,8 +59,8 @@ use crate::store::recent_changes::{Period, RecentChange};
 /// Reads and writes the fleet's rules.
 #[derive(Clone)]
 pub(crate) struct Rules {
-    pub(crate) records: Arc<Records>,
-    pub(crate) fleet: Arc<FleetState>,
+    pub(crate) records: ErasedArc<Records>,
+    pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Bounds the streams of changes for people and programs.
     pub(crate) watchers: Arc<Semaphore>,

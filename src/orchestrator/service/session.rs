@@ -8,13 +8,14 @@ mod sending;
 mod too_old;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::stream::follow_proto::{NodeReader, follow_frames};
 use tradewind_engine::commits::fence::{HeadVerdict, judge_head};
 use tradewind_engine::fleet::followers::{StreamId, reconnect_spread};
@@ -45,7 +46,7 @@ type Out = mpsc::Sender<Result<Bytes, Status>>;
 
 /// A stream before its hello.
 pub(super) struct Session {
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     inbound: Streaming<FollowRequest>,
     reader: NodeReader,
     out: Out,
@@ -59,7 +60,7 @@ pub(super) struct Session {
 
 /// A stream after its hello.
 struct Following {
-    shared: Arc<Shared>,
+    shared: ErasedArc<Shared>,
     node: NodeId,
     region: String,
     stream: StreamId,
@@ -83,7 +84,7 @@ struct Following {
 
 impl Session {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: ErasedArc<Shared>,
         inbound: Streaming<FollowRequest>,
         out: Out,
         certified: Option<Identity>,
@@ -175,7 +176,7 @@ async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Stat
 
 impl Following {
     async fn admit(
-        shared: &Arc<Shared>,
+        shared: &ErasedArc<Shared>,
         hello: Hello,
         here: Option<IpAddr>,
         out: &Out,

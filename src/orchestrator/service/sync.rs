@@ -1,8 +1,7 @@
 //! The service that receives the heartbeats of `sync`.
 
-use std::sync::Arc;
-
 use tonic::{Request, Response, Status};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::sync_source::read_heartbeat;
 use tradewind_model::protocol::sync_source::Marker;
 use tradewind_proto::v1::sync_service_server::SyncService;
@@ -15,8 +14,8 @@ use crate::records::Records;
 
 /// Records heartbeats.
 pub(super) struct SyncHeartbeats {
-    pub(super) records: Arc<Records>,
-    pub(super) fleet: Arc<FleetState>,
+    pub(super) records: ErasedArc<Records>,
+    pub(super) fleet: ErasedArc<FleetState>,
 }
 
 #[tonic::async_trait]

@@ -2,11 +2,10 @@
 //!
 //! Invariant: no response and no error contains a private key.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::ledger::certificate::{MANUAL_SOURCE, chain_digest};
 use tradewind_model::limits;
 use tradewind_model::rule::HostPattern;
@@ -46,7 +45,7 @@ pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadSt
 
 /// `PutCertificate`; returns the names whose certificate has changed.
 pub(super) async fn put(
-    records: &Arc<Records>,
+    records: &ErasedArc<Records>,
     cluster: &ClusterIdentity,
     request: Request<PutCertificateRequest>,
 ) -> Result<Vec<String>, Status> {
@@ -79,7 +78,7 @@ pub(super) async fn put(
 
 /// `RemoveUploads`.
 pub(super) async fn remove(
-    records: &Arc<Records>,
+    records: &ErasedArc<Records>,
     request: Request<RemoveUploadsRequest>,
 ) -> Result<(), Status> {
     let caller = caller(&request);

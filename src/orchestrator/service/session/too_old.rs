@@ -1,9 +1,9 @@
 //! Turns away a new node whose release would open or close hosts of the fleet.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Status;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::stream::follow_proto::follow_frames;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::follow::{Hello, Welcome};
@@ -18,7 +18,7 @@ const RECONNECT_SPREAD: Duration = Duration::from_secs(10);
 
 /// Fails if the node must not join. A known node always may, because it has the rules already.
 pub(super) async fn check(
-    shared: &Arc<Shared>,
+    shared: &ErasedArc<Shared>,
     hello: &Hello,
     is_certified: bool,
     out: &Out,
