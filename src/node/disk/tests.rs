@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 use tradewind_model::ids::Epoch;
 use tradewind_model::ledger::head::{Branch, Head};
 use tradewind_model::ledger::record::Body;
@@ -398,7 +398,7 @@ impl Faulty {
         Files::opened_by(path, move |path| {
             let mut options = fs::OpenOptions::new();
             let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
-            let inner = FileBackend::new(file)?;
+            let inner = FileBackend::new(file);
             builder().create_with_backend(Faulty { inner, state: state.clone() })
         })
     }
@@ -413,29 +413,29 @@ impl Faulty {
 }
 
 impl StorageBackend for Faulty {
-    fn len(&self) -> Result<u64, std::io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), std::io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> Result<(), std::io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.change(Step::Length(len))?;
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> Result<(), std::io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), std::io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.change(Step::Write(offset, data.to_vec()))?;
         self.inner.write(offset, data)
     }
 
-    fn close(&self) -> Result<(), std::io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 }

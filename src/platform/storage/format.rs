@@ -44,7 +44,8 @@ pub fn check_file(path: &Path, known: u8) -> Result<(), NewerFormat> {
 /// Checks an open store.
 pub fn check(transaction: &ReadTransaction, known: u8) -> Result<(), NewerFormat> {
     // A store without the table is new, and one that cannot be read is reported when it is loaded.
-    let stored = transaction.open_table(META).ok().and_then(|table| table.get(FORMAT_NAME).ok()?);
+    let stored =
+        transaction.open_table(META).ok().and_then(|table| table.get_owned(FORMAT_NAME).ok()?);
     let found = stored.map_or(FIRST, |format| match format.value() {
         [format] => *format,
         _ => u8::MAX,
