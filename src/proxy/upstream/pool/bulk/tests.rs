@@ -7,8 +7,8 @@ use std::sync::Arc;
 use http::{Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::task::{LocalSet, spawn_blocking, yield_now};
-use tokio::time::sleep;
+use tokio::task::{LocalSet, yield_now};
+use tokio::time::{interval, sleep};
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -21,16 +21,20 @@ use crate::upstream::remote::Remote;
 
 const FAR: bool = true;
 const PIECE_INTERVAL: Duration = Duration::from_millis(100);
+/// A download of such pieces occupies its connection, and takes 45 s until loopback counts as a clear line.
+const MAX_LATER_PIECE: usize = 4_000;
 
-/// Responds without an end, in pieces of as many bytes as the path says.
+/// Responds without an end, in pieces of as many bytes as the path says. Only the first one can be large.
 async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin) {
     let Ok(mut connection) = h2::server::handshake(stream).await else { return };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
-        let piece = vec![0; request.uri().path()[1..].parse().unwrap()];
+        let mut piece = vec![0; request.uri().path()[1..].parse().unwrap()];
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         spawn_local(async move {
+            let mut pieces = interval(PIECE_INTERVAL);
             while body.send_data(piece.clone().into(), false).is_ok() {
-                sleep(PIECE_INTERVAL).await;
+                piece.truncate(MAX_LATER_PIECE);
+                pieces.tick().await;
             }
         });
     }
@@ -82,8 +86,7 @@ async fn only_a_running_download_from_afar_occupies_a_connection() {
     LocalSet::new().run_until(test).await;
 }
 
-/// The clock stands still, so each download sends one piece. After more of them, loopback would count as a clear line.
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behind() {
     let test = async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -104,7 +107,7 @@ async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behi
 
         let mut downloads = tokio::task::JoinSet::new();
         for count in 1..=MAX_CONNECTIONS + 2 {
-            let mut lease = ask(pool.open(&to, false).await.unwrap().0, 200_000).await;
+            let mut lease = ask(pool.open(&to, false).await.unwrap().0, 250_000).await;
             downloads.spawn_local(async move { read(&mut lease).await });
 
             let connections = MAX_CONNECTIONS.min(count + FREE_CONNECTIONS);
@@ -120,13 +123,8 @@ async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behi
         pool.sweep(Instant::now() + SPARE_IDLE_AGE);
         assert_eq!(occupants(), [0]);
     };
-
-    // Tokio does not advance a paused clock while a blocking task runs.
-    let (_running, ended) = std::sync::mpsc::channel::<()>();
-    let deadline = spawn_blocking(move || ended.recv_timeout(Duration::from_secs(60)));
-    let tasks = LocalSet::new();
-    tokio::select! {
-        () = tasks.run_until(test) => {}
-        _ = deadline => panic!("no spares were opened"),
-    }
+    LocalSet::new()
+        .run_until(timeout(Duration::from_secs(60), test))
+        .await
+        .expect("spares are opened");
 }
