@@ -117,3 +117,16 @@ fn syntax(form: &str, line: u64, column: u64, why: &str) -> Problems {
     let detail = format!("not {form}: line {line}, column {column}: {why}");
     Problems::whole(ProblemCode::Syntax, detail)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_unquoted_numbers_leave_a_file_readable() {
+        let key = "0x0123456789abcdef0123456789abcdef";
+        let expected = Tree::Map(vec![("key".to_owned(), Tree::text(key))]);
+        assert_eq!(parse_text(&format!("key: {key}")).unwrap(), [expected]);
+        parse_text("id: 12345678901234567890123456789012").unwrap();
+    }
+}
