@@ -27,7 +27,7 @@ const POINTERS: [(&[&str], &str); 7] = [
         "tradewind tap shows live requests; each node writes its own access log (--access-log)",
     ),
     (
-        &["problems", "alerts", "incidents"],
+        &["problems", "problem", "alerts", "alert", "incidents"],
         "tradewind check; with --since 1d it also lists past problems",
     ),
     (&["mute", "unmute", "snooze"], "tradewind silence add, list or remove"),

@@ -67,9 +67,9 @@ const FIRST_STEPS: [(&str, &str); 3] = [
 
 /// The commonest commands, each with the arguments of its example.
 const EXAMPLES: [(&str, &str); 12] = [
-    ("demo", "slow 127.0.0.1:9001 300ms"),
+    ("demo", "--rate 20"),
     ("serve", "--from shop.example.com --to 127.0.0.1:3000 --acme letsencrypt"),
-    ("orchestrator", "--data ./orchestrator --advertise one.example.com"),
+    ("orchestrator", "--data ./orchestrator"),
     ("node", "--id fra1 --data ./fra1 --orchestrator http://127.0.0.1:7400"),
     ("apply", "rules.yaml --wait"),
     ("diff", "rules.yaml"),
