@@ -24,7 +24,7 @@ use tradewind_model::reports::refusal::{
 };
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
-use tradewind_test_support::seed_or;
+use tradewind_test_support::{seed_or, sized};
 
 /// The judgement is statistical: about one simulated hour in 400 has a false alarm. The seeds are
 /// therefore fixed. With these two, traffic falls for half an hour between two scanners.
@@ -313,7 +313,7 @@ fn seeded(seed: u64) -> ChaCha8Rng {
 
 #[test]
 fn an_hour_with_five_percent_refusals_raises_no_problem() {
-    for seed in SEEDS {
+    for seed in SEEDS.into_iter().take(sized(1, 2)) {
         let mut world = World::new(seeded(seed));
         world.run_without_problems(3_600);
         let share = world.refused as f64 / world.requests as f64;

@@ -16,6 +16,7 @@ use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::traffic::{RolloutFigures, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::samples::{id, s};
+use tradewind_test_support::sized;
 
 use crate::verdicts::arrivals;
 
@@ -186,9 +187,10 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
 }
 
 #[test]
-fn of_200_good_versions_at_most_one_is_reverted() {
-    let reverted: Vec<_> =
-        (0..200).filter_map(|seed| Some((seed, roll_out(seed, Fault::None).err()?))).collect();
+fn at_most_one_of_many_good_versions_is_reverted() {
+    let reverted: Vec<_> = (0..sized(40, 200))
+        .filter_map(|seed| Some((seed, roll_out(seed, Fault::None).err()?)))
+        .collect();
     println!("{} were reverted", reverted.len());
     assert!(reverted.len() <= 1, "{reverted:#?}");
 }
@@ -197,7 +199,9 @@ fn of_200_good_versions_at_most_one_is_reverted() {
 fn no_version_completes_of_which_a_tenth_fails_or_is_abandoned() {
     let faults =
         [Fault::Fails, Fault::Hangs(3), Fault::Fails, Fault::Hangs(30)].into_iter().cycle();
-    let completed: Vec<_> =
-        (200..400).zip(faults).filter(|(seed, fault)| roll_out(*seed, *fault).is_ok()).collect();
+    let completed: Vec<_> = (200..sized(240, 400))
+        .zip(faults)
+        .filter(|(seed, fault)| roll_out(*seed, *fault).is_ok())
+        .collect();
     assert_eq!(completed, []);
 }

@@ -28,10 +28,13 @@ pub fn seeded() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(seed_or(1))
 }
 
-/// The seeds of a test that repeats a long scenario: `quick` of them in a plain `cargo test`, and
-/// `thorough` in an optimised build, as at night. They begin at `TEST_SEED`.
+/// The size of a slow test: `quick` in a plain `cargo test`, and `thorough` in an optimised build, as at night.
+pub const fn sized<T: Copy>(quick: T, thorough: T) -> T {
+    if cfg!(debug_assertions) { quick } else { thorough }
+}
+
+/// The seeds of a test that repeats a long scenario, whose number is [`sized`]. They begin at `TEST_SEED`.
 pub fn seeds(quick: u64, thorough: u64) -> impl Iterator<Item = u64> {
     let first = seed_or(0);
-    let count = if cfg!(debug_assertions) { quick } else { thorough };
-    (0..count).map(move |offset| first.wrapping_add(offset))
+    (0..sized(quick, thorough)).map(move |offset| first.wrapping_add(offset))
 }

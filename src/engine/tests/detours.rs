@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use tradewind_model::protocol::relay::ProbeAnswer;
+use tradewind_test_support::sized;
 
 use super::*;
 
@@ -217,7 +218,7 @@ fn all_are(ways: &[String], way: &str) -> bool {
 
 #[test]
 fn requests_go_round_a_broken_link_and_return_after_its_repair() {
-    for seed in 0..60 {
+    for seed in 0..sized(6, 60) {
         let mut world = World::usual(seed);
         world.links.remove(&("fra", "sin"));
         let ways = world.run(7);
@@ -245,7 +246,7 @@ fn requests_try_a_detour_to_a_dead_region_for_at_most_a_second() {
 
 #[test]
 fn equal_ways_with_jitter_cause_no_detours() {
-    for (seed, leg) in (0..30).zip([2, 40, 150].into_iter().cycle()) {
+    for (seed, leg) in (0..sized(3, 30)).zip([2, 40, 150].into_iter().cycle()) {
         let links = [("fra", "iad", leg), ("fra", "sin", 2 * leg), ("iad", "sin", leg)];
         let mut world = World::new(&links, 2, seed);
         world.jitter = 0.5;

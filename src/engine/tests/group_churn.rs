@@ -5,14 +5,14 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::samples::{at, report, s};
-use tradewind_test_support::seeds;
+use tradewind_test_support::{seeds, sized};
 
 use super::tests::member;
 use super::*;
 use crate::fleet::followers::StreamId;
 use crate::fleet::node_problems::node_problems;
 
-const NODES: usize = 1_000;
+const NODES: usize = sized(150, 1_000);
 /// The group has between half as many running nodes and this many.
 const MAX_RUNNING: usize = 20;
 /// Seconds after which the orchestrator ends the stream of a silent node.
@@ -94,7 +94,7 @@ impl World {
 }
 
 #[test]
-fn a_thousand_nodes_come_and_go_without_an_error_and_leave_nothing_behind() {
+fn many_nodes_come_and_go_without_an_error_and_leave_nothing_behind() {
     for seed in seeds(1, 10) {
         let mut world = World {
             rng: ChaCha8Rng::seed_from_u64(seed),

@@ -17,6 +17,7 @@ use tradewind_model::reports::refusal::{
 use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_test_support::sized;
 
 use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide};
 use super::figures::{FEW, NodeFigures, RolloutTraffic};
@@ -228,7 +229,7 @@ fn wrongly_reverted(seeds: std::ops::Range<u64>) -> Vec<(u64, String)> {
 
 #[test]
 fn good_versions_complete_and_noise_takes_none_back() {
-    let reverted = wrongly_reverted(0..64);
+    let reverted = wrongly_reverted(0..sized(16, 64));
     assert!(reverted.is_empty(), "seeds: {reverted:?}");
 }
 
@@ -252,7 +253,7 @@ const WRONG: [(Quality, &str); 6] = [
 
 #[test]
 fn a_version_of_which_all_is_wrong_is_found_after_eight_requests_however_rare_they_are() {
-    for seed in 0..60 {
+    for seed in 0..sized(6, 60) {
         for (quality, expected) in WRONG {
             let rate = [0.01, 0.1, 2.0][seed as usize % 3];
             let mut world = World::new(seed, 12, rate, quality);

@@ -7,6 +7,7 @@ use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::peer::PeerCard;
+use tradewind_test_support::sized;
 
 use super::*;
 use crate::Engine;
@@ -66,7 +67,7 @@ fn an_address_that_answered_is_verified_and_nothing_grows_without_bound() {
     for _ in 0..1_000 {
         assert!(unverified.may_ask(friend, moment(2)));
     }
-    for number in 0..60_000u64 {
+    for number in 0..sized(limits::UNVERIFIED_ADDRESSES as u64 + 200, 60_000) {
         let port = 1_024 + u16::try_from(number % 60_000).unwrap();
         let now = moment(number * 1_000);
         unverified.may_learn(at(3, port), at(4, port), now);

@@ -6,11 +6,13 @@ use tradewind_model::ledger::Ledger;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::rule_write::Kind;
 use tradewind_proto::v1::{ApplyRulesRequest, RuleWrite, WatchRulesRequest};
+use tradewind_test_support::sized;
 
 use super::bed::{Node, channel, eventually, put, rule, rules, start};
 
 #[tokio::test]
-async fn ten_thousand_rules_are_one_commit_and_their_faults_fit_one_answer() {
+async fn thousands_of_rules_are_one_commit_and_their_faults_fit_one_answer() {
+    let count = sized(2_000, 10_000);
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -21,19 +23,19 @@ async fn ten_thousand_rules_are_one_commit_and_their_faults_fit_one_answer() {
         version: None,
         ..Default::default()
     };
-    let writes: Vec<RuleWrite> = (0..10_000).map(|number| write(number, None)).collect();
+    let writes: Vec<RuleWrite> = (0..count).map(|number| write(number, None)).collect();
     let request = ApplyRulesRequest { writes, write_id: "all".into(), dry_run: false };
     let answer = client.apply_rules(request.clone()).await.unwrap().into_inner();
-    assert_eq!((answer.results.len(), answer.position.unwrap().revision), (10_000, 1));
+    assert_eq!((answer.results.len(), answer.position.unwrap().revision), (count, 1));
     node.reach(1).await;
-    assert_eq!(node.ledger.as_ref().map(Ledger::live_count), Some(10_000));
+    assert_eq!(node.ledger.as_ref().map(Ledger::live_count), Some(count));
     let again = client.apply_rules(request).await.unwrap().into_inner();
     assert_eq!(again, answer);
-    let writes = (0..10_000).map(|number| write(number, Some(7))).collect();
+    let writes = (0..count).map(|number| write(number, Some(7))).collect();
     let stale = ApplyRulesRequest { writes, ..ApplyRulesRequest::default() };
     let refused = client.apply_rules(stale).await.unwrap_err();
     assert_eq!(refused.code(), Code::Aborted);
-    assert!(refused.message().starts_with("10000 problems"), "{refused}");
+    assert!(refused.message().starts_with(&format!("{count} problems")), "{refused}");
     let shown = refused.get_error_details().bad_request().unwrap().field_violations.len();
     assert!(shown > 20 && refused.details().len() < 12 << 10, "{shown} shown");
     orchestrator.shutdown().await;
@@ -56,12 +58,13 @@ async fn a_thousand_watchers_hear_of_a_change_however_slowly_they_read_and_no_mo
     let one_more = late.watch_rules(WatchRulesRequest::default()).await;
     assert_eq!(one_more.err().unwrap().code(), Code::ResourceExhausted);
     // Nobody reads while all this is written; nothing waits for them.
-    for port in 9_000..9_050 {
+    let writes = sized(5, 50);
+    for port in 9_000..9_000 + writes {
         writer.put_rule(put("a", port)).await.unwrap();
     }
     for watch in &mut watchers {
         let mut revision = 0;
-        while revision < 50 {
+        while revision < u64::from(writes) {
             let heard = eventually(watch.message()).await.unwrap().unwrap();
             let position = heard.position.unwrap().revision;
             assert!(position > revision, "what is heard only rises");

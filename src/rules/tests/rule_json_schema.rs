@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
-use tradewind_test_support::repository_path;
+use tradewind_test_support::{repository_path, sized};
 
 use super::*;
 use crate::schema::problems::{ProblemCode, Problems};
@@ -216,7 +216,7 @@ fn assert_agreement(rule: &Value, pointer: &str) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(sized(25, 100)))]
 
     #[test]
     fn arbitrary_valid_rules_are_accepted(data in any_rule()) {

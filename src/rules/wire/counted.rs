@@ -53,15 +53,19 @@ pub(crate) fn count_json(text: &str) -> Result<usize, ReadError> {
 /// Refuses an encoded request to the rule service whose decoded messages would take more than
 /// `DECODED_BYTES`; `request` is the name of its message.
 pub fn check_request(request: &str, bytes: &[u8]) -> Result<(), Problems> {
+    check_request_within(DECODED_BYTES, request, bytes)
+}
+
+fn check_request_within(limit: usize, request: &str, bytes: &[u8]) -> Result<(), Problems> {
     let Some(message) = MESSAGES.named(request) else { return Ok(()) };
-    let mut left = DECODED_BYTES;
+    let mut left = limit;
     if take_decoded(message, bytes, DOCUMENT_DEPTH, &mut left).is_some() {
         return Ok(());
     }
     let detail = format!(
         "the request has too many rules, targets or conditions: decoded it takes more than \
          {} MiB; send it in parts",
-        DECODED_BYTES >> 20
+        limit >> 20
     );
     Err(Problems::whole(ProblemCode::TooLarge, detail))
 }
@@ -203,6 +207,7 @@ fn element_bytes(field: &Field) -> usize {
 #[cfg(test)]
 mod tests {
     use prost::Message;
+    use tradewind_test_support::sized;
 
     use super::*;
 
@@ -249,14 +254,15 @@ mod tests {
             let writes = vec![write; count];
             proto::ApplyRulesRequest { writes, ..Default::default() }.encode_to_vec()
         };
-        let check = |bytes: &[u8]| check_request("ApplyRulesRequest", bytes);
+        let limit = sized(8 << 20, DECODED_BYTES);
+        let check = |bytes: &[u8]| check_request_within(limit, "ApplyRulesRequest", bytes);
         check(&request(1, targets(4_096))).unwrap();
         // 2 bytes each.
-        let many = DECODED_BYTES / size_of::<proto::Target>();
+        let many = limit / size_of::<proto::Target>();
         check(&request(1, targets(many - 10))).unwrap();
         let problems = check(&request(1, targets(many + 1))).unwrap_err();
         assert_eq!(problems.list()[0].code, ProblemCode::TooLarge);
-        let empty = [0x0a, 0].repeat(DECODED_BYTES / size_of::<proto::RuleWrite>() + 1);
+        let empty = [0x0a, 0].repeat(limit / size_of::<proto::RuleWrite>() + 1);
         assert!(check(&empty).is_err());
         check(&empty[2..]).unwrap();
     }

@@ -231,10 +231,13 @@ fn without_tests(words: Vec<String>) -> (Vec<String>, Vec<String>) {
 
 /// The item with its attribute, if one for tests begins here; it ends with `;`, `,` or its body.
 fn test_item(words: &[String]) -> Option<&[String]> {
-    let starts = ["#", "[", "cfg", "("].iter().eq(words.iter().take(4));
+    if ["#", "[", "cfg", "("].iter().ne(words.iter().take(4)) {
+        return None;
+    }
+
     let attribute = &words[..=words.iter().position(|word| word == "]")?];
     let names = |name: &str| attribute.iter().any(|word| word == name);
-    if !starts || !names("test") || names("not") {
+    if !names("test") || names("not") {
         return None;
     }
     let mut depth = 0usize;

@@ -4,6 +4,7 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_test_support::sized;
 
 use super::seed;
 use super::world::{MS, Options, SECOND, World, override_write};
@@ -77,7 +78,7 @@ fn survives(nodes: usize, steps: u32, usual: u64) {
 
 #[test]
 fn forty_nodes_survive_everything_at_once() {
-    for usual in 31..35 {
+    for usual in 31..sized(32, 35) {
         survives(40, 120, usual);
     }
 }

@@ -8,6 +8,7 @@ use tradewind_engine::config::Topology;
 use tradewind_engine::port::Event;
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::follow::FeedState;
+use tradewind_test_support::sized;
 
 use super::authority::Authority;
 use super::seed;
@@ -41,13 +42,14 @@ fn two_hundred_nodes_follow_every_commit() {
 }
 
 #[test]
-fn after_an_outage_of_30_s_a_hundred_nodes_follow_again_within_two_seconds() {
-    let mut world = fleet(100, 31);
+fn after_an_outage_of_30_s_all_nodes_follow_again_within_two_seconds() {
+    let nodes = sized(30, 100);
+    let mut world = fleet(nodes, 31);
     world.set_authority(false);
     world.run(SECOND * 30);
     assert!(world.authority.followers.is_empty(), "the orchestrator was away");
     world.set_authority(true);
-    let took = world.run_until(SECOND * 2, |world| world.authority.followers.len() == 100);
+    let took = world.run_until(SECOND * 2, |world| world.authority.followers.len() == nodes);
     assert!(took.is_some(), "{} are back", world.authority.followers.len());
 }
 

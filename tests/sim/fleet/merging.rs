@@ -11,6 +11,7 @@ use tradewind_engine::commits::fence::Fence;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
+use tradewind_test_support::sized;
 
 use super::authority::Authority;
 use super::seed;
@@ -89,7 +90,7 @@ fn backup_is_restored(usual: u64) {
 
 #[test]
 fn an_old_backup_converges_with_the_fleet_whenever_it_is_written_to() {
-    for usual in 60..70 {
+    for usual in 60..sized(63, 70) {
         backup_is_restored(usual);
     }
 }
@@ -147,7 +148,7 @@ fn a_recovery_from_any_of_five_nodes_ends_with_what_all_of_them_held() {
 /// The network splits into parts while the orchestrator loses its store, and heals piece by piece.
 #[test]
 fn splits_heal_in_any_order() {
-    for usual in 90..100 {
+    for usual in 90..sized(93, 100) {
         let mut world = fleet(9, usual);
         let mut rng = ChaCha8Rng::seed_from_u64(usual);
         let part = |node: usize| node % 3;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tradewind_engine::config::Topology;
 use tradewind_model::protocol::peer::NeighbourKind;
+use tradewind_test_support::sized;
 
 use super::seed;
 use super::world::{Options, SECOND, World, address, index_of};
@@ -32,9 +33,9 @@ fn island_of_first(world: &World) -> usize {
     seen.len()
 }
 
-fn settled(near: usize, far: usize, usual: u64) -> World {
+fn settled(nodes: usize, near: usize, far: usize, usual: u64) -> World {
     let options =
-        Options { nodes: 200, cities: 8, near, far, orchestrators: 0, ..Options::default() };
+        Options { nodes, cities: nodes / 25, near, far, orchestrators: 0, ..Options::default() };
     let mut world = World::new(options, seed(usual));
     world.start_all();
     world.run(SECOND * 60);
@@ -44,15 +45,16 @@ fn settled(near: usize, far: usize, usual: u64) -> World {
 #[test]
 #[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
 fn near_neighbours_alone_split_two_hundred_nodes_into_islands() {
-    let world = settled(5, 0, 21);
+    let world = settled(200, 5, 0, 21);
     let size = island_of_first(&world);
     assert!(size < 200, "the fault that far neighbours exist for: {size} of 200 in one island");
 }
 
 #[test]
-fn a_few_far_neighbours_hold_two_hundred_nodes_together() {
-    let world = settled(5, 2, 21);
-    assert_eq!(island_of_first(&world), 200);
+fn a_few_far_neighbours_hold_a_large_fleet_together() {
+    let nodes = sized(75, 200);
+    let world = settled(nodes, 5, 2, 21);
+    assert_eq!(island_of_first(&world), nodes);
     let mut near_local = 0u32;
     let mut near_all = 0u32;
     for (index, engine) in world.alive() {
@@ -66,7 +68,7 @@ fn a_few_far_neighbours_hold_two_hundred_nodes_together() {
         let far = neighbours.iter().filter(|n| n.kind == NeighbourKind::Far);
         assert!(far.count() >= 1, "n{index} has far neighbours");
     }
-    assert!(near_all >= 200 * 4, "near neighbours were found: {near_all}");
+    assert!(near_all as usize >= nodes * 4, "near neighbours were found: {near_all}");
     let share = f64::from(near_local) / f64::from(near_all);
     assert!(share > 0.9, "near ones are in the same city: {share:.2}");
 }

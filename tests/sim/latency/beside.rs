@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_test_support::sized;
 
 use super::node::Policy;
 use super::world::{Done, World, mean_and_p99};
@@ -34,7 +35,7 @@ fn run(policy: Policy, load: f64, slowness: f64, seed: u64) -> (f64, f64) {
 
 /// The greatest of ours and the least of the others, as mean and p99.
 fn beside(load: f64, slowness: f64) -> [(f64, f64); 2] {
-    let seeds = [1, 2, 3];
+    let seeds = 1..=sized(1, 3);
     let mut ours = (0.0f64, 0.0f64);
     let mut others = (f64::INFINITY, f64::INFINITY);
     for seed in seeds {
@@ -56,8 +57,8 @@ fn beside(load: f64, slowness: f64) -> [(f64, f64); 2] {
 fn up_to_three_fifths_of_the_capacity_mean_and_p99_are_below_least_connections() {
     for load in [0.2, 0.4, 0.5, 0.6] {
         let [ours, others] = beside(load, 1.0);
-        assert!(ours.0 < others.0, "seeds 1 to 3, load {load}: mean {ours:?} beside {others:?}");
-        assert!(ours.1 < others.1, "seeds 1 to 3, load {load}: p99 {ours:?} beside {others:?}");
+        assert!(ours.0 < others.0, "load {load}: mean {ours:?} beside {others:?}");
+        assert!(ours.1 < others.1, "load {load}: p99 {ours:?} beside {others:?}");
     }
 }
 
@@ -65,7 +66,7 @@ fn up_to_three_fifths_of_the_capacity_mean_and_p99_are_below_least_connections()
 fn at_three_quarters_and_more_the_mean_is_below_least_connections_still() {
     for load in [0.75, 0.9] {
         let [ours, others] = beside(load, 1.0);
-        assert!(ours.0 < others.0, "seeds 1 to 3, load {load}: mean {ours:?} beside {others:?}");
+        assert!(ours.0 < others.0, "load {load}: mean {ours:?} beside {others:?}");
     }
 }
 
@@ -73,8 +74,8 @@ fn at_three_quarters_and_more_the_mean_is_below_least_connections_still() {
 fn with_a_target_slowed_tenfold_the_mean_is_below_least_connections_and_p99_near_it() {
     for load in [0.25, 0.5] {
         let [ours, others] = beside(load, 10.0);
-        assert!(ours.0 < others.0, "seeds 1 to 3, load {load}: mean {ours:?} beside {others:?}");
-        assert!(ours.1 < 1.1 * others.1, "seeds 1 to 3, load {load}: {ours:?} beside {others:?}");
+        assert!(ours.0 < others.0, "load {load}: mean {ours:?} beside {others:?}");
+        assert!(ours.1 < 1.1 * others.1, "load {load}: {ours:?} beside {others:?}");
     }
 }
 
@@ -196,7 +197,7 @@ fn what_a_peer_tells_makes_a_cold_node_as_good_as_a_settled_one() {
 
 #[test]
 fn where_connections_show_no_distance_the_mean_is_below_least_connections_still() {
-    for seed in [1, 2, 3] {
+    for seed in 1..=sized(1, 3) {
         let [ours, theirs] = [Policy::Latency, Policy::LeastConn].map(|policy| {
             let mut world = world(policy, 0.5, seed);
             world.hides_distance = true;

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-pub const SEEDS: Range<u64> = 0..4;
+use tradewind_test_support::sized;
+
+pub const SEEDS: Range<u64> = 0..sized(1, 4);
 
 /// Collects the figures of a test, so that a failure shows all of them.
 #[derive(Default)]

@@ -33,7 +33,7 @@ fn world(seed: u64) -> World {
 fn a_hanging_region_loses_nine_tenths_of_its_traffic_within_three_seconds_despite_reports() {
     let mut wrong = Vec::new();
     let mut shares = Vec::new();
-    for seed in seeds(100, 1_000) {
+    for seed in seeds(4, 1_000) {
         let mut world = world(seed);
         world.run(40.0);
         let before = world.region_share(0, 10.0);

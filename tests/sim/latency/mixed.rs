@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use tradewind_test_support::sized;
+
 use super::findings::{Findings, SEEDS};
 use super::node::Policy;
 use super::traffic::{Service, Traffic};
@@ -135,7 +137,7 @@ fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back:
 
 #[test]
 fn a_faulty_target_is_left_within_5_s_and_used_again_within_15_s() {
-    require_failover(&mixes(), &[15.0, 100.0], 5.0, 15.0);
+    require_failover(&mixes(), sized(&[15.0][..], &[15.0, 100.0]), 5.0, 15.0);
 }
 
 #[test]
@@ -318,7 +320,8 @@ fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
 fn traffic_stays_where_the_near_target_is_still_the_best() {
     let mut findings = Findings::default();
     // Where a tenth are reports, twice the mean time would be more than the distance.
-    for ((name, traffic), alone) in mixes().iter().zip([2.0, 2.0, 1.25, 1.25]) {
+    for ((name, traffic), alone) in mixes().iter().zip([2.0, 2.0, 1.25, 1.25]).step_by(sized(2, 1))
+    {
         for (slowed, slowness) in [(1, alone), (3, 10.0)] {
             let run = |seed| {
                 let mut world = idle(Policy::Latency, traffic, 20.0, seed);
@@ -339,7 +342,7 @@ fn traffic_stays_where_the_near_target_is_still_the_best() {
 #[test]
 fn a_slow_start_ends_although_calls_outlast_the_pause_between_explorations() {
     let (_, evenly_spread) = &long_calls()[1];
-    for seed in [0, 9] {
+    for seed in [0, 9].into_iter().take(sized(1, 2)) {
         let (share, _) = staying(evenly_spread, 200.0, (120.0, 60.0), seed);
         assert!(share > 0.5, "seed {seed} keeps {share}; a slow start without end keeps 0.06");
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tradewind_model::reports::outcome::RequestOutcome;
+use tradewind_test_support::sized;
 
 use super::findings::{Findings, SEEDS};
 use super::node::Policy;
@@ -167,7 +168,7 @@ fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
 #[test]
 fn a_surge_that_fills_every_region_is_not_taken_for_a_common_slowdown() {
     let mut findings = Findings::default();
-    for (mean, workers) in [(20.0, 2), (200.0, 2), (80.0, 8)] {
+    for (mean, workers) in [(20.0, 2), (200.0, 2), (80.0, 8)].into_iter().take(sized(2, 3)) {
         for quiet_seconds in [0.0, mean] {
             let p99 = |policy, seed| {
                 let capacity = 8.0 * workers as f64 / mean * 1e3;

@@ -143,7 +143,7 @@ impl Workload {
 #[test]
 fn in_95_percent_of_random_workloads_the_default_is_as_good_as_least_requests() {
     let (mut worse, mut ratios) = (Vec::new(), Vec::new());
-    for seed in seeds(200, 2_000) {
+    for seed in seeds(20, 2_000) {
         let workload = Workload::draw(seed);
         let [ours, least] =
             [Policy::Latency, Policy::LeastRequests].map(|it| workload.run(it, seed));

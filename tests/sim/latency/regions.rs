@@ -214,7 +214,7 @@ impl Workload {
 #[test]
 fn nine_of_ten_random_workloads_are_as_fast_as_least_connections_and_far_fewer_leave() {
     let (mut worse, mut count, mut left) = (Vec::new(), 0, [0.0; 2]);
-    for seed in seeds(200, 2_000) {
+    for seed in seeds(8, 2_000) {
         let workload = Workload::draw(seed);
         let [ours, least] = [Policy::Latency, Policy::LeastConn].map(|it| workload.run(it, seed));
         (count, left) = (count + 1, [left[0] + ours.left, left[1] + least.left]);

@@ -1,5 +1,7 @@
 //! What is promised of the latency policy, in worlds with and without trouble.
 
+use tradewind_test_support::sized;
+
 use super::node::Policy;
 use super::world::{Done, World, mean_and_p99};
 
@@ -28,7 +30,7 @@ fn share(done: &[Done], target: usize, node_is: impl Fn(usize) -> bool) -> f64 {
 
 #[test]
 fn a_target_slowed_by_300_ms_loses_its_traffic_in_2_s_and_has_it_back_within_10_s() {
-    for seed in [1, 2, 3] {
+    for seed in 1..=sized(1, 3) {
         println!("seed {seed}");
         let mut world = demo(Policy::Latency, seed);
         world.run(10.0);
@@ -62,9 +64,9 @@ fn in_one_world_the_policy_beats_peak_ewma_and_keeps_up_with_a_full_scan() {
     let run = |policy: Policy| {
         // Four nodes and four targets a region; about 55 % of what the servers can do.
         let mut world = World::new(policy, five_regions(), (2, 4), 220.0, (10.0, 2), 11);
-        world.run(10.0);
+        world.run(sized(4.0, 10.0));
         world.done.clear();
-        world.run(20.0);
+        world.run(sized(4.0, 20.0));
         mean_and_p99(&world.done)
     };
     let ours = run(Policy::Latency);

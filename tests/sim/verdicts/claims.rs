@@ -1,12 +1,11 @@
 //! Draws a fault with its place, and compares the first problem with them.
 
-use std::ops::Range;
-
 use rand::RngExt;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_model::samples::id;
+use tradewind_test_support::sized;
 
 use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, World};
 
@@ -122,7 +121,7 @@ fn find_fault(seed: u64, other_rules: usize) -> Option<u64> {
 }
 
 /// A fault that a scanner masks counts as missed.
-fn nine_of_ten_are_found(seeds: Range<u64>) {
+fn nine_of_ten_are_found(seeds: impl Iterator<Item = u64> + Clone) {
     let all = seeds.clone().count();
     let mut seconds: Vec<u64> = seeds.filter_map(|seed| find_fault(seed, 0)).collect();
     seconds.sort_unstable();
@@ -154,12 +153,12 @@ fn false_alarms(hours: u64) -> usize {
 
 #[test]
 fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
-    nine_of_ten_are_found(0..50);
+    nine_of_ten_are_found((0..50).step_by(sized(6, 1)));
 }
 
 #[test]
 fn an_hour_without_a_fault_raises_no_error() {
-    assert_eq!(false_alarms(2), 0);
+    assert_eq!(false_alarms(sized(1, 2)), 0);
 }
 
 #[test]

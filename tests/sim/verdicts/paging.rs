@@ -10,7 +10,7 @@ use tradewind_control::wire::paging::Paging;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::traffic::TargetCondition;
 use tradewind_orchestrator::on_call::state::OnCall;
-use tradewind_test_support::seeded;
+use tradewind_test_support::{seeded, sized};
 
 use super::claims::draw_fault;
 use super::node::PODS;
@@ -64,7 +64,7 @@ impl Night {
     fn new(seed: u64) -> Night {
         let mut world = World::new(seed);
         // The tide multiplies the rate by 1 to 2.
-        world.rates[SHOP] = 0.05 * 10_000f64.powf(world.rng.random()) / 1.5;
+        world.rates[SHOP] = 0.05 * sized(400f64, 10_000.0).powf(world.rng.random()) / 1.5;
         let warm_up = (200.0 / world.rates[SHOP]).clamp(120.0, 900.0) as u64 + seed % 10;
         world.run(warm_up, BLOG..3);
 
@@ -258,7 +258,8 @@ fn missed_share(count: u64) -> f64 {
 
 #[test]
 fn faults_wake_somebody_and_harmless_events_do_not() {
-    assert!(needless_share(14, is_decidable) <= 0.1 && missed_share(14) <= 0.25);
+    let count = sized(3, 14);
+    assert!(needless_share(count, is_decidable) <= 0.1 && missed_share(count) <= 0.25);
 }
 
 #[test]

@@ -275,7 +275,7 @@ fn random_version(rng: &mut ChaCha8Rng) -> (Bytes, Bytes) {
 fn no_rejection_lets_a_request_through_that_the_complete_configuration_refuses() {
     let (mut complete, mut node) = (TestNode::start(), TestNode::start());
     let (mut closed, mut served) = (0, 0);
-    for seed in seeds(50, 400) {
+    for seed in seeds(25, 400) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         for one in [&mut complete, &mut node] {
             one.set = RuleSet::default();

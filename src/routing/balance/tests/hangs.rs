@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use tradewind_test_support::sized;
+
 use super::names::{POLICIES, Service};
 use super::*;
 use crate::balance::{HangStep, Stake};
@@ -72,7 +74,7 @@ impl Clients {
 #[test]
 fn a_frozen_replica_or_primary_loses_its_requests_under_every_policy_and_gets_them_back() {
     for balance in &POLICIES {
-        for (replicas, frozen) in [(3, 1), (1, 1), (3, 3), (50, 50)] {
+        for (replicas, frozen) in [(3, 1), (1, 1), (3, 3), sized((10, 10), (50, 50))] {
             for patience in [2, 30] {
                 let case = format!("{balance:?}, {frozen} of {replicas}, {patience} s");
                 let mut service = Service::new(balance, &[1, 1], &[0, 1]);

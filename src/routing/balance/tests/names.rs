@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tradewind_model::rule::Action;
 use tradewind_model::samples::forwarding;
-use tradewind_test_support::seeds;
+use tradewind_test_support::{seeds, sized};
 
 use super::*;
 use crate::balance::choose::narrow::Choice;
@@ -195,7 +195,7 @@ impl Service {
 #[test]
 fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_each() {
     let (mut ejections, mut failovers) = (0, 0);
-    for seed in seeds(300, 5_000) {
+    for seed in seeds(30, 5_000) {
         let [mut plain, mut named] = [seed; 2].map(Service::draw);
         let rng = &mut ChaCha8Rng::seed_from_u64(!seed);
         let mut outcomes = vec![SUCCESS; plain.names.len()];
@@ -238,7 +238,8 @@ fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_e
 #[test]
 fn a_failing_name_costs_about_as_many_requests_as_one_address_however_many_come_and_go() {
     for balance in &POLICIES {
-        for (count, priority) in [(1, 0), (3, 0), (3, 1), (200, 0), (200, 1)] {
+        for (count, priority) in [(1, 0), (3, 0), (3, 1), (sized(20, 200), 0), (sized(20, 200), 1)]
+        {
             let [mut plain, mut named] =
                 [(); 2].map(|()| Service::new(balance, &[1, 1], &[0, priority]));
             let (mut expected, mut failed) = (0, 0);

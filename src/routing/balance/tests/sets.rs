@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rand::RngExt;
 use tradewind_model::rule::{Scheme, Target, TargetAddress};
+use tradewind_test_support::sized;
 
 use super::*;
 use crate::balance::choose::hash::identity;
@@ -168,7 +169,7 @@ fn assert_shares(counts: &[usize], sets: &[&[usize]], weights: &[f64], within: f
 #[test]
 fn weights_are_shares_at_any_concurrency_and_for_any_latencies() {
     let latencies = [[20.0, 5.0, 1.0], [5.0, 20.0, 400.0]];
-    for weights in [&[95, 5][..], &[900, 90, 10], &[1, 2, 3]] {
+    for weights in [&[900, 90, 10][..], &[95, 5], &[1, 2, 3]].into_iter().take(sized(1, 3)) {
         for (seed, balance) in (1..).zip(&SPREADING) {
             for clients in [2, 300] {
                 for took in latencies {

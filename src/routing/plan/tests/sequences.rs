@@ -1,12 +1,13 @@
 //! The invariants of a plan, for every sequence of up to four failures and each kind of rule and request.
 
 use tradewind_model::rule::RetryOn;
+use tradewind_test_support::sized;
 
 use super::node::{PLAIN, Request, Rule, Setup, relay};
 use crate::path_health::Path;
 use crate::plan::*;
 
-const DEPTH: usize = 4;
+const DEPTH: usize = sized(3, 4);
 /// Each sequence of this length is also continued with failures until the plan stops.
 const ENDLESS_AFTER: usize = 2;
 
