@@ -3,7 +3,7 @@
 use std::fs::{DirEntry, File};
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::AtomicU32;
@@ -45,7 +45,9 @@ impl Process {
 
     /// What it has logged so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(format!("/proc/self/fd/{}", self.log.as_raw_fd())).expect("its log")
+        let mut bytes = vec![0; self.log.metadata().expect("its log").len() as usize];
+        self.log.read_exact_at(&mut bytes, 0).expect("its log");
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// Waits for this text in the log, which may be written after its event has had an effect.
@@ -89,7 +91,7 @@ impl Process {
     pub fn signal(&self, name: &str) {
         let pid = self.child.id().to_string();
         Command::new("kill").args(["-s", name, &pid]).status().expect("kill is there");
-        if name == "STOP" {
+        if name == "STOP" && cfg!(target_os = "linux") {
             // The other threads go on until one of them has been scheduled to take the signal.
             eventually(DEADLINE, "all threads stop", || self.is_stopped().then_some(()));
         }
@@ -280,7 +282,8 @@ pub fn http_with(
     }
     request.push_str("\r\n");
     let mut stream = TcpStream::connect_timeout(&at, Duration::from_secs(5)).ok()?;
-    stream.set_read_timeout(Some(DEADLINE)).ok()?;
+    // The largest documents take an unoptimised node minutes on a busy machine.
+    stream.set_read_timeout(Some(5 * DEADLINE)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
     // A server may answer, and close, before it has read all of a large body.
     let _ = stream.write_all(body.unwrap_or_default().as_bytes());

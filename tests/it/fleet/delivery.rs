@@ -234,7 +234,7 @@ fn a_node_leaves_in_good_order() {
 #[test]
 fn the_demo_shows_what_it_says() {
     // Fewer requests than a busy machine can answer: they come whether it does or not.
-    let printed = ok(&["demo", "--check", "--rate", "10"]);
+    let printed = ok(&["demo", "--check", "--rate", "3"]);
     assert!(printed.contains("9 nodes in 3 regions"), "{printed}");
     assert!(printed.contains("reached    9/9"), "{printed}");
     assert!(printed.contains("failures   0 of "), "{printed}");

@@ -1,6 +1,6 @@
 //! `retry.hedge` at a real node, with two targets whose responses the test releases one by one.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -101,7 +101,10 @@ impl Attempt {
 
     fn wait_for_close(&self) {
         self.stream.set_read_timeout(Some(DEADLINE)).unwrap();
-        (&self.stream).read_to_end(&mut Vec::new()).unwrap();
+        // The node resets a connection whose request has not been acknowledged yet.
+        if let Err(error) = (&self.stream).read_to_end(&mut Vec::new()) {
+            assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+        }
     }
 }
 

@@ -71,7 +71,7 @@ async fn play(directory: &Path, arguments: &DemoArguments) -> Result<(), Failure
     let begun = Instant::now();
     let addresses = if check || free_ports { Addresses::anywhere()? } else { Addresses::usual() };
     let fleet = Fleet::start(directory, addresses, rate).await?;
-    let ready = fleet.reached(0, Duration::from_secs(20)).await;
+    let ready = fleet.reached(0, STEP_TIMEOUT).await;
     let banner = fleet.banner(begun.elapsed());
     let own = match control.to_string() {
         usual if usual == DEFAULT_CONTROL => String::new(),
@@ -101,11 +101,11 @@ fn remove(directory: &Path) {
 /// Checks what the demo shows: steering, propagation, no failed request.
 async fn verify(fleet: &Fleet) -> Result<(), Failure> {
     // A busy machine answers few requests, which says nothing about where they go.
-    if !becomes_true(LOAD_TIMEOUT, || fleet.sent() >= ENOUGH).await {
+    if !becomes_true(|| fleet.sent() >= ENOUGH).await {
         let failure = Failure::not_met(format!("only {} requests were answered", fleet.sent()));
         return Err(failure.next("raise --rate, or try again when the machine is less busy"));
     }
-    let is_steered = becomes_true(STEERING_TIMEOUT, || fleet.local_share() >= 0.9).await;
+    let is_steered = becomes_true(|| fleet.local_share() >= 0.9).await;
     let share = 100.0 * fleet.local_share();
     say!("steering   {share:.0} % of requests are answered in their own region");
     if !is_steered {
@@ -116,20 +116,20 @@ async fn verify(fleet: &Fleet) -> Result<(), Failure> {
                 respond: { status: 200, body: pushed }\n";
     let applied = client.apply(&Write::all_of(text)?, false).await?;
     let revision = applied.position.map_or(0, |at| at.revision.0);
-    say!("{}", propagation_text(&fleet.reached(revision, Duration::from_secs(10)).await?));
+    say!("{}", propagation_text(&fleet.reached(revision, STEP_TIMEOUT).await?));
     let failures = fleet.failures();
     say!("failures   {failures} of {} requests", fleet.sent());
     let failed = || Failure::not_met(format!("{failures} requests failed"));
     if failures > 0 { Err(failed().evidence(fleet.reason())) } else { Ok(()) }
 }
 
-async fn becomes_true(within: Duration, claim: impl Fn() -> bool) -> bool {
+async fn becomes_true(claim: impl Fn() -> bool) -> bool {
     let waiting = async {
         while !claim() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(within, waiting).await.is_ok()
+    tokio::time::timeout(STEP_TIMEOUT, waiting).await.is_ok()
 }
 
 fn status_text(status: &Value) -> String {
@@ -168,6 +168,5 @@ fn status_text(status: &Value) -> String {
 
 /// Requests after which the shares of the targets are meaningful.
 const ENOUGH: u64 = 200;
-/// How long those requests may take, and how long the nodes may then need to find the nearest targets.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
-const STEERING_TIMEOUT: Duration = Duration::from_secs(15);
+/// Ends a step that would hang. It is long, because a busy machine is no failure of the demo.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);

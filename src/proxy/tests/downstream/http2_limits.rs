@@ -261,8 +261,8 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
     let setup = Setup { distance: Some(distance), ..Setup::default() };
     let mut bed = Bed::set_up(forward(&[origin.address]), setup);
     let mut slow = forward(&[far]);
-    slow.timeouts.connect = PATIENCE * 6;
-    slow.timeouts.request = PATIENCE * 6;
+    slow.timeouts.connect = PATIENCE * 30;
+    slow.timeouts.request = PATIENCE * 30;
     slow.alternatives = vec![Alternative { methods: vec!["PUT".into()], ..Alternative::default() }];
     assert!(bed.put("slow", slow).is_empty());
     run(async {
@@ -284,7 +284,8 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
         }
         let (answer, mut body) = begin("POST").await;
         body.send_data(data.clone(), true).unwrap();
-        let answer = tokio::time::timeout(PATIENCE, answer).await.expect("it has a window");
+        // The client first sends megabytes of the other uploads.
+        let answer = tokio::time::timeout(PATIENCE * 12, answer).await.expect("it has a window");
         assert_eq!(answer.unwrap().status(), 200);
         assert_eq!(bed.metrics.in_flight.get(), 127, "the others wait all the time");
         drop(stalled);
