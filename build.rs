@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     compile_malloc_conf(&out)?;
     println!("cargo:rustc-env=TRADEWIND_OPT_LEVEL={}", std::env::var("OPT_LEVEL")?);
+    println!("cargo:rustc-env=TRADEWIND_BASE_PROFILE={}", std::env::var("PROFILE")?);
     name_release()
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn local_orchestrator(data: impl Into<PathBuf>) -> OrchestratorOption
 
 /// The warning of servers and benchmarks in the profiles `dev` and `compose`; none in other builds.
 pub(crate) fn unoptimised_warning() -> Option<&'static str> {
-    let warning = if cfg!(debug_assertions) {
+    let warning = if env!("TRADEWIND_BASE_PROFILE") == "debug" {
         "this build is not optimised, and is many times slower than a release: for production \
          and benchmarks, run `cargo install --locked --profile dist --path .`"
     } else {

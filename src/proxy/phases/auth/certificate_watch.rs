@@ -139,7 +139,9 @@ pub(super) fn register(exchange: &Exchange) {
         checked: applying(filters, &exchange.input).into(),
     });
     let registered = REQUEST.try_with(|current| current.replace(Rc::downgrade(&request)));
-    debug_assert!(registered.is_ok(), "a client with a chain is served within `guard`");
+    if cfg!(test) {
+        registered.expect("a client with a chain is served within `guard`");
+    }
     exchange.recorder.kept.set(Some(request));
 }
 
