@@ -8,7 +8,10 @@ use std::process::Command;
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    compile_malloc_conf(&out)?;
+    // Other systems keep their own allocator. On macOS, jemalloc would refuse to start with these settings.
+    if std::env::var("CARGO_CFG_TARGET_OS")? == "linux" {
+        compile_malloc_conf(&out)?;
+    }
     println!("cargo:rustc-env=TRADEWIND_OPT_LEVEL={}", std::env::var("OPT_LEVEL")?);
     println!("cargo:rustc-env=TRADEWIND_BASE_PROFILE={}", std::env::var("PROFILE")?);
     name_release()

@@ -68,8 +68,11 @@ tour() {
         cargo build --bin tradewind
     fi
     echo "readme: $ $start"
-    setsid bash -euo pipefail -c "exec $start" >"$log" 2>&1 </dev/null &
+    # Job control gives the demo a process group of its own. macOS has no `setsid`.
+    set -m
+    bash -euo pipefail -c "exec $start" >"$log" 2>&1 </dev/null &
     pid=$!
+    set +m
     trap 'kill -KILL -- "-$pid" 2>/dev/null || true' EXIT
     from=$SECONDS
     until listens 7499 && listens 8089; do

@@ -26,3 +26,15 @@ jobs:
       # The cache is pruned and saved as the runner's user.
       - run: sudo chown -R "$USER" . "$HOME/.cargo"
         if: always()
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/toolchain
+      - uses: Swatinem/rust-cache@v2
+      # A terminal on a Mac begins with this limit of open files.
+      - run: ulimit -Sn 256 && tests/readme.sh tour

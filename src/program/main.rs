@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+#[cfg(all(target_os = "linux", not(without_linux)))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -5,6 +5,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use tradewind_platform::os;
+
 /// The addresses of one port.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnAddress {
@@ -87,13 +89,13 @@ pub fn source_towards(other: IpAddr) -> Option<IpAddr> {
 /// An address in each network that this machine has an interface in, where the system tells them
 /// (Linux).
 fn neighbouring_addresses() -> Vec<IpAddr> {
-    let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
+    let routes = os::read_proc("net/route").unwrap_or_default();
     let networks = routes.lines().skip(1).filter_map(|line| {
         let number = u32::from_str_radix(line.split_whitespace().nth(1)?, 16).ok()?;
         let [a, b, c, d] = number.to_ne_bytes();
         (number != 0).then(|| IpAddr::from([a, b, c, d | 1]))
     });
-    let own = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    let own = os::read_proc("net/if_inet6").unwrap_or_default();
     let addresses = own.lines().filter_map(|line| {
         let number = u128::from_str_radix(line.split_whitespace().next()?, 16).ok()?;
         Some(IpAddr::from(Ipv6Addr::from_bits(number)))

@@ -9,6 +9,7 @@ use tokio::process::Command;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::rule::outline::OutlineReader;
+use tradewind_platform::os;
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::versions;
 
@@ -59,7 +60,7 @@ fn newest_protection(server: &PeerState) -> Option<(u32, RuleId)> {
 
 /// What the program of a process prints as its version. The process belongs to this user or to root.
 async fn version_of(pid: Option<i32>) -> Option<String> {
-    let mut command = Command::new(format!("/proc/{}/exe", pid?));
+    let mut command = Command::new(os::proc_path(&format!("{}/exe", pid?))?);
     let output = command.arg("--version").kill_on_drop(true).output();
     String::from_utf8(tokio::time::timeout(VERSION_TIMEOUT, output).await.ok()?.ok()?.stdout).ok()
 }

@@ -30,11 +30,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags,
+    RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
 };
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, Inherited};
+use tradewind_platform::os;
 
 /// The old process, which still serves.
 pub struct OldProcess {
@@ -343,7 +343,7 @@ fn receive(stream: &UnixStream) -> io::Result<(u8, Vec<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(PER_MESSAGE))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut marker = [0];
-    let flags = RecvFlags::CMSG_CLOEXEC;
+    let flags = os::CLOSE_RECEIVED_ON_EXEC;
     let received =
         rustix::net::recvmsg(stream, &mut [IoSliceMut::new(&mut marker)], &mut control, flags)?;
     for message in control.drain() {

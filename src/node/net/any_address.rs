@@ -37,6 +37,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     async fn an_unresponsive_address_does_not_prevent_connecting_to_the_next() {
         // With a full accept queue, it does not answer further connections.
         let silent = TcpSocket::new_v4().unwrap();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_platform::os;
 
 /// A thread that runs or waits for a core for this share of the time delays its requests.
 const SATURATED_SHARE: f64 = 0.9;
@@ -44,8 +45,8 @@ impl ThreadLoad {
 }
 
 fn traffic_threads() -> impl Iterator<Item = PathBuf> {
-    let all =
-        fs::read_dir("/proc/self/task").into_iter().flatten().flatten().map(|entry| entry.path());
+    let tasks = os::proc_path("self/task").and_then(|path| fs::read_dir(path).ok());
+    let all = tasks.into_iter().flatten().flatten().map(|entry| entry.path());
     all.filter(|task| {
         fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim() == "traffic")
     })

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_platform::dns;
+use tradewind_platform::os;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_proxy::exchange::bounds::{Bounds, DEFAULT_STREAMS, IDLE_CONNECTIONS, KEEP_ALIVE};
@@ -126,6 +127,12 @@ impl NodeLimits {
     ) {
         // Without a known limit there is nothing to watch.
         let Some(limit) = self.memory_limit() else { return };
+        if limit != u64::MAX && os::proc_path("self").is_none() {
+            tracing::warn!(
+                "--max-memory limits only the cache and the buffers: a node reads its memory only on Linux"
+            );
+        }
+
         watch(limit, resident, &shedding, clock, last_served).await;
     }
 }
@@ -178,7 +185,7 @@ fn descriptors() -> (usize, usize) {
 
 /// Resident memory of this process in bytes (proc(5)).
 pub(crate) fn resident() -> Option<u64> {
-    kib(&read_to_string("/proc/self/status").ok()?, "VmRSS:")
+    kib(&os::read_proc("self/status")?, "VmRSS:")
 }
 
 /// Limits the DNS lookups that run at once. Each takes a thread and a descriptor, and they must leave
@@ -190,7 +197,7 @@ pub(crate) fn limit_dns_threads() {
 
 /// The memory limit of the process's control groups, or the machine's memory, in bytes.
 fn available() -> Option<u64> {
-    let all = kib(&read_to_string("/proc/meminfo").ok()?, "MemTotal:")?;
+    let all = kib(&os::read_proc("meminfo")?, "MemTotal:")?;
     Some(cgroup_limit(&MEMORY).map_or(all, |limit| limit.min(all)))
 }
 
@@ -208,7 +215,7 @@ const TASKS: CgroupLimit =
 
 /// The lowest value of a limit among the process's control groups.
 fn cgroup_limit(limit: &CgroupLimit) -> Option<u64> {
-    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let groups = os::read_proc("self/cgroup").unwrap_or_default();
     let files = limit_files(&groups, limit).into_iter();
     // A group without a limit has a word in the file instead of a number.
     files.filter_map(|path| read_to_string(path).ok()?.trim().parse().ok()).min()

@@ -200,7 +200,7 @@ mod tests {
         assert!(why.contains("--acme-unchecked"), "{why}");
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     #[tokio::test]
     async fn a_node_that_is_down_is_accepted_beside_another_but_a_foreign_server_is_not() {
         let port = server(200, ".thumb").await.port();

@@ -233,7 +233,7 @@ async fn fifty_kills_lose_nothing_acknowledged_and_a_repeat_is_done_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn a_full_disk_acknowledges_nothing_shows_what_it_has_and_goes_on_once_there_is_room() {
     let home = tempfile::tempdir().unwrap();
     let mut served = Served::try_start(home.path(), "trap '' XFSZ;").unwrap();

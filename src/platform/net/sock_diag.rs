@@ -5,7 +5,9 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
+use rustix::net::{self, AddressFamily, RecvFlags, SendFlags};
+
+use crate::os;
 
 /// What a TCP connection waits for.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,12 +90,7 @@ fn tcp_info(local: SocketAddr, peer: SocketAddr) -> Option<Vec<u8>> {
 
 /// The first `N` bytes of the kernel's reply. `extensions` has a bit for each wanted attribute.
 fn ask<const N: usize>(local: SocketAddr, peer: SocketAddr, extensions: u8) -> io::Result<[u8; N]> {
-    let kernel = net::socket_with(
-        AddressFamily::NETLINK,
-        SocketType::DGRAM,
-        SocketFlags::CLOEXEC,
-        Some(netlink::SOCK_DIAG),
-    )?;
+    let kernel = os::sock_diag_socket()?;
     net::send(&kernel, &request(local, peer, extensions), SendFlags::DONTWAIT)?;
     // The kernel answers during the call above.
     let mut reply = [0; N];
@@ -162,6 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn a_peer_that_reads_nothing_answers_the_probes_of_its_window() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let local = listener.local_addr().unwrap();
@@ -177,6 +175,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn the_kernel_counts_the_received_bytes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let local = listener.local_addr().unwrap();
@@ -193,6 +192,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn the_kernel_knows_the_round_trip_after_the_handshake() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let peer = listener.local_addr().unwrap();

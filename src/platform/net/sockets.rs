@@ -13,6 +13,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tradewind_model::rule::ports::NamedPort;
 
 use crate::net::tcp::{enable_keep_alive, limit_unacknowledged, limit_unsent};
+use crate::os;
 
 /// Listening sockets of another process; those that are not taken are closed when this is dropped.
 #[derive(Debug, Default)]
@@ -105,22 +106,23 @@ impl Sockets {
         let mut rows: Vec<Vec<TcpListener>> = (0..threads).map(|_| Vec::new()).collect();
         for configured in listen {
             let fail = |reason| ListenError { address: *configured, reason };
-            let taken = inherited.take(*configured).map_err(fail)?;
-            if taken.is_empty() {
-                let mut address = *configured;
+            let mut sockets = inherited.take(*configured).map_err(fail)?;
+            let mut address = *configured;
+
+            if sockets.is_empty() {
                 // `0.0.0.0:80` and `[::]:80` overlap.
-                let is_shared = |at: &SocketAddr| at.port() == address.port();
-                let mut is_first = !addresses.iter().any(is_shared);
-                for row in &mut rows {
-                    let socket = open(address, std::mem::take(&mut is_first)).map_err(fail)?;
+                let is_new_port =
+                    !addresses.iter().any(|at: &SocketAddr| at.port() == address.port());
+                let count = if os::BALANCES_SHARED_PORTS { threads } else { 1 };
+                while sockets.len() < count {
+                    let socket = open(address, is_new_port && sockets.is_empty()).map_err(fail)?;
                     address = socket.local_addr().map_err(fail)?;
-                    row.push(socket);
+                    sockets.push(socket);
                 }
-                addresses.push(address);
-            } else {
-                distribute(taken, &mut rows).map_err(fail)?;
-                addresses.push(*configured);
             }
+
+            distribute(sockets, &mut rows).map_err(fail)?;
+            addresses.push(address);
         }
         for socket in rows.iter().flatten() {
             // Accepted connections inherit the option (Linux), which saves a system call for each.
@@ -190,6 +192,10 @@ pub fn all_interfaces() -> IpAddr {
 /// Opens a socket that others of this process may share the address with; an `exclusive` one fails
 /// where the address is in use.
 fn open(address: SocketAddr, exclusive: bool) -> io::Result<TcpListener> {
+    if exclusive {
+        os::check_port_is_free(address)?;
+    }
+
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(!exclusive)?;
@@ -270,6 +276,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn accepted_connections_do_not_delay_small_writes() {
         let sockets = Sockets::open(&[any()], 1, &mut Inherited::default()).unwrap();
         let _client = std::net::TcpStream::connect(sockets.addresses[0]).unwrap();

@@ -6,11 +6,11 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::sock_diag::{self, Waiting};
 pub use super::sock_diag::{Counters, counters};
+use crate::os;
 
 /// Connects without completing the handshake, so that the server's application sees nothing. MySQL, for
 /// example, blocks an address after 100 connections without a login.
@@ -19,7 +19,7 @@ pub use super::sock_diag::{Counters, counters};
 pub async fn connect_unseen(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Without the options, the server sees an empty connection.
-    if sockopt::set_tcp_quickack(&socket, false).is_ok() {
+    if os::delay_acknowledgements(socket.as_fd()).is_ok() {
         let _ = sockopt::set_socket_linger(&socket, Some(Duration::ZERO));
     }
     socket.connect(address).await
@@ -53,7 +53,7 @@ fn set_keep_alive(socket: impl AsFd, after: Duration, interval: Duration, probes
 /// For clients only: it also ends a connection whose peer reads nothing, which a target may do for
 /// longer.
 pub fn limit_unacknowledged(socket: impl AsFd) {
-    set_user_timeout(socket, UNACKNOWLEDGED);
+    os::set_user_timeout(socket.as_fd(), UNACKNOWLEDGED);
 }
 
 /// Lets a client that has read nothing for so long pause a little longer, if its machine still answers.
@@ -64,7 +64,7 @@ pub fn limit_unacknowledged(socket: impl AsFd) {
 pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
     let is_paused = matches!(waiting(socket), Some(Waiting::Window(0 | 1)));
     if is_paused {
-        set_user_timeout(socket, (paused + PAUSE_LEASE).max(UNACKNOWLEDGED));
+        os::set_user_timeout(socket.as_fd(), (paused + PAUSE_LEASE).max(UNACKNOWLEDGED));
     }
     is_paused
 }
@@ -128,22 +128,18 @@ fn waiting(socket: &TcpStream) -> Option<Waiting> {
 
 /// Leaves the unsent bytes of a socket that is about to be closed to the kernel's own limits for orphans.
 pub fn deliver_after_close(socket: &TcpStream) {
-    set_user_timeout(socket, Duration::ZERO);
-}
-
-fn set_user_timeout(socket: impl AsFd, timeout: Duration) {
-    let _ = sockopt::set_tcp_user_timeout(socket, timeout.as_millis().min(i32::MAX as u128) as u32);
+    os::set_user_timeout(socket.as_fd(), Duration::ZERO);
 }
 
 /// Keeps the unsent part of the send buffer small. The node then notices that a slow client reads, and
 /// other HTTP/2 frames do not wait behind megabytes of a download. Bytes in flight are not limited.
 pub fn limit_unsent(socket: impl AsFd) {
-    let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES);
+    os::set_unsent_limit(socket.as_fd(), UNSENT_BYTES);
 }
 
 /// Raises the limit of `limit_unsent` to so many bytes.
 pub fn allow_unsent(socket: &TcpStream, bytes: u32) {
-    let _ = SockRef::from(socket).set_tcp_notsent_lowat(bytes);
+    os::set_unsent_limit(socket.as_fd(), bytes);
 }
 
 const UNSENT_BYTES: u32 = 128 << 10;

@@ -4,6 +4,8 @@
 
 use std::os::unix::net::UnixDatagram;
 
+use crate::os;
+
 /// This process is ready, and the one to watch: after a hand-over the process id is another one.
 pub fn ready() -> String {
     format!("READY=1\nMAINPID={}", std::process::id())
@@ -20,15 +22,8 @@ pub fn notify(state: &str) {
 fn send(path: &str, state: &str) -> std::io::Result<()> {
     let socket = UnixDatagram::unbound()?;
     match path.strip_prefix('@') {
-        #[cfg(target_os = "linux")]
-        Some(name) => {
-            use std::os::linux::net::SocketAddrExt;
-            let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
-            socket.send_to_addr(state.as_bytes(), &address)?;
-        }
-        _ => {
-            socket.send_to(state.as_bytes(), path)?;
-        }
-    }
+        Some(name) => socket.send_to_addr(state.as_bytes(), &os::abstract_address(name)?)?,
+        None => socket.send_to(state.as_bytes(), path)?,
+    };
     Ok(())
 }

@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::os;
+
 /// At one poll a second, the files of 5,000 certificates of certbot are compared within 30 s.
 const PATHS_PER_POLL: usize = 500;
 /// File systems store times coarsely, so a second write within this time may leave the same metadata.
@@ -126,27 +128,8 @@ fn directory(path: &Path) -> PathBuf {
 struct Notifications(std::os::fd::OwnedFd);
 
 impl Notifications {
-    #[cfg(target_os = "linux")]
     fn new(directories: &BTreeSet<PathBuf>) -> Option<Notifications> {
-        use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-
-        let instance = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok()?;
-        let events = WatchFlags::CREATE
-            | WatchFlags::DELETE
-            | WatchFlags::MOVE
-            | WatchFlags::MODIFY
-            | WatchFlags::ATTRIB;
-        for directory in directories {
-            if let Err(error) = inotify::add_watch(&instance, directory, events) {
-                tracing::debug!(directory = %directory.display(), %error, "inotify is not used");
-            }
-        }
-        Some(Notifications(instance))
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn new(_: &BTreeSet<PathBuf>) -> Option<Notifications> {
-        None
+        os::watch_directories(&Vec::from_iter(directories)).map(Notifications)
     }
 
     /// Whether there were events. They are discarded, because the metadata shows what has changed.
@@ -209,7 +192,7 @@ mod tests {
         assert_eq!([(); 3].map(|()| watch.poll()), [false, false, true]);
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     #[test]
     fn a_change_among_many_files_is_found_at_once_also_behind_a_link() {
         let (home, archive) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -65,6 +65,10 @@ fn parse(
 }
 
 fn run(arguments: Arguments) -> Result<(), Failure> {
+    // The soft limit of open files is 1,024 on Linux and 256 on macOS, which servers and commands that ask every
+    // node exceed. If it stays, reaching it is handled where sockets are opened.
+    let _ = rlimit::increase_nofile_limit(u64::MAX);
+
     match arguments.command {
         Command::Demo(arguments) => demo::command::run(arguments),
         Command::Serve(arguments) => serve::run(*arguments),

@@ -33,12 +33,7 @@ pub(crate) fn run_control(
 }
 
 /// A runtime with this number of threads for control tasks; traffic has threads of its own.
-///
-/// Raises the soft limit of open files to the hard limit first (getrlimit(2)), because each caller
-/// opens sockets.
 pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime, Failure> {
-    // If this fails, the present limit stays, and reaching it is handled where sockets are opened.
-    let _ = rlimit::increase_nofile_limit(u64::MAX);
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("control")

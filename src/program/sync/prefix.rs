@@ -4,6 +4,7 @@
 //! version is a condition of every commit, so that two sources never delete each other's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -19,6 +20,7 @@ use tradewind_import::translation::{Import, Imported, SourceAtPort};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::{Marker, SourceKind, SyncSource};
 use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_platform::os;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use tradewind_rules::wire::pools::is_pool;
 
@@ -550,23 +552,14 @@ const MAX_DENIED_RETRIES: usize = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Keeps a second process of this machine out, for as long as this one runs.
-#[cfg(target_os = "linux")]
 fn lock(name: &str) -> Result<Option<UnixListener>, Failure> {
-    use std::os::linux::net::SocketAddrExt;
-
-    let name = std::os::unix::net::SocketAddr::from_abstract_name(name);
-    let locked = name.and_then(|name| UnixListener::bind_addr(&name));
-    locked.map(Some).map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            Failure::usage("another process on this machine keeps the rules of this prefix already")
-                .next("stop it, or give both --replica")
-        }
-        _ => Failure::failed(format!("the prefix cannot be locked: {error}")),
-    })
-}
-
-/// Other systems have no names that end with the process.
-#[cfg(not(target_os = "linux"))]
-fn lock(_: &str) -> Result<Option<UnixListener>, Failure> {
-    Ok(None)
+    match os::abstract_address(name).and_then(|address| UnixListener::bind_addr(&address)) {
+        Ok(lock) => Ok(Some(lock)),
+        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Failure::usage(
+            "another process on this machine keeps the rules of this prefix already",
+        )
+        .next("stop it, or give both --replica")),
+        Err(error) => Err(Failure::failed(format!("the prefix cannot be locked: {error}"))),
+    }
 }

@@ -199,6 +199,7 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[cfg(test)]
 mod tests {
     use std::task::Waker;

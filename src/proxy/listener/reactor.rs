@@ -8,9 +8,9 @@ use std::io;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
-use tikv_jemalloc_ctl::{Access, AsName};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
+use tradewind_platform::os;
 
 /// Every so many turns go to a task that another thread has woken. With Tokio's default of 31, a busy thread
 /// would receive megabytes for each stalled response that another thread has ended to free memory.
@@ -53,8 +53,7 @@ impl PreparedThread {
         let prepare = move || match Reactor::new(sockets) {
             Ok(reactor) => {
                 if report.send(Ok(())).is_ok() && started.recv().is_ok() {
-                    // Without the larger cache, the thread is only slower.
-                    let _ = b"thread.tcache.max\0".name().write(CACHED_BYTES_MAX);
+                    os::raise_allocator_cache(CACHED_BYTES_MAX);
                     serve(reactor);
                 }
             }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::spawn;
 use std::time::Duration;
 
-use socket2::{SockFilter, SockRef, TcpKeepalive};
+use socket2::{SockRef, TcpKeepalive};
 
 use super::bed::eventually;
 
@@ -25,10 +25,25 @@ pub(super) struct Link {
 }
 
 /// Drops all packets that arrive for this socket.
+#[cfg(target_os = "linux")]
 pub(crate) fn drop_packets(socket: &impl AsFd) {
     const BPF_RETURN: u16 = 6;
-    SockRef::from(socket).attach_filter(&[SockFilter::new(BPF_RETURN, 0, 0, 0)]).unwrap();
+    SockRef::from(socket).attach_filter(&[socket2::SockFilter::new(BPF_RETURN, 0, 0, 0)]).unwrap();
 }
+
+/// Undoes `drop_packets`, if it was called for this socket.
+#[cfg(target_os = "linux")]
+pub(crate) fn pass_packets(socket: &impl AsFd) {
+    let _ = SockRef::from(socket).detach_filter();
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn drop_packets(_: &impl AsFd) {
+    panic!("this test needs the socket filters of Linux");
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn pass_packets(_: &impl AsFd) {}
 
 impl Link {
     pub(super) fn to(server: SocketAddr) -> Arc<Link> {
@@ -81,10 +96,7 @@ impl Link {
 
     /// Lets packets pass again.
     pub(super) fn restore(&self) {
-        for socket in self.accepted.lock().unwrap().iter() {
-            // A connection that was opened since the cut has no filter.
-            let _ = SockRef::from(&**socket).detach_filter();
-        }
+        self.accepted.lock().unwrap().iter().for_each(pass_packets);
     }
 
     /// Lets packets pass again, waits until all connections have ended, and returns the bytes that came late.

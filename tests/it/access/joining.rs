@@ -40,7 +40,7 @@ fn move_to_other_machine(data: &Path) -> bool {
 #[test]
 fn a_node_of_a_group_is_named_after_its_key_and_keeps_the_name_with_its_disk() {
     let cluster = Cluster::start();
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let mut for_host: serde_json::Value = serde_json::from_str(&rule("here")).unwrap();
     for_host["data"]["nodes"] = serde_json::json!({ "labels": { "host": host.trim() } });
     cluster.ok(&["apply", "-f", &cluster.file("rule.json", &for_host.to_string())]);

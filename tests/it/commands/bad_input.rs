@@ -115,6 +115,7 @@ fn a_hostile_digest_changes_nothing_and_the_node_lives() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_digest_beyond_all_measure_costs_little_and_is_told_why() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
@@ -212,6 +213,7 @@ fn rules_that_take_long_to_read_hold_up_nobody_else() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn many_who_ask_for_all_rules_are_answered_one_after_another() {
     let rule = |number| format!("---\nid: r{number}\ndata: {{ respond: {{}} }}\n");
     let rules: String = (0..500).map(rule).collect();

@@ -109,6 +109,7 @@ fn a_source_stops_writing_after_its_prefix_was_taken_over() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_restart_deletes_the_rules_of_stopped_containers_and_rewrites_no_other() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&["api", "web"]);

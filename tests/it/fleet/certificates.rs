@@ -390,6 +390,7 @@ impl Pebble {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn pebble_certifies_names_at_every_node_and_wildcards() {
     let port = free_ports(1)[0].port();
     let Some(pebble) = Pebble::start(port) else { return };

@@ -383,7 +383,7 @@ fn sockets_of_a_service_manager_are_used_and_those_who_wait_in_them_are_answered
 
 /// A limit on the size of files is a disk that is full at that point, and can be given room.
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_full_disk_stops_neither_traffic_nor_rules_and_heals_when_there_is_room() {
     let solo = Solo::new();
     let mut command = isolated("sh");

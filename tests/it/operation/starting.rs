@@ -51,6 +51,7 @@ fn a_fixed_topology_may_be_named() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_node_short_of_memory_refuses_requests_and_still_answers_its_operators() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
@@ -65,6 +66,7 @@ fn a_node_short_of_memory_refuses_requests_and_still_answers_its_operators() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_node_with_few_descriptors_turns_clients_away_and_goes_on() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
@@ -106,6 +108,7 @@ fn patient_origin() -> u16 {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn connections_to_targets_that_wait_make_room_for_others() {
     const TARGETS: usize = 300;
     let port = patient_origin();
@@ -144,6 +147,7 @@ fn brief_origin() -> SocketAddr {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_node_that_is_out_of_descriptors_blames_no_target() {
     let rules =
         format!("id: one\ndata: {{ targets: [{{ url: \"http://{}\" }}] }}\n", brief_origin());

@@ -10,6 +10,7 @@ use crate::harness::{DEADLINE, Process, eventually, free_ports, http, with_rules
 const MAX_GROWTH_KIB: u64 = 128 << 10;
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("rules.yaml");

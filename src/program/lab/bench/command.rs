@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Subcommand;
+use tradewind_platform::os;
 use tradewind_platform::telemetry::logs;
 
 use super::changes::{self, ChangesArguments};
@@ -81,6 +82,10 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     if let Some(warning) = unoptimised_warning() {
         say!("warning    {warning}");
     }
+    if os::proc_path("self").is_none() {
+        say!("warning    CPU time and memory are measured only on Linux, and are shown as 0 here");
+    }
+
     let directory = std::env::temp_dir().join(format!("tradewind-bench-{}", std::process::id()));
     std::fs::create_dir_all(&directory).map_err(|error| Failure::failed(error.to_string()))?;
     let measured = run_control(async {

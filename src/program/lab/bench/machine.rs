@@ -1,46 +1,34 @@
 //! The machine that a measurement runs on: its load, and its processors. One is the proxy's and one
 //! everybody else's, so that the proxy never waits for its clients.
 
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::runtime::Handle;
+use tradewind_platform::os;
 
 use crate::console::output::say;
 use crate::lab::load::AnyError;
 
 /// The load average of the last minute, where the system reports it.
 pub(super) fn load() -> String {
-    let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    text.split(' ').next().unwrap_or("?").to_string()
+    let text = os::read_proc("loadavg").unwrap_or_default();
+    text.split_whitespace().next().unwrap_or("?").to_string()
 }
 
 /// Seconds of processor time that the host of a virtual machine has given to others (steal in
 /// proc_stat(5)); 0 where the system does not report it.
 pub(super) fn stolen() -> f64 {
-    let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let text = os::read_proc("stat").unwrap_or_default();
     let ticks = text.split_ascii_whitespace().nth(8).and_then(|steal| steal.parse::<f64>().ok());
     // USER_HZ is 100, whatever the kernel's own clock rate.
     ticks.unwrap_or(0.0) / 100.0
 }
 
-/// The first and the last processor that this process may use; none where there is only one.
-fn two_processors() -> Option<[CpuSet; 2]> {
-    let all = sched_getaffinity(None).ok()?;
-    let mut usable = (0..CpuSet::MAX_CPU).filter(|number| all.is_set(*number));
-    let ends = [usable.next()?, usable.next_back()?];
-    Some(ends.map(|number| {
-        let mut one = CpuSet::new();
-        one.set(number);
-        one
-    }))
-}
-
 /// Processes that this starts run on the first processor alone.
 pub(super) fn on_the_first<R: Send>(start: impl FnOnce() -> R + Send) -> R {
     let starting = || {
-        match two_processors() {
+        match os::usable_processors()[..] {
             // If this fails, all processes share the processors, which affects every proxy alike.
-            Some([first, _]) => drop(sched_setaffinity(None, &first)),
-            None => say!("there is only one processor: the proxies share it with the clients"),
+            [first, _, ..] => drop(os::pin_thread(first)),
+            _ => say!("no processor can be set aside: the proxies share theirs with the clients"),
         }
         start()
     };
@@ -56,8 +44,8 @@ pub(super) fn thread_on_the_last() -> Result<Handle, AnyError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
     let run = move || {
-        if let Some([_, last]) = two_processors() {
-            let _ = sched_setaffinity(None, &last);
+        if let [_, .., last] = os::usable_processors()[..] {
+            let _ = os::pin_thread(last);
         }
         runtime.block_on(std::future::pending::<()>());
     };

@@ -19,6 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tradewind_control::port::background;
+use tradewind_platform::os;
 
 use super::process::Process;
 use super::site::content::PAGE_VIEW;
@@ -51,9 +52,8 @@ pub(super) async fn spawn(
 /// `tradewind bench origin`: runs until a signal arrives or the process that started it has ended,
 /// and completes running requests.
 pub(super) fn alone(at: SocketAddr, size: usize) -> Result<(), AnyError> {
-    let signal = Some(rustix::process::Signal::TERM);
     // On systems without this signal, the caller has to end the origin.
-    let _ = rustix::process::set_parent_process_death_signal(signal);
+    let _ = os::end_with_parent();
     control_runtime(2)?.block_on(async move {
         let mut signals = Signals::new()?;
         let leaving = watch::Sender::new(false);

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use tradewind_platform::os;
 
 use crate::console::failure::Failure;
 use crate::lab::load::{AnyError, Clients};
@@ -99,9 +100,7 @@ impl Process {
 
     /// Its open files and sockets.
     pub(super) fn descriptors(&self) -> f64 {
-        self.each(|pid| {
-            std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0.0, |all| all.count() as f64)
-        })
+        self.each(|pid| entries(pid, "fd").len() as f64)
     }
 
     /// Kills it.
@@ -133,8 +132,8 @@ impl Process {
         let mut sum = 0.0;
         while let Some(pid) = left.pop() {
             sum += figure(pid);
-            let children = format!("/proc/{pid}/task/{pid}/children");
-            let text = std::fs::read_to_string(children).unwrap_or_default();
+            let children = format!("{pid}/task/{pid}/children");
+            let text = os::read_proc(&children).unwrap_or_default();
             left.extend(text.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
         }
         sum
@@ -151,17 +150,22 @@ impl Drop for Process {
 /// What the scheduler has given to each thread that there is, to the nanosecond (the first field of
 /// schedstat); 0 where the kernel does not report it.
 fn cpu_seconds(pid: u32) -> f64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let nanos = threads.filter_map(|thread| {
-        let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+    let nanos = entries(pid, "task").into_iter().filter_map(|thread| {
+        let text = std::fs::read_to_string(thread.join("schedstat")).ok()?;
         text.split(' ').next()?.parse::<f64>().ok()
     });
     nanos.sum::<f64>() / 1e9
 }
 
+/// The entries of one of a process's folders (proc(5)).
+fn entries(pid: u32, folder: &str) -> Vec<PathBuf> {
+    let listing = os::proc_path(&format!("{pid}/{folder}")).and_then(|path| path.read_dir().ok());
+    listing.into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
 /// A number in a process's status (proc(5)).
 fn status(pid: u32, name: &str) -> f64 {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let text = os::read_proc(&format!("{pid}/status")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }
@@ -173,6 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn what_a_process_takes_is_seen_and_it_ends() {
         let directory = tempfile::tempdir().unwrap();
         let mut command = Command::new("sh");

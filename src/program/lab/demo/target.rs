@@ -17,6 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tradewind_control::port::background;
+use tradewind_platform::os;
 use tradewind_platform::telemetry::logs;
 
 use crate::console::failure::Failure;
@@ -46,6 +47,7 @@ impl Target {
         let fail = |error: std::io::Error| {
             Failure::failed(format!("a target cannot listen on {listen}: {error}"))
         };
+        os::check_port_is_free(listen).map_err(fail)?;
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
         let address = listener.local_addr().map_err(fail)?;
         let (slowness, is_cut) = (Arc::new(AtomicU64::new(0)), Arc::new(watch::Sender::new(false)));

@@ -10,21 +10,13 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Weak};
 
 use quinn::udp::{EcnCodepoint, RecvMeta};
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socketpair,
-};
+use rustix::net::{RecvFlags, SendFlags, recv, send};
 
 use super::steering::Steering;
 
 /// This process's end.
 #[derive(Debug)]
 pub(crate) struct Bridge(OwnedFd);
-
-/// Two connected ends.
-pub(crate) fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
-    let kind = SocketType::SEQPACKET;
-    Ok(socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?)
-}
 
 impl Bridge {
     /// Passes on what the other process sends, until that ends.
@@ -56,7 +48,7 @@ impl Bridge {
     /// Sends a datagram to the other process. Where that reads too slowly, it is lost.
     pub(crate) fn send(&self, about: &RecvMeta, datagram: &[u8]) {
         let message = [&head(about)[..], datagram].concat();
-        let _ = send(&self.0, &message, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+        let _ = send(&self.0, &message, SendFlags::DONTWAIT);
     }
 }
 

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, ListenError};
+use tradewind_platform::os;
 
-use super::hand_over::{self, Bridge};
+use super::hand_over::Bridge;
 use super::steering::{Secret, Steering};
 
 /// The sockets of all traffic threads.
@@ -42,7 +43,8 @@ impl Http3Sockets {
             let has_address = |socket: &UdpSocket| socket.local_addr().ok() == Some(*address);
             let (mut taken, left) = sockets.into_iter().partition::<Vec<_>, _>(has_address);
             sockets = left;
-            while taken.len() < rows.len() {
+            let count = if os::BALANCES_SHARED_PORTS { rows.len() } else { 1 };
+            while taken.len() < count {
                 match open(*address, taken.is_empty() && is_new) {
                     Ok(socket) => taken.push(socket),
                     // Sockets of another user are not shared: threads without one have no endpoint.
@@ -84,7 +86,7 @@ impl RunningSockets {
     /// Everything that the next process needs. Both pass on to each other the datagrams of the other's
     /// connections from now on.
     pub fn pass_on(&self) -> io::Result<Datagrams> {
-        let (own, bridge) = hand_over::pair()?;
+        let (own, bridge) = os::message_pair()?;
         let next = Bridge::start(own, &self.steering)?;
         *self.steering.next.locked() = Some(next);
         let mut state = [self.steering.generation; BRIDGE_STATE];
@@ -140,6 +142,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn each_thread_has_an_endpoint_at_each_address() {
         let free = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let everywhere = SocketAddr::from(([0, 0, 0, 0], free.port()));

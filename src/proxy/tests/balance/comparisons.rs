@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use socket2::SockRef;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::tests::bed::{Bed, Origin, PATIENCE, eventually, field, read_until, status};
-use crate::tests::link::drop_packets;
+use crate::tests::link::{drop_packets, pass_packets};
 use crate::tests::relays::requests::{address, first, post, relay};
 
 /// A server whose network can go away. It keeps no connection.
@@ -42,7 +41,7 @@ impl Server {
     }
 
     fn come_back(&self) {
-        SockRef::from(&self.listener).detach_filter().unwrap();
+        pass_packets(&self.listener);
     }
 
     fn has_sent(&self, response: &str) -> bool {
@@ -73,6 +72,7 @@ impl Site {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_primary_that_vanishes_alone_is_left() {
     for is_relayed in [false, true] {
         let site = Site::start(is_relayed, json!({}));
@@ -82,6 +82,7 @@ fn a_primary_that_vanishes_alone_is_left() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_gap_beyond_two_connect_timeouts_fails_nothing_and_opens_no_standby() {
     for is_relayed in [false, true] {
         let site = Site::start(is_relayed, json!({}));
@@ -101,6 +102,7 @@ fn a_gap_beyond_two_connect_timeouts_fails_nothing_and_opens_no_standby() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_connect_timeout_that_the_rule_sets_is_a_hard_limit() {
     let data = json!({ "timeouts": { "connect": "3s" }, "retry": { "attempts": 1 } });
     let site = Site::start(false, data);
@@ -113,6 +115,7 @@ fn a_connect_timeout_that_the_rule_sets_is_a_hard_limit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_sticky_visitor_returns_from_the_standby_although_no_new_one_comes() {
     for is_relayed in [false, true] {
         let data = json!({

@@ -78,6 +78,7 @@ fn a_sticky_visitor_tries_its_own_target_again_before_another_one() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_errors_of_one_host_do_not_move_another() {
     fn hosts(head: &str, stream: &mut TcpStream) -> bool {
         let closed = b"HTTP/1.1 503 Closed\r\nretry-after: 600\r\ncontent-length: 0\r\n\r\n";
@@ -96,6 +97,7 @@ fn the_errors_of_one_host_do_not_move_another() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_download() {
     fn breaks_off(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf");

@@ -124,6 +124,7 @@ fn the_first_target_has_everything_while_it_is_ready() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn what_is_failing_is_the_rules_to_say() {
     fn broken(_: &str, stream: &mut TcpStream) -> bool {
         stream.write_all(b"HTTP/1.1 500 Oh\r\ncontent-length: 2\r\n\r\noh").is_ok()

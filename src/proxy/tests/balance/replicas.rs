@@ -98,6 +98,7 @@ fn cookie(response: &str) -> Option<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn replicas_share_the_weight_and_the_row_of_their_name() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let mut data = policy("round_robin");
@@ -110,6 +111,7 @@ fn replicas_share_the_weight_and_the_row_of_their_name() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     for name in ["latency", "least_requests", "round_robin", "first"] {
@@ -123,6 +125,7 @@ fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn an_address_that_returns_has_its_connection_and_its_measurements() {
     let (port, servers) = servers(&[named as Answering; 2]);
     let mut bed = start(rule(port, json!({}), policy("round_robin")), &[2]);
@@ -135,6 +138,7 @@ fn an_address_that_returns_has_its_connection_and_its_measurements() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_name_that_has_lost_its_last_address_is_a_last_resort_but_a_failed_lookup_changes_nothing() {
     let ((port, _servers), other) = (servers(&[named]), Origin::start(named));
     let unknown = || {
@@ -154,6 +158,7 @@ fn a_name_that_has_lost_its_last_address_is_a_last_resort_but_a_failed_lookup_ch
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
     let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
     let data =
@@ -169,6 +174,7 @@ fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_cookie_holds_at_its_replica_while_others_come_and_go() {
     let (port, _servers) = servers(&[named as Answering; 4]);
     let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
@@ -186,6 +192,7 @@ fn a_cookie_holds_at_its_replica_while_others_come_and_go() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
     let ((port, _servers), other) = (servers(&[named as Answering; 2]), Origin::start(named));
     let data = json!({
@@ -207,6 +214,7 @@ fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priority() {
     let ((port, _servers), standby) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
@@ -228,6 +236,7 @@ fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priori
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn new_replicas_end_no_failover_before_they_have_passed_a_check() {
     let ((port, _servers), standby) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
@@ -264,6 +273,7 @@ fn users_at(bed: &Bed, last: u8) -> Vec<u32> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn unchecked_pods_end_no_failover() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     let mut bed = Bed::start(rule(port, json!({}), json!({})));
@@ -282,6 +292,7 @@ fn unchecked_pods_end_no_failover() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
     let (port, _servers) = servers(&[named as Answering; 6]);
     let mut data = json!({
@@ -316,6 +327,7 @@ fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
     let mut bed = start(rule(80, json!({}), json!({})), &[2, 3]);
     bed.put("same", rule(80, json!({}), json!({ "match": { "hosts": ["a.example"] } })));
@@ -331,6 +343,7 @@ fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_node_gives_a_key_the_same_name_and_replica_through_a_relay_as_in_its_region() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
@@ -354,6 +367,7 @@ fn behind_relay(port: u16, data: Value, lasts: &[u8]) -> (Bed, Bed) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_relay_keeps_cookies_and_keys_at_their_replicas() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
@@ -376,6 +390,7 @@ fn a_relay_keeps_cookies_and_keys_at_their_replicas() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_relay_gets_past_dead_replicas_and_reports_a_name_only_if_all_fail() {
     let (port, _servers) = servers(&[named, dying]);
     let (node, _relay) = behind_relay(port, policy("round_robin"), &[2, 3, 11]);
@@ -392,6 +407,7 @@ fn a_relay_gets_past_dead_replicas_and_reports_a_name_only_if_all_fail() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reached() {
     let (port, _servers) = servers(&[named]);
     let _silent = [21, 22].map(|last| BlackHole::at((ip(last), port).into()).unwrap());
@@ -406,6 +422,7 @@ fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reach
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_request_that_meets_a_closing_connection_stays_at_its_target_and_keeps_its_retry() {
     fn closing(head: &str, stream: &mut TcpStream) -> bool {
         !head.contains("x-crash") && dying(head, stream)

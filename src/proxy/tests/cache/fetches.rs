@@ -51,6 +51,7 @@ fn misses_on_all_threads_are_one_request_which_outlives_its_client() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_fetch_is_cancelled_when_its_last_client_leaves() {
     let bed = CacheBed::with(&json!({ "limits": { "maxInFlight": 1 } }));
     for others in [&[][..], &["", ""][..]] {

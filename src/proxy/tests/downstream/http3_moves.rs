@@ -22,6 +22,7 @@ fn any() -> SocketAddr {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_client_that_changes_its_address_keeps_its_connection() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let bed = bed(&origin, &wardrobe, 4);

@@ -310,6 +310,7 @@ fn a_whole_port_asks_for_a_client_certificate_with_and_without_a_server_name() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_slow_reader_gets_all_that_was_sent_before_a_half_close_and_can_answer() {
     const PART: usize = 4 << 10;
     const PARTS: usize = 100;
@@ -335,6 +336,7 @@ fn a_slow_reader_gets_all_that_was_sent_before_a_half_close_and_can_answer() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_reader_that_pauses_beyond_the_timeout_is_logged_and_still_gets_a_complete_upload() {
     let node = Node::start(false, |data, _| data["timeouts"] = json!({ "idle": "1s" }));
     socket2::SockRef::from(&node.target).set_recv_buffer_size(2 << 10).unwrap();

@@ -54,6 +54,7 @@ fn a_relay_that_cannot_reach_the_target_gives_way_and_the_target_fails_only_with
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_node_that_is_cut_off_uses_a_relay_until_it_reaches_the_target_again() {
     let (port, _servers) = servers(&[named]);
     let with_fallback = without_retries(port, "fallback");
@@ -112,6 +113,7 @@ fn the_members_of_a_pool_get_and_lose_their_fallback() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn further_paths_to_a_silent_target_leave_time_for_its_standby() {
     let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
     let _silent = BlackHole::at(([127, 0, 0, 21], port).into()).unwrap();

@@ -219,6 +219,7 @@ fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relays_are_silent() {
     for (method, silent, expected) in [("GET", 1, 200), ("POST", 1, 504), ("GET", 2, 504)] {
         // Only the first request gets no response.
@@ -247,6 +248,7 @@ fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relay
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_post_into_a_vanished_relay_fails_before_its_timeout_only_if_another_relay_works() {
     for (silent, expected) in [(1, 502), (2, 504)] {
         let origin = Origin::start(ok);

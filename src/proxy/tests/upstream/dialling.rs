@@ -78,6 +78,7 @@ fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_probe_tells_an_open_port_from_a_closed_one_without_reaching_the_application() {
     const PROBES: usize = 20;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -112,6 +113,7 @@ pub(crate) fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoin
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn who_does_not_take_a_connection_in_time_is_a_504() {
     // Its port is found by binding: the hole is the only one there.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
@@ -125,10 +127,8 @@ fn who_does_not_take_a_connection_in_time_is_a_504() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn an_address_where_nobody_answers_does_not_hide_the_next() {
-    if !HAS_MANY_LOOPBACKS {
-        return;
-    }
     let (_hole, listener, addresses) = two(BlackHole::at);
     let port = listener.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
@@ -143,10 +143,8 @@ fn an_address_where_nobody_answers_does_not_hide_the_next() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn who_has_no_time_for_a_second_address_leaves_the_first_to_the_next() {
-    if !HAS_MANY_LOOPBACKS {
-        return;
-    }
     let (_hole, listener, addresses) = two(BlackHole::at);
     let port = listener.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
@@ -161,10 +159,8 @@ fn who_has_no_time_for_a_second_address_leaves_the_first_to_the_next() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn an_address_that_comes_to_no_terms_does_not_hide_the_next() {
-    if !HAS_MANY_LOOPBACKS {
-        return;
-    }
     let (first, second, addresses) = two(|address| TcpListener::bind(address).ok());
     let port = second.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Https, port, &addresses);
@@ -187,5 +183,3 @@ fn an_address_that_comes_to_no_terms_does_not_hide_the_next() {
 
 /// More than a queue without places holds.
 const QUEUE: usize = 8;
-/// Elsewhere 127.0.0.1 alone is there without being set up.
-const HAS_MANY_LOOPBACKS: bool = cfg!(target_os = "linux");

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Method, Request};
-use socket2::SockRef;
 use tradewind_model::rule::Scheme;
 
 use super::targets::{Origin2, fine};
@@ -103,7 +102,8 @@ fn an_early_answer_of_a_known_length_is_whole_though_the_connection_ends_with_it
         }
         let all = [&settings[..], &acknowledged, &head, &content].concat();
         // In one piece with the end of the connection.
-        SockRef::from(&stream).set_tcp_cork(true).unwrap();
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&stream).set_tcp_cork(true).unwrap();
         stream.write_all(&all).unwrap();
         stream.shutdown(Shutdown::Write).unwrap();
         while stream.read(&mut seen).is_ok_and(|read| read > 0) {}

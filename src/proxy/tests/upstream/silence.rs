@@ -31,6 +31,7 @@ fn fail_post(bed: &Bed, link: &Link) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_request_that_has_failed_does_not_reach_its_target_after_the_repair() {
     let (http1, http2) = (Origin::start(ok), Origin2::start(fine));
     for (scheme, origin) in [(Scheme::Http, http1.address), (Scheme::H2c, http2.address)] {
@@ -42,6 +43,7 @@ fn a_request_that_has_failed_does_not_reach_its_target_after_the_repair() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_request_that_has_failed_does_not_reach_its_relay_after_the_repair() {
     let origin = Origin::start(ok);
     let rule = impatient(only_from_sin(&[origin.address]));
@@ -53,6 +55,7 @@ fn a_request_that_has_failed_does_not_reach_its_relay_after_the_repair() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_transit_relay_of_a_detour_discards_a_request_that_has_failed() {
     let origin = Origin::start(ok);
     let rule = impatient(only_from_sin(&[origin.address]));
@@ -68,6 +71,7 @@ fn the_transit_relay_of_a_detour_discards_a_request_that_has_failed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn requests_do_not_return_to_a_connection_from_before_the_loss_of_its_relay() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
@@ -84,6 +88,7 @@ fn requests_do_not_return_to_a_connection_from_before_the_loss_of_its_relay() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
     // The response waits for a request with this body, which the test sends late.
     let origin = Origin::start(|head, stream| {
@@ -109,6 +114,7 @@ fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_timeout_ejects_a_silent_target_but_not_one_behind_a_silent_connection_to_its_relay() {
     for is_cut in [true, false] {
         let primary = Origin::start(|head, stream| head.starts_with("POST") || ok(head, stream));
@@ -161,6 +167,7 @@ fn a_request_that_is_cancelled_or_times_out_leaves_a_quiet_stream_on_its_connect
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_write_that_times_out_in_a_gap_ends_no_other_stream_and_never_arrives() {
     let origin = Origin::start(|head, stream| {
         if head.contains("chunked") {

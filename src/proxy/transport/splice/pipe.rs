@@ -1,4 +1,4 @@
-//! The pipes of one traffic thread, and the system calls that fill and empty them.
+//! The pipes of one traffic thread.
 //!
 //! A body holds a pipe only while bytes are in it, so a few pipes serve many connections.
 //! Invariant: a pipe that still has bytes is closed, never used for another body.
@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+use tradewind_platform::os;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
 /// Bytes that a pipe holds at the most. The kernel's default of 64 KiB takes a tenth more CPU time.
@@ -64,7 +65,7 @@ impl Pipes {
         if self.refused_at.get().is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
             return None;
         }
-        match system::open() {
+        match os::open_pipe(PIPE_BYTES).map(|(read, write)| Ends { read, write }) {
             Ok(ends) => {
                 self.left.set(left);
                 Some(ends)
@@ -107,7 +108,7 @@ impl Pipe {
         if !matches!(from.poll_read_ready(cx), Poll::Ready(Ok(()))) {
             return Ok(0);
         }
-        let moved = match system::splice(from.as_fd(), self.ends().write.as_fd(), limit) {
+        let moved = match os::splice(from.as_fd(), self.ends().write.as_fd(), limit) {
             // A sandbox may lack or forbid the system call.
             Err(error)
                 if matches!(
@@ -133,7 +134,7 @@ impl Pipe {
         let limit = limit.min(self.bytes);
         loop {
             ready!(to.poll_write_ready(cx))?;
-            let splice = || system::splice(self.ends().read.as_fd(), to.as_fd(), limit);
+            let splice = || os::splice(self.ends().read.as_fd(), to.as_fd(), limit);
             match to.try_io(Interest::WRITABLE, splice) {
                 Ok(0) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
                 Ok(sent) => {
@@ -159,40 +160,5 @@ impl Drop for Pipe {
         } else {
             self.pipes.left.set(self.pipes.left.get() + 1);
         }
-    }
-}
-
-#[cfg(target_os = "linux")]
-mod system {
-    use std::io;
-    use std::os::fd::BorrowedFd;
-
-    use rustix::pipe::{self, PipeFlags, SpliceFlags};
-
-    use super::{Ends, PIPE_BYTES};
-
-    pub(super) fn open() -> io::Result<Ends> {
-        let (read, write) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-        // Fails beyond `fs.pipe-user-pages-soft`, where a pipe is too small to be of use.
-        pipe::fcntl_setpipe_size(&write, PIPE_BYTES)?;
-        Ok(Ends { read, write })
-    }
-
-    pub(super) fn splice(from: BorrowedFd, to: BorrowedFd, limit: usize) -> io::Result<usize> {
-        Ok(pipe::splice(from, None, to, None, limit, SpliceFlags::NONBLOCK)?)
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod system {
-    use std::io::{self, ErrorKind};
-    use std::os::fd::BorrowedFd;
-
-    pub(super) fn open() -> io::Result<super::Ends> {
-        Err(ErrorKind::Unsupported.into())
-    }
-
-    pub(super) fn splice(_: BorrowedFd, _: BorrowedFd, _: usize) -> io::Result<usize> {
-        Err(ErrorKind::Unsupported.into())
     }
 }

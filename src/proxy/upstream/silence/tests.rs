@@ -41,6 +41,7 @@ async fn ends_within(seconds: u64, connection: &mut Watched) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_works() {
     let test = async {
         for (finding, limit) in [(Finding::OtherTarget(1), 20), (Finding::NothingPasses, 120)] {
@@ -63,6 +64,7 @@ async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
     let test = async {
         let (mut near, _far) = connected(&Arc::default(), Finding::OtherTarget(1));

@@ -1,0 +1,14 @@
+//! What only Linux has, and what other systems do in its place.
+//!
+//! Production runs on Linux. The fallbacks are for the demo and the commands, as on macOS. Both files have the same
+//! items, and `--cfg without_linux` selects the fallbacks on Linux too.
+
+#[cfg(any(not(target_os = "linux"), without_linux))]
+mod fallback;
+#[cfg(all(target_os = "linux", not(without_linux)))]
+mod linux;
+
+#[cfg(any(not(target_os = "linux"), without_linux))]
+pub use fallback::*;
+#[cfg(all(target_os = "linux", not(without_linux)))]
+pub use linux::*;
