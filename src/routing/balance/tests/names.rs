@@ -232,7 +232,10 @@ fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_e
             failovers += usize::from(plain.levels.as_ref().is_some_and(|it| it.is_standby(name)));
         }
     }
-    assert!(ejections > 10_000 && failovers > 2_000, "{ejections}, {failovers}");
+    assert!(
+        ejections > sized(1_000, 10_000) && failovers > sized(200, 2_000),
+        "{ejections}, {failovers}"
+    );
 }
 
 #[test]
