@@ -185,9 +185,8 @@ fn only_the_winner_fills_the_cache() {
 #[test]
 fn bodies_unsafe_methods_upgrades_and_bound_requests_are_sent_once() {
     let sticky = json!({ "sticky": { "cookie": "server" } });
-    let hedged = Hedged::start(json!({ "balance": sticky, "buffering": { "request": "1KiB" } }));
-    let cookie = sticky_cookie(&answer(hedged.send("POST /quick/", "\r\n")));
-    let _waiting = [
+    let settings = json!({ "balance": sticky, "buffering": { "request": "1KiB" } });
+    for (line, rest) in [
         ("POST /", "\r\n"),
         ("PUT /", "\r\n"),
         ("DELETE /", "\r\n"),
@@ -195,12 +194,18 @@ fn bodies_unsafe_methods_upgrades_and_bound_requests_are_sent_once() {
         ("GET /chunks", "transfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"),
         ("GET /upgrade", "connection: upgrade\r\nupgrade: websocket\r\n\r\n"),
         ("GET /ntlm", "authorization: NTLM abcd\r\n\r\n"),
-        ("GET /sticky", &cookie),
-    ]
-    .map(|(line, rest)| (hedged.send(line, rest), hedged.next(line)));
-    // Their copies would have come before that of a later request.
-    hedged.race();
-    assert!(hedged.attempts.try_recv().is_err());
+        ("GET /sticky", "COOKIE"),
+    ] {
+        // Each case has its own node, because a target with many late requests seems to hang and gets no copy.
+        let hedged = Hedged::start(settings.clone());
+        let cookie = sticky_cookie(&answer(hedged.send("POST /quick/", "\r\n")));
+        let _client = hedged.send(line, &rest.replace("COOKIE", &cookie));
+        let _attempt = hedged.next(line);
+
+        // Its copy would have come before that of a later request.
+        hedged.race();
+        assert!(hedged.attempts.try_recv().is_err(), "{line}");
+    }
 }
 
 #[test]
