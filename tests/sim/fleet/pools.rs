@@ -11,9 +11,8 @@ use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::pool::{Pool, PoolName};
 use tradewind_model::rule::{Scheme, Target, TargetAddress};
 use tradewind_routing::pools::Pools;
-use tradewind_test_support::sized;
+use tradewind_test_support::seeds;
 
-use super::seed;
 use super::world::{MS, Options, SECOND, World, override_write};
 
 const NODES: usize = 6;
@@ -95,6 +94,5 @@ fn run(seed: u64) {
 
 #[test]
 fn each_region_keeps_its_part_of_a_pool_current_during_a_partition() {
-    let first = seed(0);
-    (first..first + sized(1, 4)).for_each(run);
+    seeds(1, 4).for_each(run);
 }

@@ -14,7 +14,7 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, OutlineReader, Protection, ProtectionKind};
-use tradewind_test_support::sized;
+use tradewind_test_support::seeds;
 
 use super::seed;
 use super::world::{MS, Options, SECOND, World, override_write};
@@ -143,8 +143,7 @@ fn run(seed: u64, is_ordered: bool) -> Vec<String> {
 
 #[test]
 fn no_node_ever_has_a_rule_without_the_site_that_it_was_written_with() {
-    let first = seed(0);
-    for seed in first..first + sized(3, 12) {
+    for seed in seeds(3, 12) {
         println!("seed {seed}");
         assert_eq!(run(seed, true), [""; 0]);
     }
