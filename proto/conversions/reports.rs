@@ -45,8 +45,6 @@ message!(ReportDetails as proto::Report {
     balancer,
     ports = SkipInvalid,
     ahead_of_beacon_ms = AsIs,
-    // They are part of the traffic summary.
-    outcomes: _,
     // The rest of the report matters more than links that are too large.
     links = SkipInvalid,
 });

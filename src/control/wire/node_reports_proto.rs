@@ -9,7 +9,6 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
-use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_model::protocol::sync_source::SyncReport;
 use tradewind_proto::codecs::{AsIs, Millis};
 use tradewind_proto::convert::Field;
@@ -17,7 +16,6 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{message, v1 as proto};
 
 use super::stream::follow_proto::{NodeReader, follow_requests};
-use super::stream::report_details::{add_details, read_details};
 use super::sync_source::heartbeat_message;
 
 /// A message that a node sent to its orchestrator, which passes it on to the others.
@@ -29,7 +27,7 @@ pub struct NodeReport {
     /// The time since the stream was opened.
     pub age: Duration,
     /// None where the stream has ended. Never a ledger or overrides.
-    pub said: Option<(FromNode, ReportDetails)>,
+    pub said: Option<FromNode>,
     /// The tick of the sender's last beacon.
     pub tick: u64,
 }
@@ -43,11 +41,7 @@ message!(NodeReport as proto::RelayResponse {
 });
 
 pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
-    let said = report.said.as_ref().map(|(said, details)| {
-        let mut message = follow_requests(said).swap_remove(0);
-        add_details(&mut message, details);
-        message
-    });
+    let said = report.said.as_ref().map(|said| follow_requests(said).swap_remove(0));
     proto::RelayResponse { said, ..report.to_wire() }
 }
 
@@ -74,7 +68,7 @@ pub fn read_node_report(message: &proto::RelayResponse) -> Result<Option<NodeRep
         None => None,
         Some(said) => match NodeReader::default().push(said)? {
             Some(FromNode::Ledger(_) | FromNode::HandIn(_)) | None => return Ok(None),
-            Some(read) => Some((read, read_details(said)?)),
+            read => read,
         },
     };
     Ok(Some(NodeReport { said, ..Field::from_wire(message, "report")? }))

@@ -4,4 +4,5 @@
 //! methods are here too, because an inherent method must be in the crate of its type.
 
 pub mod former_names;
+pub mod from_node;
 mod methods;

@@ -5,11 +5,12 @@
 
 use super::follow::{Hello, RelayList, RelayNode, Report, Settled, Welcome};
 use super::purge_batch::PurgeUpdate;
+use super::report_details::ReportDetails;
 use crate::ledger::delta::Delta;
 use crate::ledger::head::Beacon;
 use crate::ledger::key::KeyLink;
 use crate::ledger::overrides::Override;
-use crate::reports::traffic::TrafficSummary;
+use crate::reports::outcome_counts::TrafficReport;
 use crate::rule::rate_limit::{OthersUsage, UsageReport};
 
 /// What a node says.
@@ -18,8 +19,8 @@ use crate::rule::rate_limit::{OthersUsage, UsageReport};
 pub enum FromNode {
     /// The first message of a stream.
     Hello(Box<Hello>),
-    /// What the node has done.
-    Report(Box<Report>),
+    /// The state of the node's rules, and that of its process and neighbours.
+    Report(Box<Report>, ReportDetails),
     /// Overrides for the orchestrator to adopt.
     HandIn(Vec<Override>),
     /// The node's whole ledger, asked for by `LedgerRequest`.
@@ -28,7 +29,7 @@ pub enum FromNode {
     /// takes it.
     Goodbye,
     /// What its requests were like.
-    Traffic(Box<TrafficSummary>),
+    Traffic(Box<TrafficReport>),
     /// What clients have used of shared rate limits, here and at neighbours without an orchestrator.
     Usage(Vec<UsageReport>),
     /// Batches of purges that the orchestrator has asked for.

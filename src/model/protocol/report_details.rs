@@ -1,4 +1,6 @@
-//! What a node reports besides the fields of `Report` and `TrafficSummary`, whose shapes are released.
+//! The part of a node's report that is about its process and its neighbours.
+//!
+//! The engine makes the other part, `Report`, which is about the rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +12,9 @@ use crate::ids::NodeId;
 use crate::ledger::head::Position;
 use crate::ledger::key::{PrivateKey, PublicKey, Signature};
 use crate::moment::WallTime;
-use crate::reports::outcome_counts::OutcomeSummary;
 use crate::rule::ports::NamedPort;
 
-/// The further fields of a report. All are empty in reports of earlier releases.
+/// The fields that the node's driver adds to the engine's report. All are empty in reports of earlier releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportDetails {
     /// Other nodes whose own reports may not arrive.
@@ -22,8 +23,6 @@ pub struct ReportDetails {
     pub keeps_drain: Option<bool>,
     /// How far its clock was ahead of the newest beacon when that arrived.
     pub ahead_of_beacon_ms: Option<i64>,
-    /// Only beside a summary of traffic.
-    pub outcomes: Option<Box<OutcomeSummary>>,
     /// Only in one report every few seconds.
     pub links: Option<Arc<NodeLinks>>,
     /// Which flags for a load balancer the node has.

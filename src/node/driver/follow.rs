@@ -11,7 +11,6 @@ use tradewind_engine::port::Ticket;
 use tradewind_engine::times::TIMES;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromNode;
-use tradewind_model::protocol::report_details::ReportDetails;
 
 use super::control_clients::ControlClients;
 use super::follow_report::FollowReport;
@@ -35,7 +34,7 @@ struct Stream {
     ticket: Ticket,
     url: Arc<str>,
     phase: Phase,
-    outgoing: mpsc::Sender<(FromNode, ReportDetails)>,
+    outgoing: mpsc::Sender<FromNode>,
     task: JoinHandle<()>,
     /// Whether the orchestrator knows what a goodbye is.
     takes_goodbye: bool,
@@ -67,7 +66,7 @@ impl Follow {
         let (url, token, connector) = clients.orchestrators.at(&name);
         let (outgoing, to_send) = mpsc::channel(64);
         // The new channel has capacity.
-        let _ = outgoing.try_send((hello, ReportDetails::default()));
+        let _ = outgoing.try_send(hello);
         let (received, mut inputs) = mpsc::channel(64);
         let messages = messages.clone();
         let limits = clients.shared_limits.clone();
@@ -177,13 +176,8 @@ impl Follow {
     /// Sends a message over the stream. Drops it if the stream is closed or does not keep up: the
     /// engine repeats what is still true.
     pub(crate) fn send(&mut self, message: FromNode) {
-        self.send_with(message, ReportDetails::default());
-    }
-
-    /// The same for a report with its details.
-    pub(crate) fn send_with(&mut self, message: FromNode, details: ReportDetails) {
         if let Some(stream) = &self.stream
-            && stream.outgoing.try_send((message, details)).is_err()
+            && stream.outgoing.try_send(message).is_err()
         {
             tracing::debug!("the follow stream is full or closed: dropped a message");
         }
@@ -195,7 +189,7 @@ impl Follow {
         let Stream { phase, outgoing, mut task, takes_goodbye, .. } = stream;
         if end == End::ForGood && phase == Phase::Following && takes_goodbye {
             let closed = async {
-                if outgoing.send((FromNode::Goodbye, ReportDetails::default())).await.is_ok() {
+                if outgoing.send(FromNode::Goodbye).await.is_ok() {
                     drop(outgoing);
                     // It ends after the orchestrator has closed the stream.
                     let _ = (&mut task).await;

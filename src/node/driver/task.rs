@@ -303,11 +303,9 @@ impl Driver {
     fn send_traffic(&mut self, report: TrafficReport) {
         let encode = || encode_within(&report, MAX_SUMMARY_BYTES);
         self.engine.offer_summary(report.summary.made, encode, self.clock.now());
-        let TrafficReport { summary, outcomes } = report;
+
         if !self.summary_budget.interval.is_zero() {
-            let details =
-                ReportDetails { outcomes: outcomes.map(Box::new), ..ReportDetails::default() };
-            self.follow.send_with(FromNode::Traffic(Box::new(summary)), details);
+            self.follow.send(FromNode::Traffic(Box::new(report)));
         }
     }
 
@@ -321,11 +319,10 @@ impl Driver {
             keeps_drain: Some(self.kept_drain.is_set()),
             balancer: Some(self.clients.balancer),
             ports: self.clients.ports.clone(),
-            outcomes: None,
             links: self.links.take(),
             ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),
         };
-        self.follow.send_with(FromNode::Report(Box::new(report)), details);
+        self.follow.send(FromNode::Report(Box::new(report), details));
     }
 
     fn measure(&self, urls: Vec<Arc<str>>) {

@@ -22,11 +22,9 @@ use tonic::{Code, Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
-use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_engine::port::{Input, StreamMessage, Ticket};
 use tradewind_engine::times::TIMES;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::{FollowRequest, FollowResponse, follow_response};
@@ -55,7 +53,7 @@ pub(crate) async fn run(
     token: Option<MetadataValue<Ascii>>,
     connector: Connector,
     (announced, limits, relays): (AnnouncedAddress, SharedLimits, FleetRelays),
-    mut messages: mpsc::Receiver<(FromNode, ReportDetails)>,
+    mut messages: mpsc::Receiver<FromNode>,
     inputs: mpsc::Sender<Received>,
 ) -> FollowFailure {
     let ended = || FollowFailure::transient("the stream ended");
@@ -76,13 +74,12 @@ pub(crate) async fn run(
         if is_connected.await.is_err() {
             return std::future::pending().await;
         }
-        if let FromNode::Hello(hello) = &mut hello.0 {
+        if let FromNode::Hello(hello) = &mut hello {
             announced.complete(hello, seen.local.get().copied());
         }
         let mut next = Some(hello);
-        while let Some((message, details)) = next {
-            for mut request in follow_requests(&message) {
-                add_details(&mut request, &details);
+        while let Some(message) = next {
+            for request in follow_requests(&message) {
                 if requests.send(request).await.is_err() {
                     return;
                 }

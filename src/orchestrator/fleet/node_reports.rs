@@ -9,10 +9,9 @@ use tokio::sync::broadcast;
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::exchange::FromNode;
-use tradewind_model::protocol::report_details::ReportDetails;
 
 /// A message of a node on a stream; none when the stream has ended.
-pub(crate) type NodeMessage = (NodeId, StreamId, Option<(FromNode, ReportDetails)>);
+pub(crate) type NodeMessage = (NodeId, StreamId, Option<FromNode>);
 
 /// The channel from the sessions of nodes to the streams of other orchestrators.
 pub(crate) struct NodeReports {
@@ -31,7 +30,7 @@ impl NodeReports {
         &self,
         node: &NodeId,
         stream: StreamId,
-        said: impl FnOnce() -> Option<(FromNode, ReportDetails)>,
+        said: impl FnOnce() -> Option<FromNode>,
     ) {
         if self.messages.receiver_count() > 0 {
             // Fails if the last listener has just left.

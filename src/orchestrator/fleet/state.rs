@@ -18,10 +18,9 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::report_details::{ReportDetails, SignedSummary};
+use tradewind_model::protocol::report_details::SignedSummary;
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::outcome_counts::TrafficReport;
-use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::clock::Clock;
@@ -125,26 +124,15 @@ impl FleetState {
     }
 
     /// Takes a summary of traffic, which a node may have sent to another orchestrator.
-    pub(crate) fn take_summary(
-        &self,
-        node: &NodeId,
-        region: &str,
-        summary: TrafficSummary,
-        details: ReportDetails,
-    ) {
+    pub(crate) fn take_summary(&self, node: &NodeId, region: &str, report: TrafficReport) {
         let now = self.clock.now();
-        if summary.made.0 > 0 {
-            self.clocks().heard(node.as_str(), summary.made, self.clock.wall(), now);
+        let made = report.summary.made;
+        if made.0 > 0 {
+            self.clocks().heard(node.as_str(), made, self.clock.wall(), now);
         }
-        if self.summary_order.locked().admits_streamed(node, summary.made) {
-            let outcomes = details.outcomes.map(|it| *it);
-            self.intake.add(
-                node,
-                region,
-                self.ports_of(node),
-                TrafficReport { summary, outcomes },
-                now,
-            );
+
+        if self.summary_order.locked().admits_streamed(node, made) {
+            self.intake.add(node, region, self.ports_of(node), report, now);
         }
     }
 

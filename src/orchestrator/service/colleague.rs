@@ -165,7 +165,7 @@ impl RemoteNodes {
 
     async fn take(&mut self, report: NodeReport) {
         let NodeReport { node, stream, age, said, tick } = report;
-        let (said, details) = said.unzip();
+
         self.shared.others.heard_tick(tick, self.shared.clock.wall());
         let now = self.shared.clock.now();
         if let Some(FromNode::Hello(hello)) = said {
@@ -186,25 +186,20 @@ impl RemoteNodes {
                 self.streams.remove(&node);
                 self.shared.fleet.followers().gone(&node, own, now);
             }
-            Some(FromNode::Report(report)) => {
+            Some(FromNode::Report(report, details)) => {
                 if let Some(active) = report.active {
                     self.wait_for(active).await;
                 }
-                take_report(&self.shared, &node, own, *report, details.unwrap_or_default());
+                take_report(&self.shared, &node, own, *report, details);
             }
-            Some(FromNode::Traffic(summary)) => {
+            Some(FromNode::Traffic(report)) => {
                 let region = {
                     let mut followers = self.shared.fleet.followers();
                     followers.heard(&node, own, now);
                     followers.get(&node).map(|node| node.hello.region.clone())
                 };
                 let region = region.unwrap_or_default();
-                self.shared.fleet.take_summary(
-                    &node,
-                    &region,
-                    *summary,
-                    details.unwrap_or_default(),
-                );
+                self.shared.fleet.take_summary(&node, &region, *report);
             }
             Some(FromNode::Goodbye) => {
                 self.shared.fleet.followers().said_goodbye(&node, own, now);

@@ -167,11 +167,13 @@ fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
     let (mut reports, followers) = (Vec::new(), fleet.followers());
     for follower in followers.iter().filter(|follower| follower.via.is_none()) {
         let Some(stream) = follower.stream else { continue };
-        let report = follower.report.clone().map(|report| FromNode::Report(Box::new(report)));
+        let report = follower
+            .report
+            .clone()
+            .map(|report| FromNode::Report(Box::new(report), ReportDetails::default()));
         let hello = FromNode::Hello(Box::new(follower.hello.clone()));
         for said in [Some(hello), report].into_iter().flatten() {
             let node = &follower.hello.node;
-            let said = (said, ReportDetails::default());
             reports.push(node_report(fleet, others, node, stream, follower.opened(), Some(said)));
         }
     }
@@ -184,7 +186,7 @@ fn node_report(
     node: &NodeId,
     stream: StreamId,
     opened: Option<Moment>,
-    said: Option<(FromNode, ReportDetails)>,
+    said: Option<FromNode>,
 ) -> NodeReport {
     let age = opened.map(|opened| fleet.clock.now().since(opened)).unwrap_or_default();
     let tick = others.tick.load(Relaxed);

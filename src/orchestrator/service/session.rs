@@ -30,7 +30,6 @@ use tradewind_model::lock::Locked;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{Hello, Welcome};
 use tradewind_model::protocol::purge::PurgePositions;
-use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::tls::Peer;
 use tradewind_proto::v1::FollowRequest;
@@ -217,9 +216,10 @@ impl Following {
             tracing::warn!(%node, "two nodes go by this name: give one of them another --id");
         }
         shared.fleet.refusals.forget(&node);
-        shared.others.node_reports.send(&node, stream, || {
-            Some((FromNode::Hello(Box::new(hello.clone())), ReportDetails::default()))
-        });
+        shared
+            .others
+            .node_reports
+            .send(&node, stream, || Some(FromNode::Hello(Box::new(hello.clone()))));
 
         let following = Following {
             shared: shared.clone(),

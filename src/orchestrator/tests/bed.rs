@@ -232,7 +232,8 @@ impl Node {
     /// Reports nothing but this named port.
     pub(super) async fn report_port(&self, port: &str) {
         let report = Report { accepted: None, active: None, ..tradewind_model::samples::report(1) };
-        for mut message in follow_requests(&FromNode::Report(Box::new(report))) {
+        for mut message in follow_requests(&FromNode::Report(Box::new(report), Default::default()))
+        {
             if let Some(proto::follow_request::Kind::Report(report)) = &mut message.kind {
                 report.ports.push(port.to_owned());
             }
@@ -266,7 +267,7 @@ impl Node {
             neighbours: None,
             purges: None,
         };
-        self.say(&FromNode::Report(Box::new(report))).await;
+        self.say(&FromNode::Report(Box::new(report), Default::default())).await;
     }
 }
 

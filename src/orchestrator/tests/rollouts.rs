@@ -9,6 +9,7 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
 use tradewind_model::rule::rollout::Rollout;
 use tradewind_proto::v1 as proto;
@@ -61,7 +62,7 @@ impl Node {
         let rollouts = rollouts.into_iter().collect();
         let summary =
             TrafficSummary { total, rollouts, takes_rollouts: true, ..Default::default() };
-        self.say(&FromNode::Traffic(Box::new(summary))).await;
+        self.say(&FromNode::Traffic(Box::new(TrafficReport { summary, outcomes: None }))).await;
     }
 }
 

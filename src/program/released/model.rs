@@ -43,7 +43,8 @@ pub mod digest {
 }
 
 pub mod exchange {
-    pub use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator, PullFrame};
+    pub use tradewind_model::compat::from_node::FromNode;
+    pub use tradewind_model::protocol::exchange::{FromOrchestrator, PullFrame};
 }
 
 pub mod expiry {

@@ -27,13 +27,17 @@ pub fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
     use follow_request::Kind;
     let kinds = match said {
         FromNode::Hello(hello) => vec![Kind::Hello((&**hello).into())],
-        FromNode::Report(report) => vec![Kind::Report(report.to_wire())],
+        FromNode::Report(report, details) => {
+            let mut message = report.to_wire();
+            details.write_into(&mut message);
+            vec![Kind::Report(message)]
+        }
         FromNode::HandIn(overrides) => hand_ins(overrides).map(Kind::HandIn).collect(),
         FromNode::Ledger(delta) => delta_to_parts(delta)
             .map(|part| Kind::Ledger(proto::LedgerAnswer { part: Some(part) }))
             .collect(),
         FromNode::Goodbye => vec![Kind::Goodbye(proto::Goodbye {})],
-        FromNode::Traffic(summary) => vec![Kind::Traffic(traffic_proto::message(summary))],
+        FromNode::Traffic(report) => vec![Kind::Traffic(traffic_proto::report_message(report))],
         FromNode::Usage(reports) => vec![Kind::Usage(reports.to_wire())],
         FromNode::Purges(update) => vec![Kind::Purges(update.to_wire())],
     };
@@ -155,8 +159,10 @@ impl NodeReader {
         let said = match &message.kind {
             None => return Ok(None),
             Some(Kind::Hello(hello)) => FromNode::Hello(Box::new(hello.try_into()?)),
-            Some(Kind::Report(report)) => {
-                FromNode::Report(Box::new(Field::from_wire(report, "report")?))
+            Some(Kind::Report(fields)) => {
+                let report = Field::from_wire(fields, "report")?;
+                let details = Field::from_wire(fields, "report")?;
+                FromNode::Report(Box::new(report), details)
             }
             Some(Kind::HandIn(hand_in)) => {
                 let count = self.handed_in.len() + hand_in.overrides.len();
@@ -175,7 +181,7 @@ impl NodeReader {
             }
             Some(Kind::Goodbye(_)) => FromNode::Goodbye,
             Some(Kind::Traffic(summary)) => {
-                FromNode::Traffic(Box::new(traffic_proto::read(summary)?))
+                FromNode::Traffic(Box::new(traffic_proto::read_report(summary)?))
             }
             Some(Kind::Usage(reports)) => FromNode::Usage(Field::from_wire(reports, "usage")?),
             Some(Kind::Purges(update)) => FromNode::Purges(Field::from_wire(update, "purges")?),

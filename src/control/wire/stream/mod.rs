@@ -2,6 +2,5 @@
 
 pub mod follow_proto;
 pub mod orchestrator_url;
-pub mod report_details;
 pub mod traffic_proto;
 pub mod usage_proto;

@@ -16,6 +16,11 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{codecs, field, v1 as proto};
 use tradewind_rules::filters::client_name;
 
+/// Converts a traffic report to the message for an orchestrator.
+pub(crate) fn report_message(report: &TrafficReport) -> proto::TrafficSummary {
+    proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..message(&report.summary) }
+}
+
 /// A summary as a message, without the rules that don't fit.
 pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     let mut message: proto::TrafficSummary = summary.to_wire();
@@ -148,8 +153,13 @@ pub fn decode(bytes: &[u8]) -> Result<TrafficReport, WireError> {
     field::at_most(bytes.len(), MAX_SUMMARY_BYTES, "traffic")?;
     let message =
         proto::TrafficSummary::decode(bytes).map_err(|_| WireError::Undecodable("traffic"))?;
+    read_report(&message)
+}
+
+/// Validates the message of a traffic report.
+pub(crate) fn read_report(message: &proto::TrafficSummary) -> Result<TrafficReport, WireError> {
     let outcomes = Field::from_wire(&message.outcomes, "outcomes")?;
-    Ok(TrafficReport { summary: read(&message)?, outcomes })
+    Ok(TrafficReport { summary: read(message)?, outcomes })
 }
 
 /// A summary from its message.

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{NodeReader, follow_frames};
-use tradewind_control::wire::stream::report_details::read_details;
 use tradewind_engine::commits::recovery::{Offer, offered_ledger};
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::fleet::node_state::longest_silence;
@@ -54,8 +53,7 @@ impl Following {
                         }
                         waiting.extend(overrides);
                     } else {
-                        let details = read_details(&message).map_err(status::malformed)?;
-                        self.heard(said, details).await?;
+                        self.heard(said).await?;
                     }
                 }
                 _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
@@ -86,21 +84,18 @@ impl Following {
         }
     }
 
-    async fn heard(&self, said: FromNode, details: ReportDetails) -> Result<(), Status> {
+    async fn heard(&self, said: FromNode) -> Result<(), Status> {
         let is_for_others = matches!(
             said,
-            FromNode::Report(_) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
+            FromNode::Report(..) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
         );
         if is_for_others {
-            self.shared
-                .others
-                .node_reports
-                .send(&self.node, self.stream, || Some((said.clone(), details.clone())));
+            self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
         }
         match said {
             FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
             FromNode::HandIn(_) => Ok(()),
-            FromNode::Report(report) => {
+            FromNode::Report(report, details) => {
                 self.purge_positions.send_replace(report.purges.clone());
                 take_report(&self.shared, &self.node, self.stream, *report, details);
                 Ok(())
@@ -116,8 +111,8 @@ impl Following {
                 notify_driver(&self.shared.records, Command::ShutDown(self.node.clone())).await;
                 Ok(())
             }
-            FromNode::Traffic(summary) => {
-                self.shared.fleet.take_summary(&self.node, &self.region, *summary, details);
+            FromNode::Traffic(report) => {
+                self.shared.fleet.take_summary(&self.node, &self.region, *report);
                 Ok(())
             }
             FromNode::Usage(reports) => {

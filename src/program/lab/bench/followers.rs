@@ -16,7 +16,6 @@ use tradewind_control::wire::fleet::outline::{self, Outline, Wanted};
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
-use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::{Position, SignedHead};
@@ -28,7 +27,9 @@ use tradewind_model::protocol::report_details::{
     MAX_LINKS, NeighbourLink, NodeLinks, ReportDetails, TargetLink,
 };
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
+use tradewind_model::reports::outcome_counts::{
+    OutcomeSummary, Outcomes, RuleOutcomes, TrafficReport,
+};
 use tradewind_model::reports::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
@@ -84,9 +85,8 @@ impl FollowStream {
     }
 
     /// Sends a message.
-    async fn say(&self, said: &FromNode, details: &ReportDetails) -> Result<(), AnyError> {
-        for mut message in follow_requests(said) {
-            add_details(&mut message, details);
+    async fn say(&self, said: &FromNode) -> Result<(), AnyError> {
+        for message in follow_requests(said) {
             self.said.send(message).await?;
         }
         Ok(())
@@ -215,10 +215,10 @@ impl Follower {
                     {
                         let window = std::mem::replace(&mut last, Instant::now()).elapsed();
                         let summary = summary(window, region, sizes, &mut self.rng);
-                        details.outcomes = Some(Box::new(outcomes(&summary)));
+                        let report = TrafficReport { outcomes: Some(outcomes(&summary)), summary };
                         summaries += 1;
                         details.links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
-                        stream.say(&FromNode::Traffic(Box::new(summary)), &details).await?;
+                        stream.say(&FromNode::Traffic(Box::new(report))).await?;
                     }
                     false
                 }
@@ -227,7 +227,7 @@ impl Follower {
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
             }
-            stream.say(&FromNode::Report(Box::new(report(head.head.position()))), &details).await?;
+            stream.say(&FromNode::Report(Box::new(report(head.head.position())), details)).await?;
         }
     }
 }

@@ -71,7 +71,7 @@ fn what_a_node_says_arrives() {
     let said = [
         FromNode::Hello(Box::new(hello())),
         FromNode::Hello(Box::new(bare)),
-        FromNode::Report(Box::new(report())),
+        FromNode::Report(Box::new(report()), Default::default()),
         FromNode::HandIn(vec![samples::override_of(None), samples::override_of(Some(b"x"))]),
         FromNode::HandIn(Vec::new()),
         FromNode::Ledger(large()),
