@@ -11,18 +11,9 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 pub struct Network {
     // Invariant: its address is the first one of the range.
     pub(crate) range: IpNet,
-    /// Whose address a condition compares with it. `FurtherConditions` is released, so its one list
-    /// holds the networks of both kinds.
-    pub(crate) party: Party,
-}
-
-/// Whose address is meant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Party {
-    /// The client, as trusted proxies name it.
-    Client,
-    /// The other end of the connection, or the address in its PROXY header.
-    Peer,
+    /// Whether `FurtherConditions` lists the range under `peerAddress`. Only that type uses this mark:
+    /// it is released with one list, and another type would need a copy of `Rule`.
+    pub(crate) is_for_peers: bool,
 }
 
 /// Any number of networks, in which an address is found by a binary search.
@@ -42,18 +33,12 @@ impl Network {
             Some(bits) => IpNet::new(base, bits.parse().ok()?).ok()?.trunc(),
             None => base.into(),
         };
-        Some(Network { range, party: Party::Client })
+        Some(Network { range, is_for_peers: false })
     }
 
     /// Whether an address is in it; an IPv4 address is the same in its IPv6 form.
     pub fn contains(self, address: IpAddr) -> bool {
         self.range.contains(&address.to_canonical())
-    }
-
-    /// The same range in a condition on the address of this party.
-    #[cfg_attr(not(doc), doc(hidden))]
-    pub fn of(self, party: Party) -> Network {
-        Network { party, ..self }
     }
 
     /// Its first address, and the one after its last.
@@ -68,7 +53,7 @@ impl Network {
 
     /// All addresses, of both kinds.
     pub fn everywhere() -> Vec<Network> {
-        let all = |range| Network { range, party: Party::Client };
+        let all = |range| Network { range, is_for_peers: false };
         vec![all(Ipv4Net::default().into()), all(Ipv6Net::default().into())]
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Apart from `rule::Alternative`, so that a usual rule has one pointer for all of them.
 
-use crate::network::{Network, Party};
+use crate::network::Network;
 use crate::rule::Alternative;
 
 /// Further conditions of an alternative: everything given must hold.
@@ -20,6 +20,15 @@ pub struct FurtherConditions {
     pub query: Vec<TextMatch>,
     /// None of these holds. Invariant: they have no `not` of their own.
     pub not: Vec<Alternative>,
+}
+
+/// The address of a request that a condition compares with its networks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Party {
+    /// The client, as trusted proxies name it.
+    Client,
+    /// The other end of the connection, or the address in its PROXY header.
+    Peer,
 }
 
 /// A condition on the values of a header or of a query parameter.
@@ -57,7 +66,25 @@ impl FurtherConditions {
     /// The networks of `clientAddress` or of `peerAddress`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn networks(&self, party: Party) -> impl Iterator<Item = Network> {
-        self.client_addresses.iter().copied().filter(move |network| network.party == party)
+        let is_for_peers = party == Party::Peer;
+        self.client_addresses
+            .iter()
+            .copied()
+            .filter(move |network| network.is_for_peers == is_for_peers)
+    }
+
+    /// Adds networks to `clientAddress` or to `peerAddress`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn add_networks(&mut self, party: Party, networks: impl IntoIterator<Item = Network>) {
+        let is_for_peers = party == Party::Peer;
+        self.client_addresses
+            .extend(networks.into_iter().map(|network| Network { is_for_peers, ..network }));
+    }
+
+    /// The networks of `clientAddress` and `peerAddress` together.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn all_networks(&self) -> &[Network] {
+        &self.client_addresses
     }
 
     /// How many there are.

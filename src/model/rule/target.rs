@@ -9,8 +9,11 @@ use crate::words;
 /// The `server_name` that stands for the name in the `Host` that the target gets.
 pub const NAME_OF_HOST: &str = "{host}";
 
-/// Begins the URL of a target for TCP. `Scheme` is released, so `TargetAddress::host` begins with it too.
-pub const TCP_PREFIX: &str = "tcp://";
+/// Marks the `host` of a TCP target. Only the methods of `TargetAddress` know this.
+///
+/// The released `Scheme` cannot get a variant, and another type would need a copy of `Rule` and of
+/// everything that holds a rule.
+const TCP_PREFIX: &str = "tcp://";
 
 /// An upstream address that a rule forwards to.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,6 +71,12 @@ words! {
 }
 
 impl TargetAddress {
+    /// The address of a `tcp://` target.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn tcp(host: &str, port: u16) -> TargetAddress {
+        TargetAddress { scheme: Scheme::Http, host: format!("{TCP_PREFIX}{host}"), port, via: None }
+    }
+
     /// The name or the literal address.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn host(&self) -> &str {

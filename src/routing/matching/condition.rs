@@ -11,8 +11,8 @@ use http::{HeaderMap, HeaderName};
 use memchr::memchr2_iter;
 use percent_encoding::percent_decode;
 use regex_automata::meta::Regex;
-use tradewind_model::network::{NetworkSet, Party};
-use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::network::NetworkSet;
+use tradewind_model::rule::condition::{FurtherConditions, Party, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
 
 use super::expression::{self, RegexRefused};

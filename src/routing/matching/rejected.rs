@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::network::Party;
+use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, HostPattern, PathMatch, Rule};

@@ -2,7 +2,7 @@
 //!
 //! Headers and query parameters appear by name only, because their values may be API keys.
 
-use tradewind_model::network::Party;
+use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::{Alternative, PathMatch};
 
 /// How many alternatives, or networks of one alternative, are named.

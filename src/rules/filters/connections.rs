@@ -2,7 +2,7 @@
 //!
 //! A node sees only the address of the client and the server name of such a connection.
 
-use tradewind_model::rule::condition::FurtherConditions;
+use tradewind_model::rule::condition::{FurtherConditions, Party};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::{Alternative, Filter, PathMatch};
 use tradewind_routing::matching::matcher::MatchInput;
@@ -73,12 +73,15 @@ impl ConnectionCheck {
 fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
     let widened = |condition: &Alternative| {
         let further = condition.further.as_ref().map(|it| {
-            Box::new(FurtherConditions {
-                client_addresses: it.client_addresses.clone(),
+            let mut widened = FurtherConditions {
                 host: it.host.clone(),
                 not: about_connections(&it.not),
                 ..FurtherConditions::default()
-            })
+            };
+            for party in [Party::Client, Party::Peer] {
+                widened.add_networks(party, it.networks(party));
+            }
+            Box::new(widened)
         });
         Alternative { scheme: condition.scheme, further, ..Alternative::default() }
     };

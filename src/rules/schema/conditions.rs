@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
-use tradewind_model::network::{Network, Party};
-use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::network::Network;
+use tradewind_model::rule::condition::{FurtherConditions, Party, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
 use tradewind_routing::matching::expression;
 use tradewind_routing::matching::expression::RegexRefused;
@@ -96,10 +96,10 @@ fn further(
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> FurtherConditions {
-    let mut client_addresses = Vec::new();
+    let mut further = FurtherConditions::default();
     for (key, party) in [("clientAddress", Party::Client), ("peerAddress", Party::Peer)] {
         let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
-        client_addresses.extend(networks.into_iter().map(|network| network.of(party)));
+        further.add_networks(party, networks);
         if state.is_new() && section.has_empty_list(key) {
             let flaw = Flaw::new("has no address, so that it would match every client");
             let hint = "list the addresses, or leave it out for all clients";
@@ -112,7 +112,7 @@ fn further(
     let query = texts(section, ("queryText", decoded_name), state, findings);
     // A condition inside `not` has no such field.
     let not = list(section, ("not", CONDITIONS), state, findings);
-    FurtherConditions { client_addresses, host, headers, query, not }
+    FurtherConditions { host, headers, query, not, ..further }
 }
 
 /// Reads the name of a header or of a parameter.

@@ -5,7 +5,6 @@
 
 use tradewind_model::limits::DOCUMENT_DEPTH;
 use tradewind_model::rule::extensions::VIA_FALLBACK;
-use tradewind_model::rule::target::TCP_PREFIX;
 use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 
 use super::document::decode_rule_data;
@@ -53,7 +52,7 @@ fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
         ("RateLimit", "rate") if text.trim_end().ends_with("day") => feature(4, "a rate per day"),
         ("Target", "serverName") if text == NAME_OF_HOST => feature(10, "serverName: {host}"),
         ("Target", "via") if text == VIA_FALLBACK => feature(15, "via: fallback"),
-        ("Target", "url") if text.starts_with(TCP_PREFIX) => feature(17, "a target with tcp://"),
+        ("Target", "url") if text.starts_with("tcp://") => feature(17, "a target with tcp://"),
         ("ForwardAuth", "signInUrl") if filters::SignInUrl::uses_path_or_method(text) => {
             feature(19, "signInUrl with {path} or {method}")
         }

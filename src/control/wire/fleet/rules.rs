@@ -8,9 +8,9 @@ use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::figures::Unanswered;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::network::Party;
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
+use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::extensions::{REQUESTED_PORT, RuleExtensions};
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{

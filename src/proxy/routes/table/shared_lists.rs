@@ -69,7 +69,7 @@ impl SharedLists {
 
 impl Source {
     fn of(rule: &Rule) -> Option<Source> {
-        let host = || Some(Source::Host(rule.targets().first()?.address.host.clone()));
+        let host = || Some(Source::Host(rule.targets().first()?.address.host().to_owned()));
         rule.pool_names().next().cloned().map(Source::Pool).or_else(host)
     }
 }

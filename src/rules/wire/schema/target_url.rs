@@ -6,7 +6,6 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use tradewind_model::rule::target::TCP_PREFIX;
 use tradewind_model::rule::{Scheme, TargetAddress};
 
 use crate::schema::problems::{Flaw, did_you_mean, quoted};
@@ -66,8 +65,11 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
     if let Some(why) = refusal(&host) {
         return Err(wrong(why));
     }
-    let host = if is_tcp { format!("{TCP_PREFIX}{}", host.plain()) } else { host.plain() };
-    Ok(TargetAddress { scheme, host, port, via: None })
+
+    if is_tcp {
+        return Ok(TargetAddress::tcp(&host.plain(), port));
+    }
+    Ok(TargetAddress { scheme, host: host.plain(), port, via: None })
 }
 
 /// Why no target may have this address, wherever it was resolved from.
