@@ -12,13 +12,13 @@ pub enum AuthFailure {
     UnknownUser,
     WrongPassword,
     PasswordTooLong,
-    /// The password was not checked, because too many checks wait.
+    /// The password was not checked, because too many checks are already queued.
     TooManyChecks,
     /// The password file cannot be read.
     UsersUnavailable,
     /// No key of the issuer has the token's `kid`.
     UnknownKey,
-    /// The token's `alg` is not supported, or not that of its key.
+    /// The token's `alg` is not supported, or does not match the algorithm of its key.
     WrongAlgorithm,
     BadSignature,
     /// The token has no claim `exp`.
@@ -39,16 +39,17 @@ pub enum AuthFailure {
     ServiceUnavailable,
     /// The client has sent no certificate, or does not use TLS.
     NoCertificate,
-    /// The handshake has not asked for a certificate: it was for another name, or over QUIC.
+    /// The handshake did not request a certificate, because it was for another server name or used
+    /// QUIC.
     CertificateNotRequested,
     /// No CA of the rule has issued the certificate, or an intermediate one is missing.
     UnknownCa,
     /// The certificate, an intermediate one or the CA has expired.
     CertificateExpired,
     CertificateNotYetValid,
-    /// An intermediate certificate is of X.509 version 1, which cannot mark it as a CA.
+    /// An intermediate certificate uses X.509 version 1, which cannot mark a certificate as a CA.
     CertificateVersion1,
-    /// The certificate is only for servers, or is that of a CA.
+    /// The certificate is a CA certificate, or is valid only for servers.
     NotAClientCertificate,
     /// The certificate is malformed, violates a constraint, or has an unsupported algorithm.
     BadCertificate,

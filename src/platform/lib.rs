@@ -1,8 +1,9 @@
 //! What every server of Tradewind needs from its machine: sockets, DNS, TLS, files and telemetry.
 //!
-//! It knows neither the rule language nor the protocols of the fleet. Begin with the module of your
-//! subject: [`net`] and [`tls`] for connections, [`identity`] for the fleet's CA and tokens, [`storage`]
-//! for files, and [`telemetry`] for logs, metrics and traces. [`os`] has what differs between systems.
+//! This crate knows neither the rule language nor the protocols of the fleet. See [`net`] and
+//! [`tls`] for connections, [`identity`] for the fleet's CA and tokens, [`storage`] for files, and
+//! [`telemetry`] for logs, metrics and traces. [`os`] has the code that differs between operating
+//! systems.
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 

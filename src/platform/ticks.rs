@@ -1,4 +1,4 @@
-//! Lets the periodic tasks of a process wake together, so that an idle one sleeps for longer.
+//! Aligns the timers of periodic tasks, so that an idle process wakes less often.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -6,22 +6,23 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
-/// Longer periods end at any multiple of this.
+/// The coarsest alignment of timers. A longer period ends at the nearest multiple of this step.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
-/// Sleeps for about one period, which should divide a second or be longer.
+/// Sleeps for about one `period`, until an aligned instant. The period should divide a second
+/// evenly, or be longer than a second.
 pub fn sleep(period: Duration) -> Sleep {
     tokio::time::sleep_until(next(period))
 }
 
-/// Ticks at once, and then at the same moments.
+/// Creates an interval that ticks immediately, and then at aligned instants.
 pub fn interval(period: Duration) -> Interval {
     let mut ticks = tokio::time::interval_at(next(period) - 2 * period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
 }
 
-/// The shared moment that is nearest to the end of a period.
+/// The aligned instant that is nearest to one `period` from now.
 fn next(period: Duration) -> Instant {
     let step = period.min(MAX_STEP);
     let latest = Instant::now() + period + step / 2;

@@ -1,9 +1,11 @@
-//! Runs blocking DNS queries, on as many threads as there are queries at a time.
+//! Runs blocking DNS queries, with one thread for each concurrent query.
 //!
 //! Invariants: a name has at most one query at a time, however many tasks wait for it, and the
-//! number of threads is bounded. Names that were answered promptly, slow names and new names each
-//! have a third of the threads. So even more unanswered names than there are threads delay no name
-//! that was answered promptly the last time. A thread ends when it has been idle for a while.
+//! number of threads is bounded. A thread ends when it has been idle for a while.
+//!
+//! Names that were answered promptly, slow names and new names each have a third of the threads.
+//! Unanswered queries therefore cannot use up the threads of the names that were last answered
+//! promptly.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -14,18 +16,19 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tradewind_model::lock::Locked;
 
-/// A name whose query takes this long is slow: resolvers repeat a query after 1 s at the earliest.
+/// The query duration from which a name is considered slow. Resolvers repeat a query after 1 s at
+/// the earliest.
 pub(super) const SLOW_QUERY: Duration = Duration::from_secs(1);
-/// Names that are remembered, including those with a query that runs or waits.
+/// The maximum number of remembered names, including those with a running or queued query.
 pub(super) const MAX_NAMES: usize = 20_000;
 /// How long a thread waits for its next query.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The queries that run or wait for a thread.
+/// The running and queued DNS queries.
 pub(super) struct Lookups {
     query: Box<dyn Fn(&str) -> Answer + Send + Sync>,
     state: Mutex<State>,
-    /// Wakes an idle thread of each queue.
+    /// One condition variable per queue, which wakes an idle thread when a name is added.
     added: [Condvar; 3],
 }
 
@@ -37,7 +40,7 @@ pub(super) struct Answer {
 
 struct State {
     names: HashMap<String, Name>,
-    /// One for each `Speed`.
+    /// One queue for each `Speed`.
     queues: [Queue; 3],
     max_threads: usize,
 }
@@ -45,7 +48,7 @@ struct State {
 #[derive(Default)]
 struct Name {
     speed: Speed,
-    /// Receives the result of the query that runs or waits.
+    /// Delivers the result of the running or queued query to the waiting tasks.
     pending: Option<watch::Sender<Option<SharedResult>>>,
 }
 
@@ -84,7 +87,7 @@ impl Lookups {
         self.state().max_threads = threads;
     }
 
-    /// The addresses of a name. A query that has begun runs on if the future is dropped.
+    /// Resolves a name. A query that has started keeps running if the future is dropped.
     pub(super) async fn look_up(self: &Arc<Self>, name: &str) -> io::Result<Vec<SocketAddr>> {
         let mut pending = self.subscribe(name)?;
         let result = pending.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
@@ -105,10 +108,12 @@ impl Lookups {
                 return Err(io::Error::other("too many DNS lookups are waiting for an answer"));
             }
         }
+
         let known = names.entry(name.to_owned()).or_default();
         if let Some(pending) = &known.pending {
             return Ok(pending.subscribe());
         }
+
         let speed = known.speed;
         let threads_per_queue = (*max_threads / queues.len()).max(1);
         let queue = &mut queues[speed as usize];
@@ -120,21 +125,23 @@ impl Lookups {
             match thread.spawn(move || lookups.work(speed)) {
                 Ok(_) => queue.threads += 1,
                 Err(error) if queue.threads == 0 => return Err(error),
-                // A thread that runs takes the name later.
+                // A running thread will pick up the name later.
                 Err(_) => {}
             }
         }
+
         queue.waiting.push_back(name.to_owned());
         let (tx, rx) = watch::channel(None);
         known.pending = Some(tx);
         Ok(rx)
     }
 
-    /// Runs the queries of one queue until none comes any more.
+    /// Runs the queries of one queue on this thread, until the queue stays empty.
     fn work(&self, speed: Speed) {
         while let Some(name) = self.next(speed) {
             let Answer { addresses, duration } = (self.query)(&name);
             let speed = if duration < SLOW_QUERY { Speed::Prompt } else { Speed::Slow };
+
             let before = self.state().names.insert(name, Name { speed, pending: None });
             if let Some(pending) = before.and_then(|known| known.pending) {
                 pending.send_replace(Some(addresses.map_err(Arc::new)));
@@ -142,16 +149,19 @@ impl Lookups {
         }
     }
 
-    /// The next name that a task still waits for. After `None` the thread is no longer counted.
+    /// Waits for the next queued name that a task still needs. Returns `None` if there is none, and
+    /// then removes the calling thread from the queue's thread count.
     fn next(&self, speed: Speed) -> Option<String> {
         let mut state = self.state();
         state.queues[speed as usize].idle_threads += 1;
         let is_empty = |state: &mut State| state.queues[speed as usize].waiting.is_empty();
         let woken = self.added[speed as usize].wait_timeout_while(state, IDLE_TIMEOUT, is_empty);
         let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+
         let State { names, queues, .. } = &mut *state;
         let queue = &mut queues[speed as usize];
         queue.idle_threads -= 1;
+
         while let Some(name) = queue.waiting.pop_front() {
             let Some(known) = names.get_mut(&name) else { continue };
             if known.pending.as_ref().is_some_and(|pending| !pending.is_closed()) {
@@ -159,6 +169,7 @@ impl Lookups {
             }
             known.pending = None;
         }
+
         queue.threads -= 1;
         None
     }

@@ -1,6 +1,6 @@
-//! Looks up host names with the system's resolver, so that a name without an answer delays no other.
+//! Resolves host names with the system's resolver. An unanswered name does not delay other names.
 //!
-//! Keeps no answers: callers decide how long an address is valid (decision 0003).
+//! Answers are not cached: callers decide how long an address is valid (decision 0003).
 
 mod lookups;
 pub mod system;

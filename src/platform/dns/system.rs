@@ -9,24 +9,28 @@ use tradewind_model::network::without_brackets;
 
 use super::lookups::{Answer, Lookups};
 
-/// Threads that may wait for the resolver at the same time, unless `limit_threads` allows fewer.
+/// The maximum number of concurrent resolver threads. `limit_threads` can lower it.
 const MAX_THREADS: usize = 768;
 
 static LOOKUPS: LazyLock<Arc<Lookups>> = LazyLock::new(|| Lookups::new(query, MAX_THREADS));
 
-/// The addresses of a host name or an IP literal, with this port.
+/// Resolves a host name or an IP literal to socket addresses with the given port.
 pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let host = without_brackets(host);
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
+
     let mut addresses = LOOKUPS.look_up(host).await?;
     addresses.iter_mut().for_each(|address| address.set_port(port));
     Ok(addresses)
 }
 
-/// Whether a lookup has failed because the name has no address, and not because the resolver does not work.
-/// The standard library keeps only the text of the error, which is that of glibc, musl or macOS.
+/// Whether a lookup failed because the name has no address, rather than because the resolver is
+/// broken.
+///
+/// The standard library keeps only the error's text, so this matches the messages of glibc, musl
+/// and macOS.
 pub fn is_unknown_name(error: &io::Error) -> bool {
     let texts = ["not known", "No address associated", "does not resolve", "no usable address"];
     texts.iter().any(|text| error.to_string().contains(text))

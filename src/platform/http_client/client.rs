@@ -24,10 +24,10 @@ pub struct HttpClient<C = Dialer> {
     options: Options,
 }
 
-/// What each caller chooses for its client.
+/// The settings of an `HttpClient`.
 #[derive(Clone, Copy)]
 pub struct Options {
-    /// The time for one call, including its connections and redirects.
+    /// The timeout for a whole call, including connection setup and redirects.
     pub timeout: Duration,
     /// How many connections to each server stay open for later requests.
     pub idle_connections: usize,
@@ -36,7 +36,7 @@ pub struct Options {
     pub follows_redirects: bool,
 }
 
-/// Why a call has no result. The server may have processed the request.
+/// Why an HTTP call failed. The server may still have processed the request.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error("no answer came in time")]
@@ -49,7 +49,7 @@ pub enum HttpError {
 }
 
 impl Options {
-    /// A new connection for each request, and no redirects.
+    /// Creates options that use a new connection for each request and follow no redirects.
     pub fn new(timeout: Duration) -> Options {
         Options { timeout, idle_connections: 0, follows_redirects: false }
     }
@@ -86,18 +86,22 @@ impl<C: Connect + Clone + Send + Sync + 'static> HttpClient<C> {
 
     async fn follow(&self, mut request: Request<Bytes>) -> Result<Response<Incoming>, HttpError> {
         let follows = self.options.follows_redirects && request.method() == Method::GET;
+
         for _ in 0..=MAX_REDIRECTS {
             let response = self.pool.request(request.clone().map(Full::new)).await;
             let response = response.map_err(|error| HttpError::Failed(error.into()))?;
+
             let next = if follows { redirect(request.uri(), &response) } else { None };
             let Some(next) = next else { return Ok(response) };
             *request.uri_mut() = next;
         }
+
         Err(HttpError::TooManyRedirects)
     }
 }
 
-/// The innermost cause of an error, which says more than the wrappers of hyper and tonic.
+/// Returns the innermost cause of an error, which is more informative than the wrappers of hyper
+/// and tonic.
 pub fn root_cause(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }
@@ -107,11 +111,13 @@ fn redirect(from: &Uri, response: &Response<Incoming>) -> Option<Uri> {
     if !REDIRECT_STATUSES.contains(&response.status().as_u16()) {
         return None;
     }
+
     let location = response.headers().get(LOCATION)?.to_str().ok()?;
     let base = from.to_string();
     let base = fluent_uri::Uri::parse(base.as_str()).ok()?;
     let url = fluent_uri::UriRef::parse(location).ok()?.resolve_against(&base).ok()?;
     let url: Uri = url.as_str().parse().ok()?;
+
     let is_same_host = url.host()?.eq_ignore_ascii_case(from.host()?);
     let is_same_port = url.scheme() == from.scheme() && port(&url) == port(from);
     let is_upgrade = !is_https(from) && is_https(&url);

@@ -29,7 +29,8 @@ use crate::dns;
 use crate::tls::certified_key::{CertificateError, UnusableFile};
 use crate::tls::client::{self, Trust};
 
-/// Opens connections. The default one connects directly, and only for `http://` URLs.
+/// Opens connections for an HTTP client. The default dialer connects directly, and supports only
+/// `http://` URLs.
 #[derive(Clone, Debug, Default)]
 pub struct Dialer {
     pub destination: Destination,
@@ -37,29 +38,28 @@ pub struct Dialer {
     pub tls: Option<Arc<ClientConfig>>,
     /// Selects the proxy for an `https://` URL. Loopback hosts are always reached directly.
     pub proxy: Option<Arc<Matcher>>,
-    /// The name for TLS, in place of the URL's host.
+    /// The TLS server name to use instead of the URL's host.
     pub server_name: Option<ServerName<'static>>,
 }
 
-/// Where direct connections go.
+/// Where a dialer connects to.
 #[derive(Clone, Debug, Default)]
 pub enum Destination {
-    /// To any address of the URL's host.
+    /// Connects to any address of the URL's host.
     #[default]
     Host,
-    /// To an address of the URL's host that the filter allows. A proxy resolves names itself, so
-    /// behind a proxy the filter applies only to a host that is an IP address.
+    /// Connects to an address of the URL's host that the filter allows. A proxy resolves names
+    /// itself, so behind a proxy the filter applies only to a host that is an IP address.
     Filtered(Arc<dyn AddressFilter>),
-    /// To this address, whatever the URL's host is.
+    /// Connects to this address, regardless of the URL's host.
     Address(SocketAddr),
-    /// To this Unix socket.
     Unix(PathBuf),
-    /// To this proxy, also for loopback hosts.
+    /// Connects through this proxy, even to loopback hosts.
     Proxy(Intercept),
 }
 
 impl Destination {
-    /// For the URL of an HTTP or SOCKS5 proxy; none for any other text.
+    /// Parses the URL of an HTTP or SOCKS5 proxy. Returns `None` for any other text.
     pub fn proxy(url: &str) -> Option<Destination> {
         let proxy = Matcher::builder()
             .all(url)
@@ -76,7 +76,9 @@ pub trait AddressFilter: std::fmt::Debug + Send + Sync {
 }
 
 impl Dialer {
-    /// For services of others: trusts the CAs in a PEM file or else the public ones, and uses
+    /// Creates a dialer for third-party services.
+    ///
+    /// The dialer trusts the CAs in the PEM file `ca_file`, or by default the public CAs. It uses
     /// `HTTPS_PROXY` except for the hosts in `NO_PROXY`.
     pub fn external(ca_file: Option<&Path>) -> Result<Dialer, UnusableFile> {
         let tls = client::config(Trust::read(ca_file)?, None)
@@ -84,7 +86,8 @@ impl Dialer {
         Ok(Dialer::with_tls(Arc::new(tls)))
     }
 
-    /// As `external`, with a TLS configuration that offers no ALPN.
+    /// Creates a dialer that uses `HTTPS_PROXY` and the given TLS configuration, which must not
+    /// offer ALPN.
     pub fn with_tls(tls: Arc<ClientConfig>) -> Dialer {
         Dialer { tls: Some(tls), proxy: PROXY.clone(), ..Dialer::default() }
     }
@@ -97,10 +100,12 @@ impl Dialer {
             _ => return Err("the scheme of this URL is not supported here".into()),
         };
         let port = url.port_u16().unwrap_or(default_port);
+
         let stream: Box<dyn Stream> = if let Destination::Unix(path) = &self.destination {
             let stream = UnixStream::connect(path).await;
             Box::new(stream.map_err(|error| format!("{}: {error}", path.display()))?)
         } else if let Some(proxy) = self.proxy_for(&url, host) {
+            // The proxy resolves names itself, so the address filter can only check an IP address.
             if host.parse::<IpAddr>().is_ok() {
                 self.addresses(host, port).await?;
             }
@@ -109,6 +114,7 @@ impl Dialer {
         } else {
             Box::new(connect(self.addresses(host, port).await?).await?)
         };
+
         let Some(tls) = tls else { return Ok(TokioIo::new(stream)) };
         let name = self.server_name.map_or_else(|| ServerName::try_from(host.to_owned()), Ok)?;
         let stream = tls.connect(name, stream).await?;
@@ -119,20 +125,23 @@ impl Dialer {
         if let Destination::Proxy(proxy) = &self.destination {
             return Some(proxy.clone());
         }
+
         let is_loopback = host.eq_ignore_ascii_case("localhost")
             || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());
         if is_loopback { None } else { self.proxy.as_ref()?.intercept(url) }
     }
 
-    /// The addresses that may be connected to; an error if there is none.
+    /// Resolves a host to the addresses that the destination allows. Fails if there are none.
     async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, BoxError> {
         if let Destination::Address(address) = self.destination {
             return Ok(vec![address]);
         }
+
         let mut found = dns::system::look_up(host, port).await?;
         if let Destination::Filtered(filter) = &self.destination {
             found.retain(|address| filter.allows(*address));
         }
+
         if found.is_empty() {
             Err("no address of this host may be asked".into())
         } else {
@@ -155,17 +164,20 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// The proxy that the environment names. It is read once, so that a bad value is logged once.
+/// The proxy configured in the environment. It is read once, so that a bad value is logged once.
 static PROXY: LazyLock<Option<Arc<Matcher>>> =
     LazyLock::new(|| read_proxy(|name| std::env::var(name).ok()).map(Arc::new));
 
-/// Reads `HTTPS_PROXY` and `NO_PROXY`, or their names in lower case. An empty variable is not set.
-/// A proxy that cannot be used is ignored, because the variable may be meant for other programs.
+/// Reads `HTTPS_PROXY` and `NO_PROXY`, or their lower-case forms. An empty variable is treated as
+/// unset.
+///
+/// An unusable proxy is ignored, because the variable may be meant for other programs.
 fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
     let variable = |name: &str| {
         let values = [environment(name), environment(&name.to_lowercase())].into_iter().flatten();
         values.map(|value| value.trim().to_owned()).find(|value| !value.is_empty())
     };
+
     let url = variable("HTTPS_PROXY")?;
     let authority =
         ["http://", "socks5://", "socks5h://"].iter().find_map(|it| url.strip_prefix(it));
@@ -178,13 +190,15 @@ fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
         );
         return None;
     }
-    // The matcher knows no ports, so an entry with one exempts its whole host.
+
+    // The matcher does not support ports, so an entry with a port exempts its whole host.
     let exempt = variable("NO_PROXY").unwrap_or_default();
     let exempt: Vec<&str> = exempt.split(',').map(|entry| without_port(entry.trim())).collect();
-    // The matcher applies `*` only to names.
+    // The matcher would apply `*` only to names, and not to IP addresses.
     if exempt.contains(&"*") {
         return None;
     }
+
     Some(Matcher::builder().https(url).no(exempt.join(",")).build_lossy())
 }
 
@@ -201,7 +215,8 @@ async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, BoxError> {
     let mut connector = HttpConnector::new_with_resolver(service_fn(resolved));
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector.set_nodelay(true);
-    // The resolver ignores this name, and without a port here each address keeps its own.
+
+    // The resolver ignores this host name. The URL has no port, so each address keeps its own port.
     Ok(connector.oneshot(Uri::from_static("http://resolved")).await?.into_inner())
 }
 
@@ -212,6 +227,7 @@ async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
     });
     let (address, mut connector) =
         (proxy.uri().clone(), HttpConnector::new_with_resolver(resolver));
+
     let opened = if address.scheme_str() == Some("http") {
         let mut tunnel = Tunnel::new(address, connector);
         if let Some(credentials) = proxy.basic_auth() {
@@ -226,10 +242,12 @@ async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
         }
         tunnel.oneshot(url).await.map_err(|error| root_cause(&error))
     };
+
     opened.map(TokioIo::into_inner).map_err(|why| format!("the proxy {}: {why}", proxy.uri()))
 }
 
-/// The time for all addresses of a host together, so that a silent one leaves time for the next.
+/// The connect timeout for a host. It is divided among the host's addresses, so that a silent
+/// address leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The URL of an outside service, divided into what may be logged and what may be secret.
+//! The URL of an external service, split into a part that may be logged and parts that may be
+//! secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,18 +7,20 @@ use http::Uri;
 use http::uri::PathAndQuery;
 use percent_encoding::percent_decode_str;
 
-/// Has no `Debug`, because only `origin` may be shown.
+/// The URL of an external service. It does not implement `Debug`, because only `origin` may be
+/// shown.
 #[derive(Clone)]
 pub struct ServiceUrl {
     /// The scheme, the host and the port.
     pub origin: String,
     pub path: PathAndQuery,
-    /// The header for the user and the password that the URL had.
+    /// The `Authorization` header made from the URL's user name and password.
     pub authorization: Option<String>,
 }
 
 impl ServiceUrl {
-    /// No error repeats the URL. `malformed` is the error for a text that is no HTTP or HTTPS URL.
+    /// Parses an HTTP or HTTPS URL, and returns the error `malformed` for any other text. Errors
+    /// never contain the URL.
     pub fn parse(url: &str, malformed: &'static str) -> Result<ServiceUrl, &'static str> {
         let uri: Uri = url.trim().parse().unwrap_or_default();
         let (Some(scheme @ ("http" | "https")), Some(authority), Some(path)) =
@@ -25,13 +28,16 @@ impl ServiceUrl {
         else {
             return Err(malformed);
         };
+
         let (user, host) = authority.rsplit_once('@').unzip();
-        // The paths of some webhooks contain an `@`, but those have no port that could be a password.
+        // A password with an unescaped `/`, `?` or `#` ends the authority early, and looks like a
+        // port. Some webhooks also have an `@` in their path, but they have no port.
         if user.is_none() && url.contains('@') && authority.contains(':') {
             return Err(
                 "has a password with `/`, `?` or `#`: write %2F, %3F or %23, and %40 for `@` in a path",
             );
         }
+
         let basic =
             |user| format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
         let origin = format!("{scheme}://{}", host.unwrap_or(authority));

@@ -1,14 +1,14 @@
-//! A connection, whatever it is made of: TCP or TLS, as it is or with simulated distance.
+//! An abstraction over TCP and TLS connections, with or without simulated latency.
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection.
+/// A bidirectional byte stream over any transport.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// For clients of hyper.
+/// Lets hyper's client use a boxed stream.
 impl Connection for Box<dyn Stream> {
     fn connected(&self) -> Connected {
         Connected::new()

@@ -1,9 +1,12 @@
-//! The cluster's certificate authority: created once, certified by the cluster key, kept beside it.
+//! The cluster's CA, which is created once, certified by the cluster key and stored beside that
+//! key.
 //!
-//! Its certificate has the cluster key's signature over its public key, as a URI, and the rotations that
-//! lead to this key: who trusts an earlier one can follow them. Invariant: a
-//! certificate says what this program decided, never what its holder asked for: of a request only the
-//! public key is used.
+//! The CA certificate contains, as URIs, the cluster key's signature over the CA's public key, and
+//! the rotations that led to this cluster key. A peer that trusts an earlier cluster key can follow
+//! the rotations.
+//!
+//! Invariant: this program decides the content of every certificate. Only the public key is taken
+//! from a certificate request.
 
 use std::io;
 use std::path::Path;
@@ -24,23 +27,23 @@ use super::tls::Credentials;
 use crate::storage::private_file;
 use crate::tls::pem::Pem;
 
-/// The authority with its private key.
+/// The cluster's CA, with its private key.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
-    /// Its certificate, for programs such as curl.
+    /// The CA certificate in PEM format, for programs such as curl.
     pub pem: String,
 }
 
-/// With what a cluster certifies its authority.
+/// The cluster key and its history, with which a cluster certifies its CA.
 #[derive(Clone, Copy)]
 pub struct Voucher<'k> {
     pub cluster: ClusterId,
     pub key: &'k PrivateKey,
     /// The rotations of the cluster key.
     pub links: &'k [KeyLink],
-    /// The former key's signature over the authority that came with the last one: releases that do not
-    /// know of rotations accept it.
+    /// The previous cluster key's signature over the CA that the last rotation created. Releases
+    /// that do not support rotations accept this signature.
     pub vouched: Option<Signature>,
 }
 
@@ -58,10 +61,11 @@ impl PublicKeyData for Point<'_> {
 }
 
 impl Authority {
-    /// Reads the authority from this directory; creates it where there is none.
+    /// Loads the CA from a directory, or creates it if the directory has none.
     pub fn open(directory: &Path, voucher: Voucher<'_>) -> io::Result<Authority> {
         let path = directory.join(FILE);
         finish_renewal(directory, voucher)?;
+
         let pair = match std::fs::read_to_string(&path) {
             Ok(text) => KeyPair::from_pem(&text).map_err(io::Error::other)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -72,6 +76,7 @@ impl Authority {
             }
             Err(error) => return Err(error),
         };
+
         Authority::new(pair, voucher).map_err(io::Error::other)
     }
 
@@ -82,24 +87,30 @@ impl Authority {
         let former =
             former.filter(|(link, by)| link.old.verifies(Domain::Authority, &statement, by));
         let signatures = [Some(key.sign(Domain::Authority, &statement)), former.map(|(_, by)| by)];
+
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, "Tradewind authority");
         parameters.distinguished_name.push(DnType::OrganizationName, cluster.short().to_string());
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+
+        // The rotations come first, so that `certified` has followed them when it reaches the
+        // signatures.
         let links = links.iter().skip(links.len().saturating_sub(LINKS));
         let links = links.map(|link| format!("{SCHEME}{cluster}/link/{}", link_text(link)));
         let proofs = signatures.iter().flatten();
         let proofs = proofs.map(|proof| format!("{SCHEME}{cluster}/authority/{}", hex(&proof.0)));
         let uris = links.chain(proofs).map(|uri| Ok(SanType::URI(uri.try_into()?)));
         parameters.subject_alt_names = uris.collect::<Result<_, rcgen::Error>>()?;
+
         let certificate = parameters.self_signed(&pair)?;
         let pem = certificate.pem();
         let certificate = certificate.der().clone();
         Ok(Authority { issuer: Issuer::new(parameters, pair), certificate, pem })
     }
 
-    /// A certificate for the holder of this public key, with that of the authority behind it.
+    /// Issues a certificate for the public key `point`. Returns that certificate, followed by the
+    /// CA certificate.
     pub fn certify(
         &self,
         identity: &Identity,
@@ -113,15 +124,17 @@ impl Authority {
         parameters.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
         parameters.serial_number = Some(SerialNumber::from(rand::random::<u64>() >> 1));
+
         let now = SystemTime::now();
-        // Clocks differ.
+        // The certificate is backdated to tolerate clock skew.
         parameters.not_before = (now - SKEW).into();
         parameters.not_after = (now + valid).into();
+
         let certificate = parameters.signed_by(&Point(point), &self.issuer)?;
         Ok(vec![certificate.der().clone(), self.certificate.clone()])
     }
 
-    /// A new key with its certificate.
+    /// Generates a key and issues a certificate for it.
     pub fn credentials(
         &self,
         identity: &Identity,
@@ -134,8 +147,8 @@ impl Authority {
     }
 }
 
-/// Makes the authority that takes over with the next cluster key, and gives the present key's signature
-/// over it; none where there is no authority.
+/// Creates the CA that takes over with the next cluster key, and returns the current cluster key's
+/// signature over it. Returns `None` if the directory has no CA.
 pub fn begin_renewal(
     directory: &Path,
     cluster: ClusterId,
@@ -144,13 +157,16 @@ pub fn begin_renewal(
     if !directory.join(FILE).exists() {
         return Ok(None);
     }
+
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     private_file::replace(&directory.join(NEXT), pair.serialize_pem().as_bytes())?;
+
     let statement = statement(cluster, &pair.subject_public_key_info());
     Ok(Some(key.sign(Domain::Authority, &statement)))
 }
 
-/// The next authority takes over if the cluster key was replaced, too; else the rotation was cut short.
+/// Activates the CA from `begin_renewal` if the cluster key has been replaced too. Otherwise the
+/// rotation was interrupted, and that CA is deleted.
 pub fn finish_renewal(directory: &Path, voucher: Voucher<'_>) -> io::Result<()> {
     let next = directory.join(NEXT);
     let text = match std::fs::read_to_string(&next) {
@@ -158,6 +174,7 @@ pub fn finish_renewal(directory: &Path, voucher: Voucher<'_>) -> io::Result<()> 
         text => text?,
     };
     let pair = KeyPair::from_pem(&text).map_err(io::Error::other)?;
+
     let statement = statement(voucher.cluster, &pair.subject_public_key_info());
     let of_last = voucher.links.last().zip(voucher.vouched);
     match of_last.is_some_and(|(link, by)| link.old.verifies(Domain::Authority, &statement, &by)) {
@@ -175,22 +192,24 @@ pub fn is_cluster_ca(file: &[u8], keys: &[PublicKey]) -> bool {
     is_alone && certificate.is_ok_and(|certificate| certified(&certificate, keys).is_some())
 }
 
-/// What the cluster key signs of an authority.
+/// The bytes that the cluster key signs to certify a CA.
 fn statement(cluster: ClusterId, public_key: &[u8]) -> Vec<u8> {
     [&cluster.0, public_key].concat()
 }
 
-/// The cluster that an authority belongs to, and the key that certified it, if that is one of these or
-/// replaced one of them.
+/// Returns the cluster of a CA certificate, and the cluster key that certified it. Returns `None`
+/// unless that key is in `keys`, or follows from one of them by rotations.
 pub(super) fn certified(
     certificate: &webpki::EndEntityCert<'_>,
     keys: &[PublicKey],
 ) -> Option<(ClusterId, PublicKey)> {
     let public_key = certificate.subject_public_key_info();
     let mut keys = keys.to_vec();
+
     certificate.valid_uri_names().find_map(|uri| {
         let (cluster, rest) = uri.strip_prefix(SCHEME)?.split_once('/')?;
         let cluster = super::name::parse_cluster(cluster)?;
+
         if let Some(link) = rest.strip_prefix("link/") {
             let link = parse_link(cluster, link)?;
             if keys.contains(&link.old) && !keys.contains(&link.new) && link.holds() {
@@ -198,6 +217,7 @@ pub(super) fn certified(
             }
             return None;
         }
+
         let signature = parse_signature(rest.strip_prefix("authority/")?)?;
         let statement = statement(cluster, &public_key);
         let holds = |key: &&PublicKey| key.verifies(Domain::Authority, &statement, &signature);
@@ -225,12 +245,13 @@ fn parse_signature(text: &str) -> Option<Signature> {
     Some(Signature(halves.concat().try_into().ok()?))
 }
 
-/// The host name in the certificate of every node, for clients that insist on comparing one.
+/// The host name in every node's certificate, for clients that insist on verifying a host name.
 pub const NODE_HOST: &str = "node.tradewind.internal";
 const FILE: &str = "authority.key";
-/// Rotations that a certificate names: who missed more joins again.
+/// The maximum number of key rotations in a CA certificate. A node that has missed more must join
+/// again.
 const LINKS: usize = 16;
-/// During a rotation.
+/// The file that holds the next CA's key during a rotation.
 const NEXT: &str = "authority.key.new";
-/// By how much clocks may differ.
+/// The tolerated difference between the clocks of two machines.
 pub const SKEW: Duration = Duration::from_secs(3_600);

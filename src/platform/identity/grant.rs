@@ -1,4 +1,4 @@
-//! Tokens: what somebody may do, signed by the cluster key.
+//! Tokens, which state their holder's permissions and are signed by the cluster key.
 //!
 //! A token is verified, not looked up, so only its record is stored (`token_record`). A revocation
 //! names the holder, and ends all tokens that were issued to that holder before it.
@@ -19,22 +19,22 @@ use tradewind_model::moment::{WallTime, millis};
 use super::group_token::GroupMessage;
 use super::name::{Identity, Issuer, Role};
 
-/// What a token says.
+/// The content of a token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Grant {
     /// A random number that distinguishes tokens of one holder. No check depends on it.
     pub serial: u64,
-    /// Who may use it. The role of a node makes it a join token.
+    /// The token's holder. The role `Node` makes the token a join token.
     pub identity: Identity,
-    /// When the token expires.
     pub expires: WallTime,
     /// The lifetime that the token was issued with; zero if the token does not state one.
     pub valid: Duration,
     /// The gRPC port of the orchestrator, `HOST:PORT`.
     pub address: String,
-    /// Those of the other orchestrators that ran when a join token was made.
+    /// The gRPC addresses of the other orchestrators that were running when a join token was
+    /// issued.
     pub other_addresses: Vec<String>,
-    /// The cluster key that signed it.
+    /// The cluster key that signed the token.
     pub key: PublicKey,
     /// The key with which the holder signs rules that are written at nodes. Tokens of earlier
     /// releases and tokens that cannot write have none.
@@ -48,7 +48,7 @@ pub struct SigningKey {
     certified: Signature,
 }
 
-/// The signed bytes.
+/// The wire format of a token, which the cluster key signs.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct GrantMessage {
     #[prost(fixed64, tag = "1")]
@@ -63,22 +63,24 @@ pub(super) struct GrantMessage {
     pub(super) key: Vec<u8>,
     #[prost(uint64, tag = "6")]
     pub(super) valid_ms: u64,
-    /// Both empty where there is none. Releases before these fields pass over them.
+    /// The seed of the holder's signing key. This field and `signing_certified` are empty if the
+    /// token has no such key. Earlier releases ignore both fields.
     #[prost(bytes = "vec", tag = "7")]
     pub(super) signing_seed: Vec<u8>,
     #[prost(bytes = "vec", tag = "8")]
     pub(super) signing_certified: Vec<u8>,
     #[prost(string, repeated, tag = "9")]
     pub(super) other_addresses: Vec<String>,
-    /// Makes it the token of a group, of which only `key` counts besides.
+    /// The content of a group token. If it is set, all other fields except `key` are ignored.
     #[prost(message, optional, tag = "10")]
     pub(super) group: Option<GroupMessage>,
-    /// Not part of `identity`, in which earlier releases refuse what they do not know.
+    /// The holder's issuers. They are not encoded in `identity`, because earlier releases refuse
+    /// unknown parameters there.
     #[prost(message, repeated, tag = "11")]
     pub(super) issuers: Vec<IssuerMessage>,
 }
 
-/// An `Issuer` in the signed bytes.
+/// The wire format of an `Issuer`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct IssuerMessage {
     #[prost(string, tag = "1")]
@@ -87,31 +89,29 @@ pub(super) struct IssuerMessage {
     issued_ms: u64,
 }
 
-/// What somebody is told whose certificate was revoked. Older releases recognise this sentence, so
-/// it must not change.
+/// The error message for a caller whose certificate was revoked. Older releases recognise this
+/// sentence, so it must not change.
 pub const REVOKED_CERTIFICATE: &str = "the certificate was revoked";
 
-/// Why a token does not count.
+/// Why a token is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadToken {
-    /// It is none, or it was changed.
+    /// The text is not a token, or has been altered.
     Malformed,
-    /// Another cluster's key signed it.
+    /// The token was signed by another cluster's key.
     OtherCluster,
-    /// Its time is over.
     Expired,
-    /// An operator revoked it.
     Revoked,
-    /// It lets a node join, and does nothing else.
+    /// A join token was used for something other than joining.
     ForJoining,
     /// A node wants to join with the token of a person or a program.
     NotForJoining,
-    /// It came from another machine in clear text.
+    /// The token was sent from another machine in clear text.
     Exposed,
 }
 
 impl Grant {
-    /// The same with a key of its holder, if they may write rules; `seed` must be random.
+    /// Adds a signing key if the holder may write rules. `seed` must be random.
     pub fn with_signing_key(mut self, seed: [u8; 32], key: &PrivateKey) -> Grant {
         if matches!(self.identity.role, Role::Writer | Role::Operator) {
             let certified = self.certificate(seed).sign(key).signature;
@@ -120,14 +120,14 @@ impl Grant {
         self
     }
 
-    /// Signs what its holder writes at a node.
+    /// Returns the key and certificate with which the holder signs writes at a node.
     pub fn writer(&self) -> Option<WriterKey> {
         let SigningKey { seed, certified } = self.signing.clone()?;
         let certificate = WriterCertificate { signature: certified, ..self.certificate(seed) };
         Some(WriterKey { certificate, key: PrivateKey::from_seed(seed) })
     }
 
-    /// The certificate of a key with this seed, without the signature.
+    /// Builds the unsigned certificate for the signing key with this seed.
     fn certificate(&self, seed: [u8; 32]) -> WriterCertificate {
         let Identity { cluster, name, writes, hosts, issued, .. } = self.identity.clone();
         WriterCertificate {
@@ -143,12 +143,13 @@ impl Grant {
         }
     }
 
-    /// The token as people copy it.
+    /// Signs the grant, and returns the token as text.
     pub fn sign(&self, key: &PrivateKey) -> String {
         let signing = self.signing.as_ref();
         let mut identity = self.identity.clone();
         let issuers = std::mem::take(&mut identity.issuers).into_iter();
         let issuers = issuers.map(|it| IssuerMessage { name: it.name, issued_ms: it.issued.0 });
+
         let message = GrantMessage {
             serial: self.serial,
             identity: identity.uri(),
@@ -165,22 +166,25 @@ impl Grant {
         message.sign(key)
     }
 
-    /// Reads a token that its own key has signed. Whether that key counts is for `check`.
+    /// Parses a token and verifies its signature with the key that it names. Use `check` to verify
+    /// that this key is trusted.
     pub fn parse(token: &str) -> Option<Grant> {
         let (message, key) = GrantMessage::open(token)?;
         Grant::of(message, key)
     }
 
-    /// None for the token of a group, which has no single holder.
+    /// Converts the wire format. Returns `None` for a group token, which has no single holder.
     pub(super) fn of(message: GrantMessage, key: PublicKey) -> Option<Grant> {
         if message.group.is_some() {
             return None;
         }
+
         let seed = message.signing_seed.try_into().ok();
         let certified = message.signing_certified.try_into().ok().map(Signature);
         let signing = seed.zip(certified).map(|(seed, certified)| SigningKey { seed, certified });
         let issuers = message.issuers.into_iter();
         let issuers = issuers.map(|it| Issuer { name: it.name, issued: WallTime(it.issued_ms) });
+
         Some(Grant {
             serial: message.serial,
             identity: Identity {
@@ -196,7 +200,7 @@ impl Grant {
         })
     }
 
-    /// Who may use a token, if it counts in this cluster now.
+    /// Parses a token, and checks that it belongs to this cluster and has not expired.
     pub fn check(
         token: &str,
         (cluster, keys): (ClusterId, &[PublicKey]),
@@ -206,11 +210,12 @@ impl Grant {
         if message.group.is_some() {
             return Err(BadToken::ForJoining);
         }
+
         let grant = Grant::of(message, key).ok_or(BadToken::Malformed)?;
         grant.check_validity((cluster, keys), now).map(|()| grant)
     }
 
-    /// Whether a token that was read is of this cluster and has not expired.
+    /// Checks that the token belongs to this cluster and has not expired.
     pub fn check_validity(
         &self,
         (cluster, keys): (ClusterId, &[PublicKey]),
@@ -222,19 +227,19 @@ impl Grant {
         if self.expires <= now { Err(BadToken::Expired) } else { Ok(()) }
     }
 
-    /// Whether a node may join with it.
+    /// Whether this is a node's join token.
     pub fn is_for_joining(&self) -> bool {
         self.identity.role == Role::Node
     }
 }
 
-/// The cluster key that signed a token of any kind; none for a text that is no such token.
+/// Returns the cluster key that signed a token of any kind, or `None` if the text is not a token.
 pub fn cluster_key_of(token: &str) -> Option<PublicKey> {
     GrantMessage::open(token).map(|(_, key)| key)
 }
 
 impl GrantMessage {
-    /// The token as people copy it.
+    /// Signs the message, and returns the token as text.
     pub(super) fn sign(&self, key: &PrivateKey) -> String {
         let mut bytes = self.encode_to_vec();
         let signature = key.sign(Domain::Grant, &bytes);
@@ -242,7 +247,7 @@ impl GrantMessage {
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// Reads a token of any kind, if the key that it names has signed it.
+    /// Decodes a token of any kind, and verifies its signature with the key that it names.
     pub(super) fn open(token: &str) -> Option<(GrantMessage, PublicKey)> {
         let bytes = URL_SAFE_NO_PAD.decode(token.trim().strip_prefix(PREFIX)?).ok()?;
         let (signed, signature) = bytes.split_last_chunk::<64>()?;

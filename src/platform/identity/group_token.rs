@@ -1,8 +1,9 @@
-//! The token of a group: any number of nodes join with it, and renew their certificates with it.
+//! Group tokens, with which any number of nodes join and renew their certificates.
 //!
-//! It has the envelope of other tokens, with its contents in a field of their own. What earlier
-//! releases read of it is an expired token of no cluster, which opens nothing. Invariant: `Debug`
-//! never shows a token.
+//! A group token has the same envelope as other tokens, with its content in a separate field.
+//! Earlier releases read it as an expired token of no cluster, which grants nothing.
+//!
+//! Invariant: `Debug` never shows a token.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,42 +18,43 @@ use tradewind_model::protocol::group::{GroupMembership, GroupName};
 use super::grant::{BadToken, Grant, GrantMessage};
 use super::name::{Identity, Role};
 
-/// What the token of a group says.
+/// The content of a group token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupToken {
     pub cluster: ClusterId,
-    /// The group, when the token was made and expires, and the cluster key that signed it.
+    /// The group's name, the token's period of validity, and the cluster key that signed the token.
     pub group: GroupMembership,
-    /// Of the nodes; empty when they have none.
+    /// The region of the group's nodes; empty if they have none.
     pub region: String,
-    /// The networks from which it may be used; none means any.
+    /// The networks from which the token may be used. An empty list allows any network.
     pub from: Vec<Network>,
-    /// Beginnings of the ids of rules that the nodes may write. None means no rule, and an empty one
-    /// means every rule.
+    /// The prefixes of the rule ids that the nodes may write. An empty list allows no rule, and an
+    /// empty prefix allows every rule.
     pub writes: Vec<String>,
-    /// The gRPC ports of the orchestrators that ran when it was made, `HOST:PORT`.
+    /// The gRPC addresses (`HOST:PORT`) of the orchestrators that were running when the token was
+    /// issued.
     pub addresses: Vec<String>,
 }
 
 /// A token for `tradewind node --join`.
 #[derive(Clone, Debug)]
 pub enum JoinToken {
-    /// For one node and one use.
+    /// A single-use token for one node.
     Node(Box<Grant>),
-    /// For any number of nodes.
+    /// A token for any number of nodes.
     Group(Box<GroupToken>),
 }
 
-/// Why the token of a group is refused. Nothing was changed.
+/// Why a group token is refused. No state has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupRefusal {
-    /// It is malformed, of another cluster, expired or revoked.
+    /// The token is malformed, expired or revoked, or belongs to another cluster.
     Token(BadToken),
-    /// It is valid, but it was sent from outside its networks.
+    /// The token is valid, but was sent from outside its allowed networks.
     Address(IpAddr),
 }
 
-/// The signed bytes that only tokens of groups have.
+/// The part of the wire format that only group tokens have.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct GroupMessage {
     #[prost(bytes = "vec", tag = "1")]
@@ -76,7 +78,7 @@ pub(super) struct GroupMessage {
 }
 
 impl GroupToken {
-    /// The token as people copy it.
+    /// Signs the token, and returns it as text.
     pub fn sign(&self, key: &PrivateKey) -> String {
         let group = GroupMessage {
             cluster: self.cluster.0.to_vec(),
@@ -89,6 +91,7 @@ impl GroupToken {
             valid_ms: millis(self.group.token_valid),
             addresses: self.addresses.clone(),
         };
+
         let message = GrantMessage {
             identity: holder_for_earlier_releases().uri(),
             key: self.group.token_key.0.to_vec(),
@@ -98,7 +101,8 @@ impl GroupToken {
         message.sign(key)
     }
 
-    /// Reads a token that its own key has signed. Whether it is valid is for `check`.
+    /// Parses a group token and verifies its signature with the key that it names. Use `check` to
+    /// verify that the token is valid.
     pub fn parse(token: &str) -> Option<GroupToken> {
         let (message, key) = GrantMessage::open(token)?;
         GroupToken::of(message.group?, key)
@@ -122,8 +126,10 @@ impl GroupToken {
         })
     }
 
-    /// Whether a caller at this address may use the token now, in a cluster with these valid keys.
-    /// `written` gives the time of a record of the ledger. Orchestrators and seeds both decide by this.
+    /// Checks that `caller` may use the token now, in a cluster that trusts `keys`. Orchestrators
+    /// and seeds both use this check.
+    ///
+    /// `written` returns the time at which a ledger record was written.
     pub fn check(
         &self,
         (cluster, keys): (ClusterId, &[PublicKey]),
@@ -140,6 +146,7 @@ impl GroupToken {
         if self.group.is_token_revoked(written) {
             return Err(GroupRefusal::Token(BadToken::Revoked));
         }
+
         if !self.from.is_empty() && !self.from.iter().any(|network| network.contains(caller)) {
             return Err(GroupRefusal::Address(caller.to_canonical()));
         }
@@ -163,18 +170,19 @@ impl GroupToken {
 }
 
 impl JoinToken {
-    /// Reads a join token of either kind that its own key has signed.
+    /// Parses a node or group join token, and verifies its signature with the key that it names.
     pub fn parse(token: &str) -> Option<JoinToken> {
         JoinToken::read(token).ok()
     }
 
-    /// The same as `parse`, with the reason why a text is no join token.
+    /// Parses a join token like `parse`, but returns the reason for a failure.
     pub fn read(token: &str) -> Result<JoinToken, BadToken> {
         let (message, key) = GrantMessage::open(token).ok_or(BadToken::Malformed)?;
         if let Some(group) = message.group {
             let token = GroupToken::of(group, key).ok_or(BadToken::Malformed)?;
             return Ok(JoinToken::Group(Box::new(token)));
         }
+
         let grant = Grant::of(message, key).ok_or(BadToken::Malformed)?;
         if !grant.is_for_joining() {
             return Err(BadToken::NotForJoining);
@@ -182,7 +190,8 @@ impl JoinToken {
         Ok(JoinToken::Node(Box::new(grant)))
     }
 
-    /// The orchestrators that it names, `HOST:PORT`; the first one made it.
+    /// The addresses (`HOST:PORT`) of the token's orchestrators. The first orchestrator issued the
+    /// token.
     pub fn addresses(&self) -> Vec<String> {
         match self {
             JoinToken::Node(grant) => {
@@ -208,8 +217,10 @@ impl std::fmt::Display for GroupRefusal {
     }
 }
 
-/// Earlier releases refuse to start with "this is the token of reader NAME, and no join token", so the
-/// name is the place to tell their operators the cause.
+/// The placeholder identity that earlier releases see in a group token.
+///
+/// They refuse to start with "this is the token of reader NAME, and no join token", so the name
+/// explains the cause to the operator.
 fn holder_for_earlier_releases() -> Identity {
     Identity {
         cluster: ClusterId([0; 32]),

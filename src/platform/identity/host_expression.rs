@@ -1,7 +1,7 @@
 //! Whether the `hostRegex` of a rule matches one of the hosts of a pattern such as `*.shop.example`.
 //!
-//! Walks the automaton of the expression, so the answer is exact. Invariant: where the automaton is too
-//! large for that, the answer is yes, and the host stays with the rule that has the expression.
+//! The check walks the expression's automaton, so the result is exact. Invariant: if the automaton
+//! is too large, a match is assumed, so the rule with the expression keeps its claim to the host.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use regex_automata::util::{start, syntax};
 use tradewind_model::limits::REGEX_NFA_BYTES;
 use tradewind_model::rule::HostPattern;
 
-/// Whether the expression matches a whole host that one of these patterns stands for.
+/// Whether the expression fully matches any host that one of the patterns covers.
 pub fn matches_any(expression: &str, patterns: &[HostPattern]) -> bool {
     let Some(mut automaton) = Automaton::new(expression) else { return true };
     patterns.iter().any(|pattern| automaton.matches(pattern).unwrap_or(true))
@@ -24,7 +24,7 @@ struct Automaton {
     dfa: DFA,
     cache: Cache,
     start: LazyStateID,
-    /// The states after any text that `*` can stand for; empty until a wildcard needs them.
+    /// The states reachable by any text that `*` matches; empty until a wildcard needs them.
     after_wildcard: BTreeSet<LazyStateID>,
 }
 
@@ -35,14 +35,16 @@ impl Automaton {
             .nfa_size_limit(Some(REGEX_NFA_BYTES));
         // Clearing the cache would invalidate the states that are kept here.
         let config = DFA::config().minimum_cache_clear_count(Some(0)).unicode_word_boundary(true);
+
         let build = |syntax| {
             let mut builder = DFA::builder();
             builder.syntax(syntax).thompson(nfa.clone()).configure(config.clone());
             builder.build(&format!("^(?:{expression})$")).ok()
         };
-        // Hosts are ASCII, and classes of ASCII make much smaller automata.
+        // Hosts are ASCII, and ASCII-only character classes produce much smaller automata.
         let ascii = syntax::Config::new().unicode(false).utf8(false);
         let dfa = build(ascii).or_else(|| build(syntax::Config::new()))?;
+
         let mut cache = dfa.create_cache();
         let anchored = start::Config::new().anchored(Anchored::Yes);
         let start = dfa.start_state(&mut cache, &anchored).ok()?;
@@ -54,6 +56,7 @@ impl Automaton {
             HostPattern::Exact(host) => (BTreeSet::from([self.start]), host.clone()),
             HostPattern::Suffix(suffix) => (self.after_wildcard()?, format!(".{suffix}")),
         };
+
         for mut state in states {
             for byte in rest.bytes() {
                 state = self.next(state, byte)?;
@@ -78,6 +81,7 @@ impl Automaton {
             }
             self.after_wildcard = reached;
         }
+
         Some(self.after_wildcard.clone())
     }
 
@@ -86,7 +90,7 @@ impl Automaton {
     }
 }
 
-/// What the name of a host consists of, in lower case.
+/// The characters that a lower-case host name may contain.
 const HOST_CHARACTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789-_.";
 
 #[cfg(test)]

@@ -1,21 +1,22 @@
-//! The hosts of a token, and how patterns of hosts relate to each other.
+//! The hosts that a token is limited to, and comparisons between host patterns.
 //!
-//! `control/port/host_rights.rs` compares them with the rules.
+//! `control/port/host_rights.rs` compares a token's hosts with the rules.
 
 use tradewind_model::rule::HostPattern;
 
 use super::name::Identity;
 
-/// In place of hosts: those for which only rules that one may write exist.
+/// The entry in a token's hosts that allows all unclaimed hosts. A host is unclaimed if the holder
+/// may write every rule that names it.
 pub const UNCLAIMED: &str = "-";
 
 impl Identity {
-    /// Whether it lists a pattern that covers this one.
+    /// Whether one of the holder's host patterns covers `host`.
     pub fn lists_host(&self, host: &HostPattern) -> bool {
         self.hosts.iter().any(|listed| covers(&pattern(listed), host))
     }
 
-    /// The hosts that it lists.
+    /// The holder's host patterns, without the `UNCLAIMED` entry.
     pub fn host_patterns(&self) -> Vec<HostPattern> {
         self.own_hosts()
             .iter()
@@ -24,13 +25,14 @@ impl Identity {
             .collect()
     }
 
-    /// Whether it may use every host that no rule beyond its prefixes names.
+    /// Whether the holder may use unclaimed hosts, which no rule outside the holder's id prefixes
+    /// names.
     pub fn has_unclaimed_hosts(&self) -> bool {
         self.hosts.iter().any(|host| host == UNCLAIMED)
     }
 }
 
-/// The pattern that `HostPattern::normal` shows so.
+/// Parses the output of `HostPattern::normal`.
 fn pattern(normal: &str) -> HostPattern {
     match normal.strip_prefix("*.") {
         Some(suffix) => HostPattern::Suffix(suffix.to_owned()),
@@ -38,11 +40,12 @@ fn pattern(normal: &str) -> HostPattern {
     }
 }
 
-/// Whether all hosts of one pattern match the other.
+/// Whether `pattern` matches every host that `host` matches.
 pub fn covers(pattern: &HostPattern, host: &HostPattern) -> bool {
     let is_below = |name: &str, suffix: &str| {
         name.strip_suffix(suffix).is_some_and(|rest| rest.len() > 1 && rest.ends_with('.'))
     };
+
     match (pattern, host) {
         (HostPattern::Exact(own), HostPattern::Exact(other)) => own == other,
         (HostPattern::Suffix(own), HostPattern::Exact(other)) => is_below(other, own),

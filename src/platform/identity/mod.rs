@@ -1,10 +1,13 @@
-//! Who speaks over a control connection: certificates of the cluster's own authority, and tokens.
+//! Authenticates control connections, with certificates from the cluster's own CA and with tokens.
 //!
-//! The cluster key certifies the authority (`authority`), the authority certifies nodes and
-//! orchestrators (`name` says what a certificate holds), and `tls` verifies both. Tokens (`grant`)
-//! are statements that the cluster key signed: a join token for one node or for a group of nodes
-//! (`group_token`), an access token for a person or a program. So whoever knows the cluster key can
-//! verify everything, and nothing secret is stored. Knows no ports and no endpoints.
+//! The cluster key certifies the CA (`authority`), the CA certifies nodes and orchestrators (`name`
+//! defines the content of a certificate), and `tls` verifies both steps.
+//!
+//! Tokens (`grant`) are statements signed by the cluster key. A join token is for one node or for a
+//! group of nodes (`group_token`), and an access token is for a person or a program.
+//!
+//! The cluster key is therefore enough to verify everything, and no secret is stored for that
+//! purpose. This module contains no ports or endpoints.
 
 pub mod authority;
 pub mod grant;

@@ -1,4 +1,4 @@
-//! What a certificate says of its holder, as a URI in the certificate.
+//! The identity of a certificate's holder, which the certificate contains as a URI.
 //!
 //! `tradewind://CLUSTER/node/fra1?issued=1700000000000&region=fra&write=shop-`
 
@@ -16,42 +16,43 @@ pub struct Identity {
     pub role: Role,
     /// The name of a node or of a person.
     pub name: String,
-    /// Of a node; empty when it has none.
+    /// The region of a node; empty if it has none.
     pub region: String,
-    /// Beginnings of the ids of rules that it may write; none means any. For a node of a group the
-    /// first one names the group instead (`model::protocol::group`).
+    /// The prefixes of the rule ids that the holder may write. An empty list allows any id. For a
+    /// node in a group, the first entry names the group instead (`model::protocol::group`).
     pub writes: Vec<String>,
-    /// Hosts that its rules may be for; none means any (`hosts`). Its pools are here, too (`pools`).
+    /// The hosts that the holder's rules may match. An empty list allows any host (see the module
+    /// `hosts`). The list also contains the holder's pools (see the module `pools`).
     pub hosts: Vec<String>,
-    /// After which record of the ledger the certificate or token was made: a time just above that of
-    /// the record, so that clocks decide nothing. A revocation is such a record.
+    /// When the certificate or token was issued, relative to the ledger. The value is just above
+    /// the time of the preceding ledger record, so comparing it with a revocation record does not
+    /// depend on clocks.
     pub issued: WallTime,
-    /// The limited operators from whose tokens this one derives, the earliest first. Revoking one of
-    /// them revokes this, too. The token carries them, because a restored store may lack its record.
+    /// The limited operators from whose tokens this token derives, earliest first. Revoking any of
+    /// them also revokes this token. The token itself carries the list, because a restored store
+    /// may lack the token's record.
     pub issuers: Vec<Issuer>,
 }
 
-/// The token of a limited operator that has made another token.
+/// A limited operator whose token was used to issue another token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issuer {
-    /// Its holder.
     pub name: String,
-    /// Its `Identity::issued`.
+    /// The `Identity::issued` of the operator's token.
     pub issued: WallTime,
 }
 
-/// What the holder may do. A writer may do what a purger and a reader may, and an operator what a
-/// writer may.
+/// The permissions of a holder. `Writer` includes `Purger` and `Reader`, and `Operator` includes
+/// `Writer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Purges the cache, and does nothing else. Earlier releases do not know the word, and refuse its
-    /// tokens.
+    /// Only purges the cache. Earlier releases do not know this role, and refuse its tokens.
     Purger,
     /// Reads everything.
     Reader,
     /// Writes rules.
     Writer,
-    /// Does everything that an operator does.
+    /// Administers the fleet.
     Operator,
     /// Follows orchestrators, and exchanges rules with other nodes.
     Node,
@@ -80,18 +81,19 @@ impl Role {
 }
 
 impl Identity {
-    /// The id of the record that revokes what was issued to this holder before it was written.
+    /// The id of this holder's revocation record, which revokes all earlier tokens and certificates
+    /// of the holder.
     pub fn revocation(&self) -> Option<RuleId> {
         revocation(self.role, &self.name)
     }
 
-    /// The group of a node that joined with the token of one.
+    /// Returns the group of a node that joined with a group token.
     pub fn group(&self) -> Option<GroupMembership> {
         if self.role == Role::Node { GroupMembership::among(&self.writes) } else { None }
     }
 
-    /// Whether this was revoked, by the name of its holder, with the holder's group, or with an issuer.
-    /// `written` gives the time of a record of the ledger.
+    /// Whether the holder, the holder's group or one of the issuers has been revoked. `written`
+    /// returns the time at which a ledger record was written.
     pub fn is_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
         let ends = |revocation: Option<RuleId>, issued: WallTime| {
             revocation.and_then(|id| written(&id)).is_some_and(|at| at >= issued)
@@ -101,7 +103,8 @@ impl Identity {
             || self.group().is_some_and(|group| group.is_revoked(&written))
     }
 
-    /// Its issuers and then its holder, each name once. The first one stands for the whole team.
+    /// Returns the issuers followed by the holder, with each name once. The first entry identifies
+    /// the team.
     pub fn chain(&self) -> Vec<Issuer> {
         let mut chain = self.issuers.clone();
         if chain.iter().all(|issuer| issuer.name != self.name) {
@@ -110,17 +113,17 @@ impl Identity {
         chain
     }
 
-    /// The id of the record that says when a node of this name joined last.
+    /// The id of the ledger record that stores when a node with this name last joined.
     pub fn joining(&self) -> Option<RuleId> {
         RuleId::parse(&format!("{JOINED}{}", self.name))
     }
 
-    /// Whether it may write a rule with this id.
+    /// Whether the holder may write a rule with this id.
     pub fn may_write(&self, id: &str) -> bool {
         may_write(&self.writes, id)
     }
 
-    /// Whether it is limited to some prefixes, hosts or pools.
+    /// Whether the holder is limited to certain id prefixes, hosts or pools.
     pub fn is_limited(&self) -> bool {
         !self.writes.is_empty() || !self.hosts.is_empty()
     }
@@ -129,6 +132,7 @@ impl Identity {
         let Identity { cluster, role, name, region, writes, hosts, issued, issuers } = self;
         let (role, name) = (role.as_str(), encoded(name));
         let mut uri = format!("{SCHEME}{cluster}/{role}/{name}?issued={}", issued.0);
+
         let pairs = Some(("region", region)).filter(|(_, region)| !region.is_empty());
         let pairs = pairs.into_iter().chain(writes.iter().map(|start| ("write", start)));
         let pairs = pairs.chain(hosts.iter().map(|host| ("host", host)));
@@ -138,6 +142,7 @@ impl Identity {
         for Issuer { name, issued } in issuers {
             uri.push_str(&format!("&issuer={}:{}", issued.0, encoded(name)));
         }
+
         uri
     }
 
@@ -152,6 +157,7 @@ impl Identity {
         let (writes, hosts) = (Vec::new(), Vec::new());
         let mut identity =
             Identity { cluster, role, name, region, writes, hosts, issued, issuers: Vec::new() };
+
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=')? {
                 ("issued", value) => identity.issued = WallTime(value.parse().ok()?),
@@ -163,10 +169,12 @@ impl Identity {
                     let issued = WallTime(issued.parse().ok()?);
                     identity.issuers.push(Issuer { name: decoded(name)?, issued });
                 }
-                // Restrictions of a later release: it would be wrong to ignore them.
+                // An unknown parameter may be a restriction from a later release, which must not be
+                // ignored.
                 _ => return None,
             }
         }
+
         Some(identity)
     }
 }
@@ -185,9 +193,11 @@ impl std::fmt::Display for Identity {
     }
 }
 
-/// The id of the record that revokes what was issued to a holder of this name before it was written.
-/// Nodes have names of their own, and the roles of people share theirs. Orchestrators have the cluster
-/// key and cannot be revoked, also not by revoking a person who is called like them.
+/// The id of a holder's revocation record, which revokes all earlier tokens and certificates of the
+/// holder.
+///
+/// Nodes have their own namespace, and all roles of people share another. Orchestrators hold the
+/// cluster key and cannot be revoked, not even by revoking a person with the same name.
 pub fn revocation(role: Role, name: &str) -> Option<RuleId> {
     match role {
         Role::Purger | Role::Reader | Role::Writer | Role::Operator => revocation_of_person(name),
@@ -210,7 +220,7 @@ fn decoded(text: &str) -> Option<String> {
 }
 
 pub(super) const SCHEME: &str = "tradewind://";
-/// What has a meaning in the URI.
+/// The characters that are percent-encoded in an identity's URI.
 const RESERVED: &AsciiSet =
     &CONTROLS.add(b' ').add(b'%').add(b'/').add(b'?').add(b'#').add(b'&').add(b'=').add(b'"');
 

@@ -1,8 +1,8 @@
-//! Encrypts the private keys of the fleet's certificates, and the account that orders them.
+//! Encrypts the private keys of the fleet's certificates, and the ACME account that orders them.
 //!
-//! The keys for that follow from the cluster key, so that every orchestrator has them and none is
-//! stored. Nodes get those that open private keys, and keep them in a file for their owner only. Where a
-//! secret is, and who gets a key, is decided elsewhere.
+//! The sealing keys are derived from the cluster key, so every orchestrator has them without
+//! storing them. Nodes receive the sealing keys for private keys, and keep them in a file that only
+//! its owner can read. Other modules decide where secrets are stored and which nodes receive a key.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,24 +19,29 @@ use crate::storage::deferred;
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealingKey([u8; 32]);
 
-/// A secret cannot be encrypted or decrypted: the system has no randomness, or somebody altered it.
+/// A secret cannot be encrypted because the system has no randomness, or cannot be decrypted
+/// because it was altered.
 #[derive(Debug, thiserror::Error)]
 #[error("the secret cannot be opened with this key")]
 pub struct SealError;
 
 impl SealingKey {
-    /// The key for private keys of certificates. Each generation has another one.
+    /// Derives the key that seals the private keys of certificates. Each generation has a different
+    /// key.
     pub fn for_certificates(cluster: &PrivateKey, generation: u64) -> SealingKey {
         SealingKey::derive("tradewind certificate keys v1", cluster, generation)
     }
 
-    /// The key for the account at the certificate authority, which nodes do not get.
+    /// Derives the key that seals the ACME account. Nodes never receive this key.
     pub fn for_account(cluster: &PrivateKey) -> SealingKey {
         SealingKey::derive("tradewind acme account v1", cluster, 0)
     }
 
-    /// The key for private keys of uploaded certificates, if this is the key of `for_account`. The key
-    /// file keeps that one for each former cluster key, so uploads stay readable after a rotation.
+    /// Derives the key that seals the private keys of uploaded certificates. `self` must be the
+    /// account key (`for_account`).
+    ///
+    /// The key file keeps the account key of each former cluster key, so uploads stay readable
+    /// after a rotation.
     pub fn for_uploads(&self, generation: u64) -> SealingKey {
         let material = [&self.0[..], &generation.to_le_bytes()].concat();
         SealingKey(blake3::derive_key("tradewind uploaded keys v1", &material))
@@ -47,22 +52,21 @@ impl SealingKey {
         SealingKey(blake3::derive_key(purpose, &material))
     }
 
-    /// From the bytes that another process sent.
+    /// Reads a key from the bytes that another process sent.
     pub fn read(bytes: &[u8]) -> Option<SealingKey> {
         bytes.try_into().ok().map(SealingKey)
     }
 
-    /// For a process that may have it.
+    /// Returns the raw key, to be sent to an authorised process.
     pub fn bytes(&self) -> [u8; 32] {
         self.0
     }
 
-    /// From 64 hexadecimal digits.
+    /// Parses a key from 64 hexadecimal digits.
     pub fn parse(text: &str) -> Option<SealingKey> {
         blake3::Hash::from_hex(text.trim()).ok().map(|digits| SealingKey(*digits.as_bytes()))
     }
 
-    /// As `parse` reads it.
     pub fn to_hex(&self) -> String {
         blake3::Hash::from_bytes(self.0).to_hex().to_string()
     }
@@ -74,20 +78,22 @@ impl SealingKey {
         SealingKeyId(id)
     }
 
-    /// Encrypts a secret; `about` has to be the same when it is opened.
+    /// Encrypts a secret. `about` is the associated data, and `open` needs the same value.
     pub fn seal(&self, secret: &[u8], about: &str) -> Result<Sealed, SealError> {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(|_| SealError)?;
+
         let mut content = secret.to_vec();
         let (aad, unique) = (Aad::from(about), Nonce::assume_unique_for_key(nonce));
         self.cipher()?
             .seal_in_place_append_tag(unique, aad, &mut content)
             .map_err(|_| SealError)?;
+
         let content = [&nonce[..], &content].concat().into();
         Ok(Sealed { key: self.id(), content })
     }
 
-    /// The secret, if it was sealed with this key and for this purpose.
+    /// Decrypts a secret. Fails unless it was sealed with this key and the same `about`.
     pub fn open(&self, sealed: &Sealed, about: &str) -> Result<Vec<u8>, SealError> {
         let (nonce, content) = sealed.content.split_first_chunk::<NONCE_LEN>().ok_or(SealError)?;
         let (mut content, nonce) = (content.to_vec(), Nonce::assume_unique_for_key(*nonce));
@@ -107,7 +113,7 @@ impl std::fmt::Debug for SealingKey {
     }
 }
 
-/// The keys that a node has, in a file of its data directory.
+/// A node's sealing keys, which are stored in a file in its data directory.
 #[derive(Debug)]
 pub struct KeyRing {
     path: PathBuf,
@@ -115,18 +121,20 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// Without keys, for this data directory.
+    /// Creates an empty key ring for the data directory `data`.
     pub fn empty(data: &Path) -> KeyRing {
         KeyRing { path: data.join(FILE), keys: BTreeMap::new() }
     }
 
-    /// Reads the file, if there is one. Lines that are no keys are passed over: others can send them again.
+    /// Reads the key file, if it exists. Malformed lines are ignored, because the node can receive
+    /// their keys again.
     pub fn open(data: &Path) -> io::Result<KeyRing> {
         let path = data.join(FILE);
         let text = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read?,
         };
+
         let keys = text.lines().filter_map(SealingKey::parse).map(|key| (key.id(), key)).collect();
         Ok(KeyRing { path, keys })
     }
@@ -139,7 +147,7 @@ impl KeyRing {
         self.keys.values()
     }
 
-    /// Adds keys, and forgets those that nothing is sealed with any more; whether that changed anything.
+    /// Adds the `new` keys and removes unused keys. Returns whether the key ring has changed.
     pub fn update(
         &mut self,
         new: impl IntoIterator<Item = SealingKey>,
@@ -151,13 +159,14 @@ impl KeyRing {
         if self.keys.keys().eq(&before) {
             return false;
         }
+
         let lines: Vec<String> = self.keys.values().map(SealingKey::to_hex).collect();
         deferred::write(&self.path, (lines.join("\n") + "\n").as_bytes());
         true
     }
 }
 
-/// In the data directory of a node.
+/// The name of the key ring's file in a node's data directory.
 const FILE: &str = "certificate.keys";
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! A control connection, with or without TLS.
 //!
-//! A port with credentials takes both: a connection that begins with a TLS handshake is one, and any
-//! other is in clear text. What a connection in clear text may do is decided where requests are
-//! checked.
+//! A port with credentials accepts both. A connection uses TLS if it begins with a TLS handshake,
+//! and clear text otherwise. The access checks on requests decide what a clear-text connection may
+//! do.
 
 use std::error::Error;
 use std::io;
@@ -30,7 +30,7 @@ pub enum ServerStream {
 /// The certificates of a control port. Without any, it serves only clear text.
 #[derive(Clone, Default)]
 pub struct PortTls {
-    /// The certificate of the cluster's CA, which the programs of the cluster verify.
+    /// The certificate issued by the cluster's CA, which the cluster's programs verify.
     pub cluster: Option<Arc<ControlTls>>,
     /// The files of `--control-certificate`, for browsers and other clients.
     pub files: Option<Arc<Certificates>>,
@@ -43,6 +43,7 @@ impl PortTls {
         let Some(file) = self.files.as_ref().and_then(|files| files.choose(name)) else {
             return of_cluster;
         };
+
         let is_requested = name != Some(CLUSTER_SERVER_NAME) && file.suits(name);
         if is_requested || of_cluster.is_none() { Some(file.config()) } else { of_cluster }
     }
@@ -51,6 +52,7 @@ impl PortTls {
         let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let config = self.config(started.client_hello().server_name());
         let config = config.ok_or(io::ErrorKind::Unsupported)?;
+
         let stream = match started.into_stream(config).into_fallible().await {
             Ok(stream) => stream,
             Err((error, stream)) => {
@@ -58,18 +60,20 @@ impl PortTls {
                 return Err(error);
             }
         };
+
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let peer = self.cluster.as_ref().and_then(|tls| tls.peer(chain));
         Ok((ServerStream::Tls(Box::new(stream)), peer))
     }
 }
 
-/// Finds out how a connection begins, and completes its handshake. Returns who is there, if that was
-/// proved.
+/// Detects whether a connection uses TLS, and if so completes the handshake. Also returns the peer,
+/// if it has authenticated with a certificate.
 pub async fn accept(stream: TcpStream, tls: &PortTls) -> io::Result<(ServerStream, Option<Peer>)> {
     if tls.config(None).is_none() {
         return Ok((ServerStream::Plain(stream), None));
     }
+
     let accepting = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE {
@@ -89,16 +93,18 @@ async fn close_after_alert(mut stream: TcpStream) {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await
     };
-    // The handshake's error is the one to report.
+
+    // The result is ignored, because the caller reports the handshake's error.
     let _ = tokio::time::timeout(LINGER_TIMEOUT, discard).await;
 }
 
-/// Opens TLS over a connection; returns who is there.
+/// Performs the client's TLS handshake over `stream`. Returns the TLS stream and the authenticated
+/// server.
 pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     tls: &ControlTls,
 ) -> io::Result<(client::TlsStream<T>, Peer)> {
-    // Certificates tell who their holders are; the name is not compared.
+    // The server name is not verified, because the certificate itself identifies its holder.
     let name = ServerName::try_from(CLUSTER_SERVER_NAME).map_err(io::Error::other)?;
     let connecting = TlsConnector::from(tls.client()).connect(name, stream);
     let stream = tokio::time::timeout(PATIENCE, connecting).await?.map_err(|error| {
@@ -113,13 +119,14 @@ pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
             _ => error,
         }
     })?;
+
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = tls.peer(chain).ok_or(io::ErrorKind::PermissionDenied)?;
     Ok((stream, peer))
 }
 
 impl ServerStream {
-    /// The connection below.
+    /// The underlying TCP connection.
     pub fn tcp(&self) -> &TcpStream {
         match self {
             ServerStream::Plain(stream) => stream,
@@ -131,7 +138,8 @@ impl ServerStream {
         matches!(self, ServerStream::Tls(_))
     }
 
-    /// Whether others can read what is sent: it comes from another machine without TLS.
+    /// Whether the connection is open to eavesdropping, because it comes from another machine
+    /// without TLS.
     pub fn is_exposed(&self) -> bool {
         let ServerStream::Plain(stream) = self else { return false };
         stream.peer_addr().is_ok_and(|peer| !peer.ip().to_canonical().is_loopback())
@@ -196,7 +204,7 @@ impl AsyncWrite for ServerStream {
     }
 }
 
-/// Why a connection fails to a server that another cluster key has certified.
+/// The error for a server that was certified by another cluster key.
 #[derive(Debug, thiserror::Error)]
 #[error("the server belongs to another fleet than the token or certificate used here")]
 pub struct OtherCluster;
@@ -212,15 +220,16 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
 
 /// The server name that the programs of a cluster request, in all releases.
 const CLUSTER_SERVER_NAME: &str = "tradewind";
-/// Why a connection fails to a server that answers in clear text.
+/// The error message for a server that answers a TLS handshake in clear text.
 const NO_TLS: &str = "the server has no TLS, as those of the fleet of this token or certificate do";
-/// The first byte of a TLS handshake (RFC 8446, section 5.1); no method of HTTP begins so.
+/// The first byte of a TLS handshake (RFC 8446, section 5.1). No HTTP method begins with this byte.
 const HANDSHAKE: u8 = 0x16;
-/// From the accept to the end of the handshake.
+/// The time that a new connection has to complete its TLS handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a refused client has to read the alert and close the connection.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// What a refused client may send meanwhile: more than the initial window of HTTP/2.
+/// How many bytes from a refused client are discarded before closing. This exceeds the initial
+/// window of HTTP/2.
 const LINGER_BYTES: u64 = 128 << 10;
 
 #[cfg(test)]

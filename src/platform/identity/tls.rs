@@ -1,7 +1,8 @@
-//! TLS between the programs of a cluster: both sides have certificates of its authority.
+//! Mutual TLS between the programs of a cluster, with certificates from the cluster's CA.
 //!
-//! Names and addresses are not compared: a certificate tells who its holder is, and any node of the
-//! cluster may be anywhere. Invariant: nothing is accepted that the cluster key has not certified.
+//! Host names and addresses are not verified: a certificate identifies its holder, and a node may
+//! have any address. Invariant: a certificate is only accepted if the cluster key has certified its
+//! CA.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,25 +32,25 @@ use crate::tls::x509::X509;
 /// A certificate chain with its private key.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The certificate, and that of the authority.
+    /// The holder's certificate, followed by the CA certificate.
     pub chain: Vec<CertificateDer<'static>>,
-    /// PKCS #8.
+    /// The private key in PKCS #8 format.
     pub key: Vec<u8>,
 }
 
-/// The other side of a connection.
+/// The authenticated peer of a control connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
     pub identity: Identity,
-    /// When its certificate expires. A connection may last longer.
+    /// When the peer's certificate expires. A connection may last longer.
     pub expires: WallTime,
-    /// When its certificate expired, if it had at the handshake.
+    /// The expiry time of the peer's certificate, if it had already expired at the handshake.
     pub expired: Option<WallTime>,
-    /// The cluster key that certified the authority of its certificate.
+    /// The cluster key that certified the peer's CA.
     pub key: PublicKey,
 }
 
-/// The TLS of one program, for all of its control connections.
+/// The TLS configuration for all control connections of a program.
 pub struct ControlTls {
     keys: Arc<ArcSwap<Vec<PublicKey>>>,
     current: ArcSwap<Configs>,
@@ -58,12 +59,13 @@ pub struct ControlTls {
 struct Configs {
     credentials: Option<Credentials>,
     client: Arc<ClientConfig>,
-    /// None without credentials.
+    /// The server configuration, or `None` if there are no credentials.
     server: Option<Arc<ServerConfig>>,
 }
 
 impl ControlTls {
-    /// For a program that trusts these cluster keys; without credentials it is a client only.
+    /// Creates a configuration that trusts these cluster keys. Without credentials, the program can
+    /// only be a client.
     pub fn new(
         keys: Vec<PublicKey>,
         credentials: Option<Credentials>,
@@ -79,14 +81,14 @@ impl ControlTls {
         Ok(())
     }
 
-    /// From now on these cluster keys count, the newest last.
+    /// Replaces the trusted cluster keys. The newest key comes last.
     pub fn trust(&self, keys: Vec<PublicKey>) {
         if **self.keys.load() != keys {
             self.keys.store(Arc::new(keys));
         }
     }
 
-    /// Whether the own certificate is of an authority that this key has certified.
+    /// Whether `key` has certified the CA of this program's certificate.
     pub fn is_certified_by(&self, key: &PublicKey) -> bool {
         let configs = self.current.load();
         let authority = configs.credentials.as_ref().and_then(|own| own.chain.get(1));
@@ -106,21 +108,21 @@ impl ControlTls {
         self.current.load().credentials.is_some()
     }
 
-    /// When the own certificate was issued and expires; none without one.
+    /// The start and end of the validity of this program's certificate, if it has one.
     pub fn validity(&self) -> Option<(u64, u64)> {
         let configs = self.current.load();
         let chain = &configs.credentials.as_ref()?.chain;
         Some(X509::parse(chain.first()?).ok()?.validity())
     }
 
-    /// The IP addresses that the own certificate names.
+    /// The IP addresses in this program's certificate.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let configs = self.current.load();
         let own = configs.credentials.as_ref().and_then(|it| X509::parse(it.chain.first()?).ok());
         own.map(|own| own.addresses()).unwrap_or_default()
     }
 
-    /// Who presented these certificates.
+    /// Verifies a certificate chain, and returns the peer that it identifies.
     pub fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<Peer> {
         verify(chain, &self.keys.load(), UnixTime::now()).ok()
     }
@@ -139,10 +141,12 @@ impl Configs {
         let (keys, authorities) = (keys.clone(), authorities.collect());
         let verifier = Arc::new(Verifier { keys, provider, authorities });
         let trust = Trust::Cluster(verifier.clone());
+
         let Some(own) = &credentials else {
             let client = Arc::new(client::config(trust, None)?);
             return Ok(Configs { credentials, client, server: None });
         };
+
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(own.key.clone()));
         let certified = certified_key::from_der(own.chain.clone(), key)?;
         let client = client::config(trust, Some(certified.clone()))?;
@@ -151,7 +155,7 @@ impl Configs {
     }
 }
 
-/// Whether the authority issued a certificate that is valid at a time.
+/// Checks that the CA `anchor` issued the certificate, and that the certificate is valid at `time`.
 fn valid_at(
     certificate: &webpki::EndEntityCert<'_>,
     anchor: &TrustAnchor<'_>,
@@ -162,7 +166,8 @@ fn valid_at(
     certificate.verify_for_usage(all, anchors, &[], time, usage, None, None).map(|_| ())
 }
 
-/// Who holds a certificate that the authority of this cluster issued.
+/// Verifies that the cluster's CA issued a certificate, and returns its holder. An expired
+/// certificate is accepted, with `Peer::expired` set.
 fn verify(
     chain: &[CertificateDer<'_>],
     keys: &[PublicKey],
@@ -172,18 +177,20 @@ fn verify(
     let issuer =
         webpki::EndEntityCert::try_from(authority).map_err(|_| CertificateError::BadEncoding)?;
     let (cluster, key) = certified(&issuer, keys).ok_or(CertificateError::UnknownIssuer)?;
+
     let anchor =
         webpki::anchor_from_trusted_cert(authority).map_err(|_| CertificateError::BadEncoding)?;
     let certificate =
         webpki::EndEntityCert::try_from(first).map_err(|_| CertificateError::BadEncoding)?;
+
     let expired = match valid_at(&certificate, &anchor, now) {
         Ok(()) => None,
         Err(webpki::Error::CertExpired { not_after, .. }) => {
             valid_at(&certificate, &anchor, not_after).map_err(|_| CertificateError::Expired)?;
             Some(WallTime(not_after.as_secs().saturating_mul(1_000)))
         }
-        // The clock here is behind, or that of the orchestrator was ahead. What counts against a
-        // certificate is its end, and a revocation.
+        // The local clock is behind, or the orchestrator's clock was ahead. This is tolerated,
+        // because only expiry and revocation invalidate a certificate.
         Err(webpki::Error::CertNotValidYet { not_before, .. }) => {
             valid_at(&certificate, &anchor, not_before)
                 .map_err(|_| CertificateError::NotValidYet)?;
@@ -191,19 +198,22 @@ fn verify(
         }
         Err(_) => return Err(CertificateError::UnknownIssuer),
     };
+
     let identity = certificate.valid_uri_names().find_map(Identity::parse);
     let identity = identity.filter(|identity| identity.cluster == cluster);
     let identity = identity.ok_or(CertificateError::ApplicationVerificationFailure)?;
+
     let (_, not_after) = X509::parse(first).map_err(|_| CertificateError::BadEncoding)?.validity();
     Ok(Peer { identity, expires: WallTime(not_after.saturating_mul(1_000)), expired, key })
 }
 
-/// Verifies the other side, whichever it is.
+/// Verifies the cluster certificates of both servers and clients.
 #[derive(Debug)]
 struct Verifier {
     keys: Arc<ArcSwap<Vec<PublicKey>>>,
     provider: Arc<CryptoProvider>,
-    /// Whose certificates browsers and curl may offer; they have others for other servers.
+    /// The CA names that are sent to clients, so that browsers and curl do not offer certificates
+    /// meant for other servers.
     authorities: Vec<DistinguishedName>,
 }
 
@@ -230,7 +240,8 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let peer = self.verify(end_entity, intermediates, now)?;
-        // Persons have tokens, not ports. A node whose orchestrator is away keeps its certificate.
+        // Only nodes and orchestrators are servers. Expiry is not checked, because a node keeps its
+        // certificate while its orchestrator is unreachable.
         if peer.identity.role < Role::Node {
             return Err(Error::InvalidCertificate(CertificateError::InvalidPurpose));
         }
@@ -267,7 +278,7 @@ impl ClientCertVerifier for Verifier {
         &self.authorities
     }
 
-    /// Persons and nodes that join have tokens.
+    /// Client certificates are optional, because people and joining nodes authenticate with tokens.
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -1,6 +1,6 @@
-//! What the ledger keeps of a token, so that operators can see which tokens exist.
+//! The ledger's records of issued tokens, which let operators see which tokens exist.
 //!
-//! Invariant: a record holds no secret, and no token needs its record to be valid or to be refused.
+//! Invariant: a record holds no secret, and a token's validity never depends on its record.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::key::PublicKey;
@@ -12,42 +12,40 @@ use super::grant::Grant;
 use super::group_token::GroupToken;
 use super::name::{Identity, Role};
 
-/// A token that was issued.
+/// The ledger's record of an issued token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRecord {
     /// Distinguishes the tokens of one holder.
     pub serial: u64,
-    /// Its holder, role and limits. The token of a group has the name of the group.
+    /// The token's holder, role and limits. For a group token, the name is the group's name.
     pub identity: Identity,
-    /// The networks from which the token of a group may be used.
+    /// The networks from which a group token may be used.
     pub networks: Vec<String>,
-    /// Who made it; empty for somebody with the cluster's shared token.
+    /// The name of the token's issuer; empty if the issuer used the cluster's shared token.
     pub issuer: String,
-    /// `Identity::issued` of the token with which it was made.
+    /// The `Identity::issued` of the issuer's own token.
     pub issuer_issued: WallTime,
     pub expires: WallTime,
-    /// The cluster key that signed it.
+    /// The cluster key that signed the token.
     pub cluster_key: PublicKey,
-    /// The public half of the key with which it signs rules at nodes.
+    /// The public half of the key with which the holder signs rules at nodes.
     pub writer_key: Option<PublicKey>,
 }
 
 words! {
-    /// What has become of a token.
+    /// The current state of an issued token.
     pub enum TokenState {
-        /// It can be used.
         Valid = "valid",
         /// A node has joined under the name of this join token.
         Used = "used",
-        /// Its holder or an issuer was revoked, or its cluster key was retired.
+        /// The token's holder or one of its issuers was revoked, or its cluster key was retired.
         Revoked = "revoked",
-        /// Its time is over.
         Expired = "expired",
     }
 }
 
 impl TokenRecord {
-    /// The record of the token of a person, a program or one node.
+    /// Creates the record for the token of a person, a program or a single node.
     pub fn of(grant: &Grant, issuer: Option<&Identity>) -> TokenRecord {
         TokenRecord {
             serial: grant.serial,
@@ -61,7 +59,7 @@ impl TokenRecord {
         }
     }
 
-    /// The record of the token of a group, which has no serial number of its own.
+    /// Creates the record for a group token, which has no serial number of its own.
     pub fn of_group(token: &GroupToken, serial: u64, issuer: Option<&Identity>) -> TokenRecord {
         let group = &token.group;
         let name = group.name.to_string();
@@ -77,7 +75,7 @@ impl TokenRecord {
         }
     }
 
-    /// Its id in the ledger.
+    /// The record's id in the ledger.
     pub fn id(&self) -> RuleId {
         record_of_token(self.serial)
     }
@@ -87,8 +85,8 @@ impl TokenRecord {
         self.identity.group().is_some()
     }
 
-    /// Whether it was made with a token that had been revoked before. Only a restored store that
-    /// lacks the revocation allows that.
+    /// Whether the issuer had already been revoked when it issued this token. That can only happen
+    /// with a restored store that lacks the revocation.
     pub fn is_of_revoked_issuer(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
         let revoked = revocation_of_person(&self.issuer).and_then(|id| written(&id));
         revoked
@@ -96,7 +94,7 @@ impl TokenRecord {
             .is_some_and(|(at, made)| (self.issuer_issued..made).contains(&at))
     }
 
-    /// The state of the token. `written` gives the time of a record of the ledger.
+    /// Returns the token's state. `written` returns the time at which a ledger record was written.
     pub fn state(
         &self,
         written: impl Fn(&RuleId) -> Option<WallTime>,
@@ -110,6 +108,7 @@ impl TokenRecord {
         let retired = retirement_of_key(&self.cluster_key).and_then(|id| written(&id));
         let is_for_one_node = identity.role == Role::Node && !self.is_of_group();
         let joined = identity.joining().and_then(|id| written(&id));
+
         if self.expires <= now {
             TokenState::Expired
         } else if is_revoked || retired.is_some() {

@@ -1,4 +1,4 @@
-//! Wrappers of a connection that change only how it is read.
+//! A macro for connection wrappers that change only how the connection is read.
 
 /// Implements `AsyncWrite` for a wrapper by delegating to one of its fields.
 #[macro_export]

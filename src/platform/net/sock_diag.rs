@@ -1,5 +1,5 @@
-//! Asks the kernel about a TCP connection (sock_diag(7)), as to tell a peer that only reads nothing from one
-//! that is gone.
+//! Queries the kernel for the state of a TCP connection (sock_diag(7)). The state shows, for
+//! example, whether a peer has only stopped reading or is gone.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,22 +14,23 @@ use crate::os;
 pub(super) enum Waiting {
     /// The peer has acknowledged all bytes.
     Nothing,
-    /// An acknowledgement of bytes that were retransmitted so often.
+    /// Sent bytes are unacknowledged. Holds the number of retransmissions.
     Acknowledgement(u8),
-    /// Room in the peer's receive window, so many of whose probes are unanswered (RFC 9293, section
-    /// 3.8.6.1).
+    /// The peer's receive window is full. Holds the number of unanswered window probes (RFC 9293,
+    /// section 3.8.6.1).
     Window(u8),
-    /// The answer to so many keep-alive probes, at least one. The peer has acknowledged all bytes.
+    /// The peer has acknowledged all bytes, but not the last keep-alive probe. Holds the number of
+    /// unanswered probes.
     KeepAlive(u8),
 }
 
-/// What a TCP connection has carried, in both directions together.
+/// The traffic counters of a TCP connection, summed over both directions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counters {
     pub delivered_bytes: u64,
-    /// The packets that were sent again, or have arrived behind a gap.
+    /// The number of packets that were retransmitted or arrived out of order.
     pub disturbed_packets: u32,
-    /// The bytes that wait for room on the line now.
+    /// The bytes in the send buffer that have not been sent yet.
     pub unsent_bytes: u32,
 }
 
@@ -45,13 +46,13 @@ pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting
     })
 }
 
-/// The bytes of that connection that are unsent or unacknowledged. A FIN counts as one.
+/// Returns how many bytes of a connection are unsent or unacknowledged. A FIN counts as one byte.
 pub(super) fn send_queue(local: SocketAddr, peer: SocketAddr) -> io::Result<u32> {
     let [.., a, b, c, d] = ask::<REPLY_BYTES>(local, peer, 0)?;
     Ok(u32::from_ne_bytes([a, b, c, d]))
 }
 
-/// The smoothed round trip of the connection between these addresses.
+/// The smoothed round-trip time of the connection between these addresses.
 pub(super) fn round_trip(local: SocketAddr, peer: SocketAddr) -> Option<Duration> {
     let micros = u32::from_ne_bytes(field(&tcp_info(local, peer)?, ROUND_TRIP_AT)?);
     Some(Duration::from_micros(micros.into()))
@@ -88,11 +89,13 @@ fn tcp_info(local: SocketAddr, peer: SocketAddr) -> Option<Vec<u8>> {
     None
 }
 
-/// The first `N` bytes of the kernel's reply. `extensions` has a bit for each wanted attribute.
+/// Queries the kernel about a connection, and returns the first `N` bytes of the reply.
+/// `extensions` has a bit for each requested attribute.
 fn ask<const N: usize>(local: SocketAddr, peer: SocketAddr, extensions: u8) -> io::Result<[u8; N]> {
     let kernel = os::sock_diag_socket()?;
     net::send(&kernel, &request(local, peer, extensions), SendFlags::DONTWAIT)?;
-    // The kernel answers during the call above.
+
+    // The kernel replies during `send`, so there is no need to wait.
     let mut reply = [0; N];
     net::recv(&kernel, &mut reply, RecvFlags::DONTWAIT)?;
     if reply[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
@@ -101,7 +104,7 @@ fn ask<const N: usize>(local: SocketAddr, peer: SocketAddr, extensions: u8) -> i
     Ok(reply)
 }
 
-/// `nlmsghdr` and `inet_diag_req_v2` for one connection.
+/// Encodes the query for one connection: an `nlmsghdr` followed by an `inet_diag_req_v2`.
 fn request(local: SocketAddr, peer: SocketAddr, extensions: u8) -> Vec<u8> {
     let address = |at: SocketAddr| match at.ip() {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96).to_be_bytes(),
@@ -110,6 +113,7 @@ fn request(local: SocketAddr, peer: SocketAddr, extensions: u8) -> Vec<u8> {
     let family = if local.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let (sequence_and_port, all_states, any_interface, no_cookie) =
         ([0; 8], [0xff; 4], [0; 4], [0xff; 8]);
+
     [
         &REQUEST_BYTES.to_ne_bytes()[..],
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
@@ -128,14 +132,15 @@ fn request(local: SocketAddr, peer: SocketAddr, extensions: u8) -> Vec<u8> {
 }
 
 const REQUEST_BYTES: u32 = 72;
-/// `nlmsghdr`, and `inet_diag_msg` up to the end of `idiag_wqueue`.
+/// The size of `nlmsghdr` plus `inet_diag_msg` up to the end of `idiag_wqueue`.
 const REPLY_BYTES: usize = 80;
-/// The position of `idiag_timer`, which `idiag_retrans` follows.
+/// The offset of `idiag_timer` in a reply. The next byte is `idiag_retrans`.
 const TIMER_AT: usize = 18;
-/// Attributes follow `inet_diag_msg`.
+/// The offset of a reply's attributes, which follow `inet_diag_msg`.
 const ATTRIBUTES_AT: usize = 88;
 const EXTENDED_REPLY_BYTES: usize = 512;
-/// The attribute with `tcp_info`, and the positions of its fields.
+/// The type of the attribute that holds `tcp_info`. The `_AT` constants below are offsets within
+/// that struct.
 const INET_DIAG_INFO: u16 = 2;
 const ROUND_TRIP_AT: usize = 68;
 const TOTAL_RETRANS_AT: usize = 100;

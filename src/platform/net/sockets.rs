@@ -1,9 +1,11 @@
 //! Listening sockets: opened, or inherited from another process.
 //!
 //! Each traffic thread has its own socket for an address, and the kernel distributes connections
-//! over them. The first one is opened alone, so that no other process gets connections of this one by
-//! mistake. An inherited socket is never closed while its address is served: that would reset the
-//! connections in its backlog. Accepts no connections itself.
+//! over these sockets. The first socket is bound exclusively, so that the port is not shared with
+//! another process by mistake.
+//!
+//! An inherited socket is never closed while its address is served, because that would reset the
+//! connections in its backlog. This module does not accept connections.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -15,30 +17,31 @@ use tradewind_model::rule::ports::NamedPort;
 use crate::net::tcp::{enable_keep_alive, limit_unacknowledged, limit_unsent};
 use crate::os;
 
-/// Listening sockets of another process; those that are not taken are closed when this is dropped.
+/// Listening sockets inherited from another process. Sockets that are not taken are closed on drop.
 #[derive(Debug, Default)]
 pub struct Inherited {
     listeners: Vec<TcpListener>,
     pub datagrams: Datagrams,
 }
 
-/// The sockets of HTTP/3 of another process.
+/// The HTTP/3 sockets inherited from another process.
 #[derive(Debug, Default)]
 pub struct Datagrams {
     pub sockets: Vec<UdpSocket>,
-    /// Where the other process still has connections: this one's end of a bridge for their datagrams.
+    /// This process's end of the bridge that forwards datagrams to the previous process, if that
+    /// process still has connections.
     pub bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
 }
 
-/// Bytes that come with a bridge: the secret from which both processes make their keys, then the number of the
-/// earlier one.
+/// The size of the state that is passed with a bridge. The state is the secret from which both
+/// processes derive their keys, followed by the previous process's generation.
 pub const BRIDGE_STATE: usize = 33;
 
 /// The listening sockets of all traffic threads; connections wait in their backlogs.
 pub struct Sockets {
     /// The addresses, in the configured order.
     pub addresses: Vec<SocketAddr>,
-    /// The named ports, whose addresses are not among those.
+    /// The named ports. Their addresses are not included in `addresses`.
     pub named: Vec<NamedPort>,
     /// The sockets of each thread.
     pub rows: Vec<Vec<TcpListener>>,
@@ -52,12 +55,12 @@ pub struct ListenError {
 }
 
 impl Inherited {
-    /// Wraps sockets that listen already.
     pub fn new(sockets: Vec<TcpListener>) -> Inherited {
         Inherited { listeners: sockets, datagrams: Datagrams::default() }
     }
 
-    /// The sockets that a service manager passed (LISTEN_FDS). They are given once.
+    /// Takes the sockets that a service manager has passed (`LISTEN_FDS`). Only the first call
+    /// returns them.
     pub fn from_service_manager() -> io::Result<Inherited> {
         let mut passed = listenfd::ListenFd::from_env();
         let mut inherited = Inherited::default();
@@ -70,14 +73,13 @@ impl Inherited {
         Ok(inherited)
     }
 
-    /// Adds more sockets.
     pub fn extend(&mut self, more: Inherited) {
         self.listeners.extend(more.listeners);
         self.datagrams.sockets.extend(more.datagrams.sockets);
         self.datagrams.bridge = self.datagrams.bridge.take().or(more.datagrams.bridge);
     }
 
-    /// Removes and returns all sockets of an address, ready for an event loop.
+    /// Removes and returns all sockets of an address, in non-blocking mode.
     pub fn take(&mut self, address: SocketAddr) -> io::Result<Vec<TcpListener>> {
         let matches = |socket: &TcpListener| socket.local_addr().ok() == Some(address);
         let (taken, left) = std::mem::take(&mut self.listeners).into_iter().partition(matches);
@@ -104,12 +106,14 @@ impl Sockets {
         let threads = threads.max(1);
         let mut addresses = Vec::new();
         let mut rows: Vec<Vec<TcpListener>> = (0..threads).map(|_| Vec::new()).collect();
+
         for configured in listen {
             let fail = |reason| ListenError { address: *configured, reason };
             let mut sockets = inherited.take(*configured).map_err(fail)?;
             let mut address = *configured;
 
             if sockets.is_empty() {
+                // Only the first address with a given port is bound exclusively, because
                 // `0.0.0.0:80` and `[::]:80` overlap.
                 let is_new_port =
                     !addresses.iter().any(|at: &SocketAddr| at.port() == address.port());
@@ -124,18 +128,20 @@ impl Sockets {
             distribute(sockets, &mut rows).map_err(fail)?;
             addresses.push(address);
         }
+
         for socket in rows.iter().flatten() {
-            // Accepted connections inherit the option (Linux), which saves a system call for each.
-            // Without it responses are slower, not wrong.
+            // On Linux, accepted connections inherit the option, which saves a system call for
+            // each. A failure is ignored, because it only makes responses slower.
             let _ = SockRef::from(socket).set_tcp_nodelay(true);
             enable_keep_alive(socket);
             limit_unacknowledged(socket);
             limit_unsent(socket);
         }
+
         Ok(Sockets { addresses, named: Vec::new(), rows })
     }
 
-    /// The same with named ports besides.
+    /// Opens the sockets for the `listen` addresses and for the named `ports`.
     pub fn open_with_ports(
         listen: &[SocketAddr],
         ports: &[NamedPort],
@@ -145,11 +151,13 @@ impl Sockets {
         let mut all = listen.to_vec();
         all.extend(ports.iter().flat_map(NamedPort::singles).map(|port| port.address));
         let mut sockets = Sockets::open(&all, threads, inherited)?;
+
         let mut first = listen.len();
         for port in ports {
             sockets.named.push(NamedPort { address: sockets.addresses[first], ..port.clone() });
             first += port.singles().count();
         }
+
         sockets.addresses.truncate(listen.len());
         Ok(sockets)
     }
@@ -160,13 +168,14 @@ impl Sockets {
     }
 }
 
-/// Gives each socket to a thread and each thread a socket: threads share a socket where there are
-/// fewer sockets, and have several where there are more.
+/// Distributes sockets over the threads' `rows`. With fewer sockets than threads, threads share a
+/// socket. With more, a thread gets several.
 fn distribute(sockets: Vec<TcpListener>, rows: &mut [Vec<TcpListener>]) -> io::Result<()> {
     let count = sockets.len();
     for at in count..rows.len() {
         rows[at].push(sockets[at % count].try_clone()?);
     }
+
     let threads = rows.len();
     for (at, socket) in sockets.into_iter().enumerate() {
         rows[at % threads].push(socket);
@@ -174,13 +183,15 @@ fn distribute(sockets: Vec<TcpListener>, rows: &mut [Vec<TcpListener>]) -> io::R
     Ok(())
 }
 
-/// The address that stands for all interfaces: that of IPv6 where it takes IPv4 clients, too.
+/// Returns the wildcard address: `::` if IPv6 sockets also accept IPv4 clients, and `0.0.0.0`
+/// otherwise.
 pub fn all_interfaces() -> IpAddr {
     let takes_both = || -> io::Result<bool> {
         let socket = Socket::new(Domain::IPV6, Type::STREAM, Some(Protocol::TCP))?;
         socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)).into())?;
         Ok(!socket.only_v6()?)
     };
+
     // An error means that this machine has no IPv6.
     if takes_both().unwrap_or(false) {
         IpAddr::V6(Ipv6Addr::UNSPECIFIED)
@@ -189,8 +200,8 @@ pub fn all_interfaces() -> IpAddr {
     }
 }
 
-/// Opens a socket that others of this process may share the address with; an `exclusive` one fails
-/// where the address is in use.
+/// Opens a listening socket whose address later sockets of this process can share. With
+/// `exclusive`, it fails if the address is already in use.
 fn open(address: SocketAddr, exclusive: bool) -> io::Result<TcpListener> {
     if exclusive {
         os::check_port_is_free(address)?;
@@ -201,7 +212,9 @@ fn open(address: SocketAddr, exclusive: bool) -> io::Result<TcpListener> {
     socket.set_reuse_port(!exclusive)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    // The kernel compares the options of two sockets when the second one is bound.
+
+    // Enabling the option after `bind` is enough, because the kernel checks it when the next socket
+    // is bound.
     socket.set_reuse_port(true)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
@@ -222,7 +235,7 @@ impl std::fmt::Display for ListenError {
 
 impl std::error::Error for ListenError {}
 
-/// Connections that may wait to be accepted.
+/// The maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 4_096;
 
 #[cfg(test)]

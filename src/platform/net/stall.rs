@@ -1,7 +1,7 @@
 //! A write timeout for the connections of control ports.
 //!
-//! Only writes have it: hyper and the bodies have the deadlines for reading. The timer exists only
-//! while a write is pending, so that an idle connection needs one pointer.
+//! Read deadlines are left to hyper and the request bodies. The timer exists only while a write is
+//! pending, so it costs an idle connection only one pointer.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -20,7 +20,7 @@ pub struct WriteTimeout<T> {
 }
 
 impl<T> WriteTimeout<T> {
-    /// Writes fail once the client has read nothing for `timeout`.
+    /// Wraps a connection so that writes fail once the client has read nothing for `timeout`.
     pub fn new(inner: T, timeout: Duration) -> WriteTimeout<T> {
         WriteTimeout { inner, timeout, timer: None }
     }
@@ -34,6 +34,7 @@ impl<T> WriteTimeout<T> {
             self.timer = None;
             return written;
         }
+
         let timeout = self.timeout;
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
         timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))

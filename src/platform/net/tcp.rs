@@ -1,4 +1,4 @@
-//! Socket options for connections of clients and to targets.
+//! Socket options for connections from clients and to targets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,17 +25,20 @@ pub async fn connect_unseen(address: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(address).await
 }
 
-/// Enables TCP keep-alive probes (RFC 9293, section 3.8.4): the kernel ends a connection whose peer
-/// does not respond. Without them a tunnel to a machine that is gone would stay open for ever. The
-/// process is not woken for the probes. Accepted connections inherit the options from their
-/// listener (Linux).
+/// Enables TCP keep-alive probes (RFC 9293, section 3.8.4), so that the kernel ends a connection
+/// whose peer does not respond.
+///
+/// Without probes, a tunnel to a machine that is gone would stay open for ever. The probes do not
+/// wake the process. On Linux, accepted connections inherit the options from their listener.
 pub(crate) fn enable_keep_alive(socket: impl AsFd) {
     set_keep_alive(socket, PROBE_AFTER, PROBE_EACH, PROBES);
 }
 
-/// Enables early and frequent keep-alive probes on a connection with a target or another node, so that
-/// [`unanswered`] shows its silence. Its client cannot notice that, because this node acknowledges the
-/// client's packets. The kernel itself gives up only after two minutes.
+/// Enables early and frequent keep-alive probes on a connection with a target or another node, so
+/// that [`unanswered`] detects a silent peer.
+///
+/// The client cannot detect the silence, because this node acknowledges the client's packets. The
+/// kernel itself gives up only after two minutes.
 pub fn enable_quick_keep_alive(socket: impl AsFd) {
     set_keep_alive(socket, QUICK_PROBE_AFTER, QUICK_PROBE_EACH, QUICK_PROBES);
 }
@@ -48,19 +51,24 @@ fn set_keep_alive(socket: impl AsFd, after: Duration, interval: Duration, probes
     let _ = sockopt::set_socket_keepalive(&socket, true);
 }
 
-/// Ends connections whose peer has not acknowledged sent bytes for a while: keep-alive
-/// probes are only sent while there are none, and the kernel repeats these for a quarter of an hour.
-/// For clients only: it also ends a connection whose peer reads nothing, which a target may do for
-/// longer.
+/// Makes the kernel end a connection whose peer leaves sent bytes unacknowledged for too long.
+///
+/// Keep-alive probes do not cover this case: they are only sent while no bytes are outstanding, and
+/// the kernel retransmits for a quarter of an hour.
+///
+/// Use this only for clients. It also ends a connection whose peer stops reading, and a target may
+/// pause for longer.
 pub fn limit_unacknowledged(socket: impl AsFd) {
     os::set_user_timeout(socket.as_fd(), UNACKNOWLEDGED);
 }
 
-/// Lets a client that has read nothing for so long pause a little longer, if its machine still answers.
-/// Call it every few seconds, and `limit_unacknowledged` once it returns false.
+/// Extends the timeout of a client that has read nothing for `paused`, if its machine still answers
+/// window probes. Call this every few seconds, and call `limit_unacknowledged` once it returns
+/// false.
 ///
-/// The kernel probes at the latest when the timeout that it knew would have ended. A client that
-/// disappears is therefore dropped within three leases, although one probe may get lost.
+/// The kernel sends its next probe no later than the end of the previously set timeout. A client
+/// that disappears is therefore dropped within three times `PAUSE_LEASE`, even though one lost
+/// probe is tolerated.
 pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
     let is_paused = matches!(waiting(socket), Some(Waiting::Window(0 | 1)));
     if is_paused {
@@ -69,10 +77,10 @@ pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
     is_paused
 }
 
-/// How many retransmission timeouts have passed since the peer last acknowledged something. A peer that only
-/// reads nothing has missed none. Returns `None` if no bytes are outstanding.
+/// Returns how many retransmission timeouts have passed since the peer's last acknowledgement, or
+/// `None` if no bytes are outstanding. The count is zero for a peer that has only stopped reading.
 pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
-    // If the kernel does not say, some may be.
+    // If the kernel does not report the state, bytes may be outstanding.
     match waiting(socket).map_or(Unanswered::Bytes(0), Unanswered::from) {
         Unanswered::Bytes(misses) => Some(misses),
         Unanswered::KeepAlive(_) => None,
@@ -84,7 +92,7 @@ pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
 pub enum Unanswered {
     /// Bytes are outstanding; see [`missed_acknowledgements`].
     Bytes(u32),
-    /// No bytes are outstanding, and so many keep-alive probes.
+    /// No bytes are outstanding. Holds the number of unanswered keep-alive probes.
     KeepAlive(u32),
 }
 
@@ -100,24 +108,25 @@ impl From<Waiting> for Unanswered {
     }
 }
 
-/// What the connection between these addresses waits for; nothing if the kernel does not say.
+/// Returns what the peer of a connection has not acknowledged, or `KeepAlive(0)` if the kernel does
+/// not report it.
 pub fn unanswered(local: SocketAddr, peer: SocketAddr) -> Unanswered {
     sock_diag::waiting(local, peer).unwrap_or(Waiting::Nothing).into()
 }
 
-/// The bytes that the kernel has yet to deliver to the peer; 0 if it does not say.
+/// Returns how many bytes the kernel has yet to deliver to the peer, or 0 if that is unknown.
 pub fn undelivered(socket: &TcpStream) -> u32 {
     let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return 0 };
     sock_diag::send_queue(local, peer).unwrap_or(0)
 }
 
-/// Whether the kernel has ended the connection, such as after keep-alive probes that met a reset or
-/// no answer. Reading does not show that once the peer has sent its FIN.
+/// Whether the kernel has ended the connection, for example because keep-alive probes got a reset
+/// or no answer. A read cannot detect this once the peer has sent its FIN.
 pub fn has_ended(socket: &TcpStream) -> bool {
     socket.peer_addr().is_err()
 }
 
-/// The round trip as the kernel measures it, which a busy process does not lengthen.
+/// The round-trip time as measured by the kernel, which a busy process does not inflate.
 pub fn round_trip(socket: &TcpStream) -> Option<Duration> {
     sock_diag::round_trip(socket.local_addr().ok()?, socket.peer_addr().ok()?)
 }
@@ -126,7 +135,8 @@ fn waiting(socket: &TcpStream) -> Option<Waiting> {
     sock_diag::waiting(socket.local_addr().ok()?, socket.peer_addr().ok()?).ok()
 }
 
-/// Leaves the unsent bytes of a socket that is about to be closed to the kernel's own limits for orphans.
+/// Clears the timeout of a socket that is about to be closed. The kernel then delivers the unsent
+/// bytes within its own limits for orphaned sockets.
 pub fn deliver_after_close(socket: &TcpStream) {
     os::set_user_timeout(socket.as_fd(), Duration::ZERO);
 }
@@ -137,21 +147,23 @@ pub fn limit_unsent(socket: impl AsFd) {
     os::set_unsent_limit(socket.as_fd(), UNSENT_BYTES);
 }
 
-/// Raises the limit of `limit_unsent` to so many bytes.
+/// Raises the limit that `limit_unsent` has set to `bytes`.
 pub fn allow_unsent(socket: &TcpStream, bytes: u32) {
     os::set_unsent_limit(socket.as_fd(), bytes);
 }
 
 const UNSENT_BYTES: u32 = 128 << 10;
-/// Half of three minutes, because a write at the end of such a silence begins it anew.
+/// How long sent bytes may stay unacknowledged. This is half of the intended three minutes, because
+/// a write at the end of a silence restarts the timeout.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(90);
 const PAUSE_LEASE: Duration = Duration::from_secs(25);
-/// Silence before the first probe: less than the minutes after which firewalls and load balancers
-/// forget a connection.
+/// The idle time before the first keep-alive probe. It is shorter than the few minutes after which
+/// firewalls and load balancers forget a connection.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
-/// Time between probes without a response.
+/// The interval between unanswered keep-alive probes.
 const PROBE_EACH: Duration = Duration::from_secs(15);
-/// Probes without a response that end the connection: two minutes after the last segment.
+/// The number of unanswered keep-alive probes that ends a connection, two minutes after its last
+/// segment.
 const PROBES: u32 = 4;
 /// The silence before the first probe of [`enable_quick_keep_alive`].
 pub const QUICK_PROBE_AFTER: Duration = Duration::from_secs(10);

@@ -1,4 +1,5 @@
-//! The items of `linux.rs` for other systems. Each comment says what is lost.
+//! Replacements for the items of `linux.rs` on other systems. Each comment says which feature is
+//! lost.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, TcpStream};
@@ -9,27 +10,32 @@ use std::time::Duration;
 
 use rustix::net::{RecvFlags, sockopt};
 
-/// One socket would get all connections, so the threads accept from the same one.
+/// Shared ports are not balanced: one socket would get all connections. The threads therefore
+/// accept from the same socket.
 pub const BALANCES_SHARED_PORTS: bool = false;
 
-/// A child process would inherit the sockets of a hand-over.
+/// There is no close-on-exec flag for received descriptors, so a child process would inherit the
+/// sockets of a hand-over.
 pub const CLOSE_RECEIVED_ON_EXEC: RecvFlags = RecvFlags::empty();
 
-/// A node does not notice saturated threads.
+/// There is no `/proc`, so a node does not notice saturated threads.
 pub fn proc_path(_: &str) -> Option<PathBuf> {
     None
 }
 
-/// A node does not know its memory, so it sheds no load to stay within a limit.
+/// There is no `/proc`, so a node does not know its memory use, and sheds no load to stay within a
+/// limit.
 pub fn read_proc(_: &str) -> Option<String> {
     None
 }
 
-/// BSD lets `127.0.0.1:80` be bound beside another program's `*:80`, and the other way round, so this tries to connect.
+/// Checks that a port is free by connecting to it. `bind` is not enough, because BSD lets two
+/// programs bind `127.0.0.1:80` and `*:80` side by side.
 pub fn check_port_is_free(mut address: std::net::SocketAddr) -> io::Result<()> {
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
+
     if address.ip().is_loopback()
         && TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()
     {
@@ -38,12 +44,12 @@ pub fn check_port_is_free(mut address: std::net::SocketAddr) -> io::Result<()> {
     Ok(())
 }
 
-/// `sync` does not keep a second process of this machine out.
+/// Abstract sockets are unsupported, so `sync` cannot lock out a second process on this machine.
 pub fn abstract_address(_: &str) -> io::Result<SocketAddr> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// The reader may not notice that the other side has ended.
+/// Creates a pair of datagram sockets, whose reader may not notice that the other end has closed.
 pub fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     let (one, other) = UnixDatagram::pair()?;
     for end in [&one, &other] {
@@ -54,23 +60,23 @@ pub fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok((one.into(), other.into()))
 }
 
-/// Only timeouts show that packets vanish.
+/// sock_diag(7) is unsupported, so only timeouts reveal lost packets.
 pub(crate) fn sock_diag_socket() -> io::Result<OwnedFd> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// A server sees a TCP check as an empty connection.
+/// `TCP_QUICKACK` is unsupported, so a server sees a TCP health check as an empty connection.
 pub(crate) fn delay_acknowledgements(_: BorrowedFd) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// The system decides when a client that acknowledges nothing is gone.
+/// Does nothing, so the system's default timeout applies to a client that stops acknowledging.
 pub(crate) fn set_user_timeout(_: BorrowedFd, _: Duration) {}
 
-/// Small responses wait behind the whole send buffer.
+/// Does nothing, so small responses wait behind the whole send buffer.
 pub(crate) fn set_unsent_limit(_: BorrowedFd, _: u32) {}
 
-/// Bodies are copied.
+/// Pipes for splicing are unsupported, so bodies are copied.
 pub fn open_pipe(_: usize) -> io::Result<(OwnedFd, OwnedFd)> {
     Err(ErrorKind::Unsupported.into())
 }
@@ -80,25 +86,25 @@ pub fn splice(_: BorrowedFd, _: BorrowedFd, _: usize) -> io::Result<usize> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Only polling finds a changed file.
+/// inotify(7) is unsupported, so only polling finds a changed file.
 pub(crate) fn watch_directories(_: &[&PathBuf]) -> Option<OwnedFd> {
     None
 }
 
-/// The program uses the system's allocator.
+/// Does nothing, because the program uses the system's allocator.
 pub fn raise_allocator_cache(_: usize) {}
 
-/// The processes of a benchmark share all processors.
+/// Returns no processors to pin to, so the processes of a benchmark share all processors.
 pub fn usable_processors() -> Vec<usize> {
     Vec::new()
 }
 
-/// The thread runs on any processor.
+/// Pinning is unsupported, so the thread runs on any processor.
 pub fn pin_thread(_: usize) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// A process outlives a parent that is killed.
+/// The parent-death signal is unsupported, so a process outlives a parent that is killed.
 pub fn end_with_parent() -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }

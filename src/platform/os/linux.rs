@@ -18,7 +18,7 @@ use tikv_jemalloc_ctl::{Access, AsName};
 /// Whether the kernel distributes connections over the sockets that share a port (`SO_REUSEPORT`).
 pub const BALANCES_SHARED_PORTS: bool = true;
 
-/// The flag with which received descriptors are kept from child processes.
+/// The flag that keeps child processes from inheriting received descriptors.
 pub const CLOSE_RECEIVED_ON_EXEC: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 
 /// The path of a file below `/proc`.
@@ -31,7 +31,8 @@ pub fn read_proc(relative: &str) -> Option<String> {
     std::fs::read_to_string(proc_path(relative)?).ok()
 }
 
-/// Fails if another program listens at this port on all or on one of the addresses. Here `bind` finds that itself.
+/// Does nothing, because on Linux `bind` itself fails if another program listens on the port at an
+/// overlapping address.
 pub fn check_port_is_free(_: std::net::SocketAddr) -> io::Result<()> {
     Ok(())
 }
@@ -41,12 +42,13 @@ pub fn abstract_address(name: &str) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }
 
-/// Two connected sockets that keep the boundaries of messages, and report the end of the other side.
+/// Creates two connected sockets that preserve message boundaries, and report when the other end
+/// closes.
 pub fn message_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok(net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?)
 }
 
-/// A socket at which the kernel answers questions about connections (sock_diag(7)).
+/// Opens a netlink socket for querying the state of connections (sock_diag(7)).
 pub(crate) fn sock_diag_socket() -> io::Result<OwnedFd> {
     let protocol = Some(netlink::SOCK_DIAG);
     Ok(net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)?)
@@ -98,7 +100,8 @@ pub(crate) fn watch_directories(directories: &[&PathBuf]) -> Option<OwnedFd> {
     Some(instance)
 }
 
-/// Lets jemalloc cache objects up to this size for the calling thread, which is only slower if that fails.
+/// Lets jemalloc cache objects up to this size for the calling thread. A failure is ignored,
+/// because it only costs speed.
 pub fn raise_allocator_cache(max_bytes: usize) {
     let _ = b"thread.tcache.max\0".name().write(max_bytes);
 }

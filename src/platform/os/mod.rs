@@ -1,7 +1,8 @@
-//! What only Linux has, and what other systems do in its place.
+//! Linux-specific system calls, and their fallbacks for other systems.
 //!
-//! Production runs on Linux. The fallbacks are for the demo and the commands, as on macOS. Both files have the same
-//! items, and `--cfg without_linux` selects the fallbacks on Linux too.
+//! Production runs on Linux. The fallbacks let the demo and the commands run elsewhere, such as on
+//! macOS. Both files have the same items, and `--cfg without_linux` selects the fallbacks on Linux
+//! too.
 
 #[cfg(any(not(target_os = "linux"), without_linux))]
 mod fallback;

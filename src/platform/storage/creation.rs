@@ -1,8 +1,10 @@
-//! Creates the file of a database so that it is whole as soon as it has its name.
+//! Creates a database file atomically, so that it is complete as soon as it has its final name.
 //!
-//! A database takes several writes until it can be opened. A process that is killed meanwhile, or
-//! whose disk is full, leaves a file under another name, which the next one removes. Invariant: a
-//! file that another process created is not replaced, where the file system has links.
+//! A new database takes several writes before it can be opened. A process that is killed or runs
+//! out of disk space meanwhile leaves only a temporary file, which the next process removes.
+//!
+//! Invariant: on file systems with hard links, a database that another process has created is never
+//! replaced.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -13,31 +15,33 @@ use redb::{Builder, Database, DatabaseError};
 
 use super::private_file;
 
-/// Opens the database at `path`; creates it where there is no file, or an empty one.
+/// Opens the database at `path`, or creates it if the file is missing or empty.
 pub fn open_or_create(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             create(path, |begun| builder.create(begun))?;
             builder.open(path)
         }
-        // An empty file becomes a database, a whole one is opened.
+        // `create` initialises an empty file, and opens an existing database.
         _ => builder.create(path),
     }
 }
 
-/// Has a database made of an empty file with another name. Another process may be faster; then its
-/// file stays.
+/// Creates a database in a temporary file with `make`, and then moves it to `path`. If another
+/// process creates `path` first, that file is kept.
 fn create(
     path: &Path,
     make: impl FnOnce(&Path) -> Result<Database, DatabaseError>,
 ) -> Result<(), DatabaseError> {
     remove_unfinished(path)?;
+
     let mut name = unfinished(path);
     name.push(format!("{:016x}", rand::random::<u64>()));
     let begun = path.with_file_name(name);
     drop(private_file::create_new(&begun)?);
+
     let made = make(&begun).and_then(|database| {
-        // Closed first, so that whoever finds the file can open it.
+        // The database is closed first, so that any process that finds the file can open it.
         drop(database);
         match fs::hard_link(&begun, path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -46,14 +50,15 @@ fn create(
             Ok(()) => Ok(()),
         }
     });
-    // After a renaming there is none.
+    // The temporary file is already gone if it was renamed.
     drop(fs::remove_file(&begun));
     made?;
+
     File::open(directory(path))?.sync_all()?;
     Ok(())
 }
 
-/// Removes what killed processes left.
+/// Removes the temporary files that killed processes have left.
 fn remove_unfinished(path: &Path) -> io::Result<()> {
     let beginning = unfinished(path);
     for entry in fs::read_dir(directory(path))? {
@@ -70,7 +75,7 @@ fn directory(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// How the names of unfinished files begin.
+/// The name prefix of the temporary files for the database at `path`.
 fn unfinished(path: &Path) -> OsString {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new-");

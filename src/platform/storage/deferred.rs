@@ -1,7 +1,8 @@
 //! Small private files whose content is used from memory, and stored as soon as the disk allows it.
 //!
-//! The thread that writes the store of a data directory calls `retry`. Only the newest content of a
-//! file waits. Whatever must be on the disk before it is acknowledged does not belong here.
+//! If a write fails, the file's newest content stays in memory until a `retry` succeeds. The thread
+//! that writes the data directory's store calls `retry`. Do not use this module for data that must
+//! be on disk before it is acknowledged.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,25 +13,27 @@ use tradewind_model::lock::Locked;
 
 use super::private_file;
 
-/// A change that the disk has refused.
+/// A file change that has failed and waits for a retry.
 struct Waiting {
-    /// None for a deletion.
+    /// The file's new content, or `None` for a deletion.
     content: Option<Vec<u8>>,
     why: String,
 }
 
-/// Never held during I/O, so that a hanging disk does not stop its readers.
+/// The changes that wait for a retry. This lock is never held during I/O, so that a hanging disk
+/// does not block readers.
 static WAITING: Mutex<BTreeMap<PathBuf, Waiting>> = Mutex::new(BTreeMap::new());
-/// Held during I/O, so that a retry cannot overwrite a newer content.
+/// The lock that is held during I/O, so that a retry cannot overwrite newer content.
 static WRITING: Mutex<()> = Mutex::new(());
 
-/// Replaces a file, now or later.
+/// Replaces a file. A failed write is retried later.
 pub fn write(path: &Path, content: &[u8]) {
     let _writing = WRITING.locked();
     attempt(path, Some(content));
 }
 
-/// The same for a file that exists. Its first version has to be stored at once.
+/// Creates or replaces a file. A failed replacement is retried later, but a failed creation returns
+/// an error.
 pub fn create_or_write(path: &Path, content: &[u8]) -> io::Result<()> {
     if !path.exists() && !is_waiting(path) {
         return private_file::replace(path, content);
@@ -39,7 +42,7 @@ pub fn create_or_write(path: &Path, content: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes a file, now or later.
+/// Deletes a file. A failed deletion is retried later.
 pub fn remove(path: &Path) {
     let _writing = WRITING.locked();
     attempt(path, None);
@@ -54,22 +57,23 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     )
 }
 
-/// Whether the disk lacks the last change of this file.
+/// Whether the last change of this file has not reached the disk yet.
 pub fn is_waiting(path: &Path) -> bool {
     WAITING.locked().contains_key(path)
 }
 
-/// Why a file below this directory is not stored, if there is one.
+/// Returns the path and error of the first file below `directory` that could not be stored.
 pub fn failure(directory: &Path) -> Option<String> {
     let waiting = WAITING.locked();
     let (path, first) = waiting.iter().find(|(path, _)| path.starts_with(directory))?;
     Some(format!("{}: {}", path.display(), first.why))
 }
 
-/// Tries again to store what waits below this directory.
+/// Retries the failed changes of the files below `directory`.
 pub fn retry(directory: &Path) {
     let paths: Vec<_> =
         WAITING.locked().keys().filter(|it| it.starts_with(directory)).cloned().collect();
+
     for path in paths {
         let _writing = WRITING.locked();
         let content = WAITING.locked().get(&path).map(|it| it.content.clone());
@@ -86,6 +90,7 @@ fn attempt(path: &Path, content: Option<&[u8]>) {
         None if path.exists() => fs::remove_file(path),
         None => Ok(()),
     };
+
     let file = path.display();
     if let Err(error) = result {
         let waiting = Waiting { content: content.map(<[u8]>::to_vec), why: error.to_string() };

@@ -1,6 +1,7 @@
 //! The format version of a store, so that a store of a newer release is recognised and left alone.
 //!
-//! Both stores have it as one byte in their `meta` table; a store without it has format 1.
+//! Nodes and orchestrators store the version as one byte in the `meta` table. A store without a
+//! version has format 1.
 
 use std::fmt;
 use std::fs::File;
@@ -13,39 +14,44 @@ use redb::{
     Value,
 };
 
-/// Single values by name, in the stores of nodes and orchestrators.
+/// The table of named single values in the stores of nodes and orchestrators.
 pub const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// The name of the format version in `META`.
+/// The key of the format version in `META`.
 pub const FORMAT_NAME: &str = "format";
 
-/// A newer release wrote a store.
+/// The error for a store that a newer release has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewerFormat {
-    /// Its format; none where even the database library is too old to read it.
+    /// The store's format, or `None` if even the database library is too old to read the store.
     found: Option<u8>,
     /// The newest format that this program reads.
     known: u8,
 }
 
-/// Checks the file of a store that may not exist, before anything opens it for writing.
+/// Checks that a store's file, if it exists, has no format newer than `known`. Call this before the
+/// store is opened for writing.
 pub fn check_file(path: &Path, known: u8) -> Result<(), NewerFormat> {
     if is_of_newer_library(path) {
         return Err(NewerFormat { found: None, known });
     }
-    // A debug build of the database library panics where a file is damaged.
+
+    // A debug build of the database library panics if a file is damaged.
     let opened = catch_unwind(AssertUnwindSafe(|| {
         Builder::new().open_read_only(path).ok()?.begin_read().ok()
     }));
-    // A file that is damaged, or was not closed: opening it for writing says more.
+    // The file may be damaged or not closed cleanly. Opening it for writing will give a better
+    // diagnosis.
     let Ok(Some(transaction)) = opened else { return Ok(()) };
     check(&transaction, known)
 }
 
-/// Checks an open store.
+/// Checks that an open store has no format newer than `known`.
 pub fn check(transaction: &ReadTransaction, known: u8) -> Result<(), NewerFormat> {
-    // A store without the table is new, and one that cannot be read is reported when it is loaded.
+    // Errors are ignored: a store without the table is new, and an unreadable store is reported
+    // when it is loaded.
     let stored =
         transaction.open_table(META).ok().and_then(|table| table.get_owned(FORMAT_NAME).ok()?);
+
     let found = stored.map_or(FIRST, |format| match format.value() {
         [format] => *format,
         _ => u8::MAX,
@@ -53,7 +59,8 @@ pub fn check(transaction: &ReadTransaction, known: u8) -> Result<(), NewerFormat
     if found > known { Err(NewerFormat { found: Some(found), known }) } else { Ok(()) }
 }
 
-/// Opens a table that stores of earlier releases, and new ones, do not have.
+/// Opens a table. Returns `None` if the table does not exist, as in a new store or a store from an
+/// earlier release.
 pub fn open_table<K: Key + 'static, V: Value + 'static>(
     read: &ReadTransaction,
     table: TableDefinition<'_, K, V>,
@@ -65,13 +72,15 @@ pub fn open_table<K: Key + 'static, V: Value + 'static>(
 }
 
 /// Whether a newer release of the database library wrote this file. Both copies of the header must
-/// say so; in a single one it may be a flipped bit.
+/// have a newer version, because a single copy may have a flipped bit.
 fn is_of_newer_library(path: &Path) -> bool {
     const HALVES: [usize; 2] = [64, 192];
     const KNOWN: u8 = 3;
+
     let mut head = [0u8; 256];
     let read = File::open(path).and_then(|mut file| file.read_exact(&mut head));
     let magic = head.starts_with(b"redb\x1A\x0A\xA9\x0D\x0A");
+
     read.is_ok() && magic && HALVES.iter().all(|at| head[*at] > KNOWN)
 }
 

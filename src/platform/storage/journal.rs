@@ -1,8 +1,9 @@
 //! A file of records that is appended to, and rewritten when it has grown too large.
 //!
-//! A record has its length and a checksum in front, so one that a crash has cut off is recognised. The
-//! file is created by the first write, and opened anew for each: during a hand-over two processes use it.
-//! Records are read and written one at a time, so the size of the file costs no memory.
+//! Each record begins with its length and a checksum, which reveal a record that a crash has
+//! truncated. The first write creates the file. Every write reopens it, because two processes use
+//! it during a hand-over. Records are read and written one at a time, so memory use does not grow
+//! with the file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 
 use super::private_file;
 
-/// The length of a record, and its checksum.
+/// The size of a record's header, which holds the length and the checksum.
 const HEADER_BYTES: u64 = 4 + 8;
 
 /// A file of records. Its methods block.
@@ -47,6 +48,8 @@ impl Journal {
     ) -> io::Result<()> {
         let size = fs::metadata(&self.path).map_or(0, |file| file.len());
         let must_rewrite = self.is_damaged || size > self.max_bytes;
+
+        // The flag stays set if any of the following steps fails.
         self.is_damaged = true;
         if must_rewrite {
             private_file::replace_with(&self.path, |file| write_records(file, all))?;
@@ -56,11 +59,13 @@ impl Journal {
             write_records(&mut file, records)?;
             file.sync_data()?;
         }
+
         if let Some(directory) = self.path.parent()
             && (must_rewrite || size == 0)
         {
             File::open(directory)?.sync_all()?;
         }
+
         self.is_damaged = false;
         Ok(())
     }
@@ -69,13 +74,14 @@ impl Journal {
 fn write_records(file: &mut File, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
     for record in records {
         let length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
-        // One write for each record, so that those of two processes do not mix.
+        // Each record takes a single write, so that the records of two processes do not interleave.
         file.write_all(&[&length[..], &checksum(&record), &record].concat())?;
     }
     Ok(())
 }
 
-/// Reads up to the first damaged record, and returns whether there is none.
+/// Passes records to `take` up to the first damaged record. Returns whether the whole file is
+/// intact.
 fn read_records(file: File, mut take: impl FnMut(&[u8])) -> io::Result<bool> {
     let mut reader = BufReader::new(file);
     let mut read = |length: u64| -> io::Result<Vec<u8>> {
@@ -83,11 +89,13 @@ fn read_records(file: File, mut take: impl FnMut(&[u8])) -> io::Result<bool> {
         reader.by_ref().take(length).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
+
     loop {
         let header = read(HEADER_BYTES)?;
         let Some((length, expected)) = header.split_first_chunk::<4>() else {
             return Ok(header.is_empty());
         };
+
         let record = read(u32::from_be_bytes(*length).into())?;
         if checksum(&record) != *expected {
             return Ok(false);

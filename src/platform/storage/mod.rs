@@ -1,6 +1,7 @@
-//! Files that only their owner can read, and what the stores of nodes and orchestrators share: how
-//! they are created, and the check of their format. What they hold is the matter of `node/disk/` and
-//! `orchestrator/store.rs`.
+//! Files that only their owner can read, and the creation and format check of stores.
+//!
+//! `node/disk/` and `orchestrator/store.rs` define what the stores of nodes and orchestrators
+//! contain.
 
 pub mod creation;
 pub mod deferred;

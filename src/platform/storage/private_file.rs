@@ -10,12 +10,12 @@ pub fn create_new(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(OWNER).open(path)
 }
 
-/// Writes a file in place of an existing one: after a crash it has its previous content or this one.
+/// Replaces a file atomically: after a crash, the file has either its old or its new content.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_with(path, |file| file.write_all(content))
 }
 
-/// The same for content that `write` produces piece by piece.
+/// Replaces a file atomically with the content that `write` produces.
 pub(crate) fn replace_with(
     path: &Path,
     write: impl FnOnce(&mut File) -> io::Result<()>,
@@ -23,7 +23,8 @@ pub(crate) fn replace_with(
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = Path::new(&name);
-    // What a process that was killed has left.
+
+    // A killed process may have left the temporary file behind.
     let _ = fs::remove_file(new);
     let mut file = create_new(new)?;
     write(&mut file)?;
@@ -31,9 +32,10 @@ pub(crate) fn replace_with(
     fs::rename(new, path)
 }
 
-/// Creates an empty file if there is none, and takes the permissions of others from an existing one.
-/// If that fails, the file stays as it is, with a warning: whoever uses it next reports a disk that
-/// fails.
+/// Restricts a file to its owner, or creates an empty private file if there is none.
+///
+/// If the permissions cannot be changed, this only logs a warning. The next use of the file reports
+/// a failing disk.
 pub fn make_private(path: &Path) {
     match create_new(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => correct(path),
@@ -42,7 +44,7 @@ pub fn make_private(path: &Path) {
     }
 }
 
-/// The same for the files of a directory whose names have one of these parts.
+/// Restricts to their owner all files in `directory` whose names contain one of `parts`.
 pub fn correct_all(directory: &Path, parts: &[&str]) {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     for entry in entries {
@@ -54,12 +56,13 @@ pub fn correct_all(directory: &Path, parts: &[&str]) {
     }
 }
 
-/// Takes the permissions of others from an existing file.
+/// Restricts an existing file to its owner.
 pub(crate) fn correct(path: &Path) {
     let Ok(found) = fs::metadata(path) else { return };
     if !found.is_file() || found.permissions().mode() & OTHERS == 0 {
         return;
     }
+
     if let Err(error) = fs::set_permissions(path, Permissions::from_mode(OWNER)) {
         tracing::warn!(
             path = %path.display(), %error,

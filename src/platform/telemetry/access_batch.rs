@@ -10,7 +10,7 @@ use super::access_line::{self, Lengths};
 use super::clock::Clock;
 use super::request_record::RequestRecord;
 
-/// Records and texts of finished requests, in their order.
+/// The records and texts of finished requests, in order of completion.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) lines: Vec<(RequestRecord, Lengths)>,
@@ -18,18 +18,18 @@ pub(super) struct Batch {
     pub(super) texts: Vec<u8>,
 }
 
-/// The batches of a `LogSender` that the writer thread has.
+/// Tracks the batches that a `LogSender` has passed to the writer thread.
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) clock: Clock,
-    /// How many wait to be written.
+    /// The number of batches that wait to be written.
     pub(super) waiting: AtomicUsize,
-    /// Written ones, empty again.
+    /// Emptied batches that can be reused.
     pub(super) spare: Mutex<Vec<Batch>>,
 }
 
 impl Batch {
-    /// With room for all that it will take, so that it is never moved.
+    /// Creates a batch with its full capacity, so that it never reallocates.
     pub(super) fn new() -> Batch {
         Batch {
             lines: Vec::with_capacity(BATCH),
@@ -43,10 +43,11 @@ impl Batch {
 }
 
 impl InFlight {
-    /// The writer has written this batch.
+    /// Records that a batch has been written, and keeps it for reuse.
     pub(super) fn written(&self, mut batch: Batch) {
         batch.lines.clear();
         batch.texts.clear();
+
         let mut spare = self.spare.locked();
         if spare.len() < SPARE_BATCHES {
             spare.push(batch);
@@ -55,11 +56,11 @@ impl InFlight {
     }
 }
 
-/// Lines of a full batch.
+/// The number of lines at which a batch is full.
 pub(super) const BATCH: usize = 4_096;
-/// Bytes of texts of a full batch; most have fewer.
+/// The number of text bytes at which a batch is full. Most batches stay below it.
 const BATCH_TEXTS: usize = BATCH * access_line::USUAL;
-/// More bytes than the texts of one line have.
+/// An upper bound on the text bytes of one line.
 const LONGEST_TEXTS: usize = 8 << 10;
-/// Written batches that are kept for the next lines.
+/// The maximum number of emptied batches that are kept for reuse.
 const SPARE_BATCHES: usize = 2;

@@ -1,8 +1,9 @@
-//! One line of the access log: the texts of a request, and the JSON made of them and its record.
+//! Formats one line of the access log as JSON, from a request's record and text fields.
 //!
-//! The thread that serves a request only copies texts. The thread that writes the log makes the
-//! JSON, many lines in a row, for a fraction of what it costs between two requests (Yang et al.,
-//! "NanoLog: A Nanosecond Scale Logging System", USENIX ATC 2018). Knows neither batches nor files.
+//! The thread that serves a request only copies the texts. The writer thread formats many lines in
+//! a row, which costs a fraction of formatting each line between two requests (Yang et al.,
+//! "NanoLog: A Nanosecond Scale Logging System", USENIX ATC 2018). Batches and files are handled
+//! elsewhere.
 
 use std::borrow::Cow;
 
@@ -15,42 +16,43 @@ use super::refusals::Refusal;
 use super::request_record::{PASSED_TLS, RequestRecord};
 use super::timestamps;
 
-/// The texts of a line, copied, for as long as its request runs.
+/// A copy of a log line's text fields, which is kept while the request runs.
 #[derive(Debug)]
 pub struct LineTexts {
     pub(super) lengths: Lengths,
-    /// One text after the other.
+    /// All texts, concatenated.
     pub(super) bytes: Vec<u8>,
 }
 
-/// The texts of a line; none is `null`.
+/// The text fields of a log line. `None` is written as `null`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Texts<'a> {
     pub client: Option<&'a [u8]>,
     pub method: Option<&'a [u8]>,
-    /// Empty in the log where it is not visible ASCII.
+    /// The host, which is logged as empty unless it is visible ASCII.
     pub host: Option<&'a [u8]>,
-    /// In UTF-8.
+    /// The path, in UTF-8.
     pub path: Option<&'a [u8]>,
-    /// Like the host.
+    /// The request id, which is logged as empty unless it is visible ASCII.
     pub request_id: Option<&'a [u8]>,
-    /// Like the host.
+    /// The user agent, which is logged as empty unless it is visible ASCII.
     pub user_agent: Option<&'a [u8]>,
-    /// Like the host; the page that led to the request, without its query.
+    /// The referring page, which is logged without its query, and as empty unless it is visible
+    /// ASCII.
     pub referrer: Option<&'a [u8]>,
     pub rule: Option<&'a [u8]>,
     pub target: Option<&'a [u8]>,
-    /// The node that passed the request on to the target; only in lines that have one.
+    /// The relay that forwarded the request to the target. Omitted from the line if `None`.
     pub relay: Option<&'a [u8]>,
-    /// The node that sent the request to this one to pass it on; only in lines that have one.
+    /// The node that sent the request to this node for forwarding. Omitted from the line if `None`.
     pub from: Option<&'a [u8]>,
-    /// The relay of a third region on the way to `relay`; only in lines that have one.
+    /// The relay in a third region on the way to `relay`. Omitted from the line if `None`.
     pub detour: Option<&'a [u8]>,
-    /// The rule or site that refused the request; only in lines that have one.
+    /// The rule or site that refused the request. Omitted from the line if `None`.
     pub refused_by: Option<&'a [u8]>,
 }
 
-/// Bytes of each text, in the order of `Texts`.
+/// The length of each text in bytes, in the order of the fields of `Texts`.
 pub(super) type Lengths = [u16; 13];
 
 impl LineTexts {
@@ -58,13 +60,14 @@ impl LineTexts {
         LineTexts { lengths: [NONE; 13], bytes: Vec::with_capacity(USUAL) }
     }
 
-    /// Replaces all texts but rule, target and nodes, which are not known yet. Long ones are cut; URLs lose
-    /// user names and passwords.
+    /// Copies the texts of a new request, except for its rule, target and nodes, which are not
+    /// known yet. Truncates long texts, and removes user names and passwords from URLs.
     pub(super) fn copy(&mut self, texts: &Texts<'_>) {
         let Texts { client, method, host, path, request_id, user_agent, referrer, .. } = *texts;
         let (host, path) = (host.map(without_userinfo), path.map(without_credentials));
         let referrer = referrer.map(without_query).map(without_credentials);
         let (path, referrer) = (path.as_deref(), referrer.as_deref());
+
         self.bytes.clear();
         self.lengths[RULE..].fill(NONE);
         let texts = [client, method, host, path, request_id, user_agent, referrer];
@@ -73,13 +76,12 @@ impl LineTexts {
         }
     }
 
-    /// Adds rule and target.
     pub fn add_route(&mut self, rule: Option<&[u8]>, target: Option<&[u8]>) {
         self.append(RULE, rule);
         self.append(RULE + 1, target);
     }
 
-    /// Adds the nodes of a request that was relayed, after rule and target.
+    /// Adds the nodes of a relayed request. Call this after `add_route`.
     pub fn add_nodes(&mut self, relay: Option<&[u8]>, from: Option<&[u8]>, detour: Option<&[u8]>) {
         self.append(RULE + 2, relay);
         self.append(RULE + 3, from);
@@ -99,13 +101,14 @@ impl LineTexts {
 }
 
 impl<'a> Texts<'a> {
-    /// Takes the texts of one line from the front.
+    /// Splits the texts of one line off the front of `all`.
     pub(super) fn take(lengths: Lengths, all: &mut &'a [u8]) -> Texts<'a> {
         let mut take = |index: usize| match lengths[index] {
             NONE => None,
             length => all.split_off(..usize::from(length)),
         };
-        // In the order in which they were copied.
+
+        // The fields must be taken in the order in which they were copied.
         Texts {
             client: take(0),
             method: take(1),
@@ -124,7 +127,8 @@ impl<'a> Texts<'a> {
     }
 }
 
-/// Writes a line, which ends with its only newline. `time` is when the request began.
+/// Appends a request's JSON line, whose only newline is at its end. `time` is when the request
+/// began.
 pub(super) fn write(
     time: &timestamps::Text,
     record: &RequestRecord,
@@ -143,11 +147,13 @@ pub(super) fn write(
         PASSED_TLS => b",\"protocol\":\"TLS\",\"method\":",
         _ => b",\"protocol\":\"HTTP/1.1\",\"method\":".as_slice(),
     });
+
     string(texts.method, line);
     line.extend_from_slice(b",\"host\":");
     field_value(texts.host, line);
     line.extend_from_slice(b",\"path\":");
     string(texts.path, line);
+
     line.extend_from_slice(b",\"request_id\":");
     field_value(texts.request_id, line);
     line.extend_from_slice(b",\"user_agent\":");
@@ -164,6 +170,7 @@ pub(super) fn write(
     }
     line.extend_from_slice(b",\"target\":");
     string(texts.target, line);
+
     let keys: [&[u8]; 3] = [b",\"relay\":", b",\"detour\":", b",\"from\":"];
     for (key, node) in keys.into_iter().zip([texts.relay, texts.detour, texts.from]) {
         if node.is_some() {
@@ -196,7 +203,7 @@ pub(super) fn write(
     });
 }
 
-/// The fields that only some requests have.
+/// Writes the fields that only some requests have.
 #[inline]
 fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
     if let Some(port) = record.port {
@@ -215,6 +222,7 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
         line.extend_from_slice(b",\"grpc_status\":");
         number(status.into(), line);
     }
+
     if let Some(id) = &record.trace_id {
         line.extend_from_slice(b",\"trace_id\":");
         string(Some(hex(id).as_bytes()), line);
@@ -258,21 +266,22 @@ fn write_refusal(refusal: Refusal, by: Option<&[u8]>, line: &mut Vec<u8>) {
     }
 }
 
-/// An authority without user name and password (RFC 3986, section 3.2.1).
+/// Removes the user name and password from an authority (RFC 3986, section 3.2.1).
 fn without_userinfo(authority: &[u8]) -> &[u8] {
     &authority[memrchr(b'@', authority).map_or(0, |at| at + 1)..]
 }
 
-/// A URL without what may be secret in its query or fragment.
+/// Removes a URL's query and fragment, which may contain secrets.
 fn without_query(url: &[u8]) -> &[u8] {
     &url[..memchr2(b'?', b'#', url).unwrap_or(url.len())]
 }
 
-/// A path without the user names and passwords of URLs inside it, as in `/get/http://me:key@host/`.
+/// Removes the user names and passwords of URLs inside a path, as in `/get/http://me:key@host/`.
 fn without_credentials(path: &[u8]) -> Cow<'_, [u8]> {
     if memchr(b'@', path).is_none() {
         return Cow::Borrowed(path);
     }
+
     let (mut kept, mut rest) = (Vec::with_capacity(path.len()), path);
     while let Some(at) = memmem::find(rest, b"://") {
         let (before, url) = rest.split_at(at + 3);
@@ -281,27 +290,29 @@ fn without_credentials(path: &[u8]) -> Cow<'_, [u8]> {
         kept.extend_from_slice(without_userinfo(authority));
         rest = after;
     }
+
     kept.extend_from_slice(rest);
     Cow::Owned(kept)
 }
 
-/// At most `LONGEST` bytes of a text, ending with a whole character.
+/// Truncates a text to at most `LONGEST` bytes, at a character boundary.
 fn cut(text: &[u8]) -> &[u8] {
     if text.len() <= LONGEST {
         return text;
     }
+
     let is_first = |byte: u8| !matches!(byte, 0x80..=0xbf);
     let end = (0..=LONGEST).rev().find(|end| is_first(text[*end]));
     &text[..end.unwrap_or(0)]
 }
 
-/// Bytes of a path, or of anything else that a client chooses, in the log.
+/// The maximum logged length, in bytes, of a path or any other text that a client chooses.
 const LONGEST: usize = 1_024;
-/// Stands for the length of a missing text.
+/// The length value that marks a missing text.
 const NONE: u16 = u16::MAX;
-/// Where the rule stands among the texts; the target is next.
+/// The index of the rule among a line's texts. The target comes next.
 const RULE: usize = 7;
-/// Bytes of the texts of most lines.
+/// The number of bytes that is enough for the texts of most lines.
 pub(super) const USUAL: usize = 320;
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
-//! The access log: one JSON line a request, written by a thread of its own.
+//! The access log: one JSON line per request, written by a dedicated thread.
 //!
-//! Each traffic thread collects the records and texts of its finished requests in a batch. A batch
-//! that is full, or was begun `ROUND` ago, goes to the writer thread (`access_writer`), which makes
-//! the lines: a process that is killed loses no more than that, and one that shuts down flushes.
-//! While too many batches wait, a full batch takes no more: lines are dropped and counted, and no
-//! request waits. Cost of a request: a few texts copied, without a lock and without a system call.
+//! Each traffic thread collects the records and texts of its finished requests in a batch. When the
+//! batch is full or older than `ROUND`, it goes to the writer thread (`access_writer`), which
+//! formats the lines. A killed process loses only these recent batches, and a clean shutdown
+//! flushes them.
+//!
+//! If a batch is full while too many others are queued, new lines are dropped and counted, so that
+//! no request waits. A request only copies a few texts, without a lock or a system call.
 
 mod selection;
 
@@ -40,15 +42,15 @@ pub struct AccessLog {
     /// Whether there is a file or a stream for the lines.
     is_written: bool,
     pub selection: Selection,
-    /// People who watch the requests.
+    /// Passes lines to users who watch requests live.
     pub tap: Arc<Tap>,
 }
 
-/// Collects the lines of one traffic thread. `keep` passes them on in time, and dropping it passes
-/// on the rest.
+/// Collects the log lines of one traffic thread. `keep` sends them to the writer thread
+/// periodically, and dropping the sender sends the rest.
 pub struct LogSender {
     batch: RefCell<Batch>,
-    /// The batch has its first line.
+    /// Wakes `keep` when the batch receives its first line.
     begun: Notify,
     in_flight: Arc<InFlight>,
     messages: Sender<WriterMessage>,
@@ -56,13 +58,14 @@ pub struct LogSender {
     is_written: bool,
     selection: Selection,
     tap: Arc<Tap>,
-    /// For the next requests: the last ones used have their memory in the cache.
+    /// Text buffers for reuse, as a stack, because the most recently used buffer is still in the
+    /// CPU cache.
     #[expect(clippy::vec_box, reason = "each goes with a request, and comes back")]
     spare: RefCell<Vec<Box<LineTexts>>>,
 }
 
 impl AccessLog {
-    /// Writes to a file, or to standard output for `-`.
+    /// Opens a log that writes to a file, or to standard output if `path` is `-`.
     pub fn open(path: &Path) -> io::Result<AccessLog> {
         if path == Path::new("-") {
             let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
@@ -72,7 +75,7 @@ impl AccessLog {
         }
     }
 
-    /// Writes nothing: lines are made only while somebody watches the requests.
+    /// Creates a log without an output. Lines are only formatted while a user watches the requests.
     pub fn unwritten() -> io::Result<AccessLog> {
         Ok(AccessLog { is_written: false, ..AccessLog::to(None, Box::new(io::sink()))? })
     }
@@ -81,10 +84,12 @@ impl AccessLog {
         let (messages, received) = channel();
         let (dropped, reopen) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let tap = Arc::<Tap>::default();
+
         let writer = Writer::new(path, output, dropped.clone(), reopen.clone(), tap.clone());
         std::thread::Builder::new()
             .name("access-log".to_string())
             .spawn(move || writer.run(&received))?;
+
         Ok(AccessLog {
             messages,
             dropped,
@@ -95,7 +100,7 @@ impl AccessLog {
         })
     }
 
-    /// A sender for one more traffic thread.
+    /// Creates the sender for a traffic thread.
     pub fn log_sender(&self, clock: Clock) -> LogSender {
         LogSender {
             batch: RefCell::new(Batch::new()),
@@ -119,28 +124,28 @@ impl AccessLog {
         self.dropped.load(Relaxed)
     }
 
-    /// Opens the file again before the next line, after it was moved away.
+    /// Makes the writer reopen the file before the next line, for log rotation.
     pub fn reopen(&self) {
         self.reopen.store(true, Relaxed);
     }
 
-    /// Waits until everything passed on so far is written, or `FLUSH_PATIENCE` is over.
+    /// Waits until the writer has written all batches sent so far, but at most `FLUSH_PATIENCE`.
     pub fn flush(&self) {
         let (done, written) = sync_channel(1);
         if self.messages.send(WriterMessage::Flush(done)).is_ok() {
-            // A disk that hangs must not keep the process.
+            // A hanging disk must not keep the process from exiting.
             let _ = written.recv_timeout(FLUSH_PATIENCE);
         }
     }
 }
 
 impl LogSender {
-    /// Whether anybody reads the line of a request that begins now.
+    /// Whether a new request needs a log line, because the log has an output or is being watched.
     pub fn is_read(&self) -> bool {
         self.is_written || self.tap.is_watched()
     }
 
-    /// Copies the texts of a request, for as long as it runs.
+    /// Copies the texts of a request into a buffer that the request keeps until it ends.
     pub fn copy(&self, texts: &Texts<'_>) -> Box<LineTexts> {
         let spare = self.spare.borrow_mut().pop();
         let mut copied = spare.unwrap_or_else(|| Box::new(LineTexts::new()));
@@ -148,7 +153,8 @@ impl LogSender {
         copied
     }
 
-    /// Adds the line of a finished request, or drops and counts it.
+    /// Queues the line of a finished request. If the writer is behind, the line is dropped and
+    /// counted.
     pub fn send(&self, record: &RequestRecord, texts: Box<LineTexts>) {
         let is_logged = record.is_logged && self.selection.includes(record);
         if (is_logged || self.tap.is_watched())
@@ -157,6 +163,7 @@ impl LogSender {
             batch.lines.push((RequestRecord { is_logged, ..*record }, texts.lengths));
             batch.texts.extend_from_slice(&texts.bytes);
         }
+
         let mut spare = self.spare.borrow_mut();
         if texts.bytes.capacity() <= 2 * access_line::USUAL && spare.len() < SPARE_TEXTS {
             spare.push(texts);
@@ -172,6 +179,7 @@ impl LogSender {
             }
             self.pass_on(&mut batch);
         }
+
         if batch.lines.is_empty() {
             self.begun.notify_one();
         }
@@ -187,7 +195,8 @@ impl LogSender {
         let _ = self.messages.send(WriterMessage::Batch(full, self.in_flight.clone()));
     }
 
-    /// Passes on each batch `ROUND` after its first line. Runs on the sender's own thread.
+    /// Sends each batch to the writer once its first line is `ROUND` old. Runs on the sender's own
+    /// thread.
     pub async fn keep(self: Rc<Self>) {
         loop {
             self.begun.notified().await;
@@ -207,17 +216,16 @@ impl Drop for LogSender {
     }
 }
 
-/// From the first line of a batch to the moment it is passed on, if it is not full before. Each
-/// time the writer thread runs it costs as much as some hundred lines, with what it takes of the
-/// caches.
+/// How long a batch collects lines, unless it fills up earlier. Each wake-up of the writer thread
+/// costs as much as a few hundred lines, including its effect on the CPU caches.
 const ROUND: Duration = Duration::from_millis(400);
-/// Between two looks at a writer that was busy when a batch was due.
+/// The interval at which a busy writer is polled while a batch is due.
 const BUSY: Duration = Duration::from_millis(20);
-/// Batches of one thread that may wait for the writer.
+/// The maximum number of batches per thread that wait for the writer.
 const BATCHES: usize = 2;
-/// Texts of finished requests that are kept for the next ones.
+/// The maximum number of text buffers that are kept for reuse.
 const SPARE_TEXTS: usize = 64;
-/// How long the last lines may take.
+/// How long `flush` waits for the writer.
 const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The thread that writes the access log: makes lines of batches, and keeps them whole where the
-//! disk is full or the file is moved.
+//! The thread that formats and writes the access log. It keeps lines whole when the disk is full or
+//! the file is rotated.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -20,25 +20,26 @@ use super::timestamps::Timestamps;
 pub(super) enum WriterMessage {
     /// Lines to write.
     Batch(Batch, Arc<InFlight>),
-    /// Answer when everything before is written.
+    /// Requests a reply once all earlier batches are written.
     Flush(SyncSender<()>),
 }
 
-/// What the writer thread works with.
+/// The state of the writer thread.
 pub(super) struct Writer {
-    /// None for an output that cannot be opened again.
+    /// The path of the log file, or `None` for an output that cannot be reopened.
     path: Option<PathBuf>,
     output: Box<dyn Write + Send>,
     /// Whole lines that are not written yet.
     lines: Vec<u8>,
-    /// The rest of the last line in the output, where there was no room for all of it.
+    /// The unwritten rest of a line that the output accepted only in part.
     torn: Vec<u8>,
     dropped: Arc<AtomicU64>,
     reopen: Arc<AtomicBool>,
     tap: Arc<Tap>,
-    /// That the output fails is logged already.
+    /// Whether the last write failed, so that a lasting failure is logged only once.
     failing: bool,
-    /// That the file could not be opened again is logged already.
+    /// Whether the last attempt to reopen the file failed, so that a lasting failure is logged only
+    /// once.
     reopen_failed: bool,
 }
 
@@ -55,7 +56,7 @@ impl Writer {
         Writer { path, output, lines, torn, dropped, reopen, tap, failing, reopen_failed }
     }
 
-    /// Runs until there is no sender.
+    /// Handles messages until all senders have been dropped.
     pub(super) fn run(mut self, messages: &Receiver<WriterMessage>) {
         for message in messages {
             match message {
@@ -74,49 +75,58 @@ impl Writer {
     fn write_batch(&mut self, batch: &Batch, clock: Clock) {
         let mut lines = std::mem::take(&mut self.lines);
         let (mut times, mut texts) = (Timestamps::new(), batch.texts.as_slice());
+
         for (record, lengths) in &batch.lines {
             let time = times.text(record.begun, || clock.wall_at(record.begun));
             let (begin, own) = (lines.len(), Texts::take(*lengths, &mut texts));
             access_line::write(&time, record, &own, &mut lines);
+
             if self.tap.is_watched() {
                 self.tap.offer(record.status, &own, &lines[begin..]);
             }
             if !record.is_logged {
                 lines.truncate(begin);
             }
+
             if lines.len() >= AT_ONCE {
                 self.write(&lines);
                 lines.clear();
             }
         }
+
         self.write(&lines);
         lines.clear();
         self.lines = lines;
     }
 
-    /// Writes lines, and counts those for which there is no room.
+    /// Writes lines to the output, and counts the lines that cannot be written as dropped.
     fn write(&mut self, lines: &[u8]) {
         if lines.is_empty() {
             return;
         }
         self.open_again();
+
+        // A partly written line must be completed before any new line.
         let torn = std::mem::take(&mut self.torn);
         let (written, mut outcome) = write_all(&mut self.output, &torn);
         self.torn.extend_from_slice(&torn[written..]);
+
         let mut left = lines;
         if outcome.is_ok() {
             let (written, ended) = write_all(&mut self.output, lines);
             outcome = ended;
             left = &lines[written..];
             if !lines[..written].ends_with(b"\n") && written > 0 {
-                // The output ends with a part of a line: the rest of it is written first next time.
+                // The output now ends in a partial line, whose rest is kept for the next write.
                 let rest = left.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
                 self.torn.extend_from_slice(&left[..rest]);
                 left = &left[rest..];
             }
         }
+
         let lost = left.iter().filter(|byte| **byte == b'\n').count();
         self.dropped.fetch_add(lost as u64, Relaxed);
+
         let failed = std::mem::replace(&mut self.failing, outcome.is_err());
         if let Err(error) = outcome
             && !failed
@@ -130,16 +140,17 @@ impl Writer {
             return;
         }
         let Some(path) = &self.path else { return };
+
         match append(path) {
             Ok(opened) => {
                 self.output = Box::new(opened);
                 self.reopen_failed = false;
-                // The line that lacks this rest is in the other file.
+                // A partly written line is lost, because its beginning is in the old file.
                 self.dropped.fetch_add(u64::from(!self.torn.is_empty()), Relaxed);
                 self.torn.clear();
             }
             Err(error) => {
-                // The next lines try again.
+                // The next write tries again.
                 self.reopen.store(true, Relaxed);
                 if !std::mem::replace(&mut self.reopen_failed, true) {
                     let path = path.display();
@@ -151,7 +162,8 @@ impl Writer {
     }
 }
 
-/// Writes all of it, or returns how many bytes were written.
+/// Writes `text` until it ends or an error occurs. Returns the number of bytes written in either
+/// case.
 fn write_all(output: &mut dyn Write, text: &[u8]) -> (usize, io::Result<()>) {
     let mut written = 0;
     while written < text.len() {
@@ -165,10 +177,10 @@ fn write_all(output: &mut dyn Write, text: &[u8]) -> (usize, io::Result<()>) {
     (written, Ok(()))
 }
 
-/// Opens a file to add lines to it.
 pub(super) fn append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).open(path)
 }
 
-/// Bytes of lines that are written at once: fewer cost more, more do not fit in the cache.
+/// The number of bytes per write. Smaller writes cost more, and larger ones do not fit in the CPU
+/// cache.
 const AT_ONCE: usize = 256 << 10;

@@ -11,7 +11,7 @@ use tradewind_model::reports::traffic::Requests;
 
 use crate::telemetry::metric_text;
 
-/// More than the program has reasons not to store a response.
+/// An upper bound on the number of distinct reasons for not storing a response.
 const REASONS_MAX: usize = 40;
 /// How much of a cookie's name is reported, in characters.
 const COOKIE_NAME_MAX: usize = 80;
@@ -31,12 +31,12 @@ pub struct CacheUse {
 pub struct CacheCounters {
     by_result: [AtomicU64; CacheResult::ALL.len()],
     hidden_failures: AtomicU64,
-    /// Stored responses with a status from 500 on that were used again.
+    /// The number of responses with a status of 500 or above that were served from the cache.
     reused_errors: AtomicU64,
-    /// Fetches that no client has waited for, and those of them that have failed.
+    /// The number of background fetches, which no client waited for.
     background: AtomicU64,
     background_failures: AtomicU64,
-    /// Since the last summary.
+    /// The responses that were not stored since the last summary, by reason.
     unstored: ReasonCounts,
     cookie_misses: AtomicU64,
     dropped_cookie: Mutex<Option<String>>,
@@ -75,7 +75,7 @@ impl CacheCounters {
         self.cookie_misses.fetch_add(1, Relaxed);
     }
 
-    /// Notes the name in a `Set-Cookie` that was kept from a client.
+    /// Records the name of a cookie whose `Set-Cookie` header was withheld from a client.
     pub fn note_dropped_cookie(&self, name: &[u8]) {
         let name = name.escape_ascii().take(COOKIE_NAME_MAX).map(char::from).collect();
         *self.dropped_cookie.locked() = Some(name);
@@ -86,7 +86,7 @@ impl CacheCounters {
         (self.cookie_misses.swap(0, Relaxed), self.dropped_cookie.locked().take())
     }
 
-    /// All requests so far.
+    /// The total request counts so far.
     pub(crate) fn requests(&self) -> CacheRequests {
         CacheRequests {
             by_result: self.by_result.each_ref().map(|count| count.load(Relaxed)),
@@ -94,8 +94,8 @@ impl CacheCounters {
         }
     }
 
-    /// The rule's requests as they would be without the cache's answers, for rollouts. A hit says
-    /// nothing about a target, and a stale response that hides a failure is a failed request.
+    /// Converts the rule's request counts into the counts at its targets, for rollouts. Cache hits
+    /// are excluded, and a stale response that hides a failure is counted as a failed request.
     pub fn at_targets(&self, all: Requests) -> Requests {
         let requests = self.requests();
         let reused_errors = self.reused_errors.load(Relaxed);
@@ -109,11 +109,13 @@ impl CacheCounters {
         }
     }
 
-    /// The requests since the last call, and their most frequent reason not to store.
+    /// Returns the request counts since the last call, and the most frequent reason why a response
+    /// was not stored.
     pub fn take(&self) -> (CacheRequests, Option<(&'static str, u64)>) {
         let now = self.requests();
         let mut summarized = self.summarized.locked();
         let earlier = std::mem::replace(&mut *summarized, now);
+
         let counts = self.unstored.used().map(|(reason, count)| (reason, count.swap(0, Relaxed)));
         let unstored = counts.filter(|(_, count)| *count > 0).max_by_key(|(_, count)| *count);
         (now.since(&earlier), unstored)

@@ -1,4 +1,4 @@
-//! Counts what becomes of the connections of clients, for the node's summaries.
+//! Counts the outcomes of client connections, for the node's summaries.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::connections::{ConnectionFault, Connections};
 
-/// The counters. Each is reset when it is taken.
+/// The outcomes of client connections since the last call of `take`.
 #[derive(Debug, Default)]
 pub struct ConnectionCounters {
     usable: AtomicU64,
@@ -17,33 +17,33 @@ pub struct ConnectionCounters {
     names: Mutex<BTreeMap<String, Handshakes>>,
 }
 
-/// The handshakes for a name at which some have failed lately.
+/// The handshake counts of a server name that has had failed handshakes recently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Handshakes {
     pub all: u64,
     pub failed: u64,
-    /// The summaries since the last failure.
+    /// The number of summaries since the last failure.
     quiet: u32,
 }
 
 impl ConnectionCounters {
-    /// A connection can carry requests.
+    /// Counts a connection that is ready for requests.
     pub fn usable(&self) {
         self.usable.fetch_add(1, Relaxed);
     }
 
-    /// There is no room or no file descriptor for a connection.
+    /// Counts a connection that was refused for lack of capacity or file descriptors.
     pub fn refused(&self) {
         self.refused.fetch_add(1, Relaxed);
     }
 
-    /// An accepted connection has failed before its first request.
+    /// Counts an accepted connection that failed before its first request.
     pub fn failed(&self, fault: ConnectionFault) {
         let mut failed = self.failed.locked();
         *failed = (failed.0 + 1, Some(fault));
     }
 
-    /// A client that asked for this name has accepted the certificate, or has not.
+    /// Records whether a client that requested this server name has accepted the certificate.
     pub fn handshake(&self, name: &str, is_accepted: bool) {
         let mut names = self.names.locked();
         if !is_accepted && names.len() < MAX_NAMES {
@@ -55,10 +55,11 @@ impl ConnectionCounters {
         }
     }
 
-    /// The counts since the last call, and the handshakes by name.
+    /// Returns the connection counts since the last call, and the handshake counts by server name.
     pub fn take(&self) -> (Connections, BTreeMap<String, Handshakes>) {
         let (failed, fault) = std::mem::take(&mut *self.failed.locked());
         let [usable, refused] = [&self.usable, &self.refused].map(|it| it.swap(0, Relaxed));
+
         let mut names = self.names.locked();
         let taken = names.clone();
         names.retain(|_, counts| {
@@ -66,17 +67,19 @@ impl ConnectionCounters {
             *counts = Handshakes { quiet, ..Handshakes::default() };
             quiet < QUIET_SUMMARIES
         });
+
         (Connections { usable, refused, failed, fault, ..Connections::default() }, taken)
     }
 
-    /// Stops counting for a name that no rule has, so that scanners leave room for others.
+    /// Stops tracking a server name that no rule has, so that names from scanners do not fill the
+    /// table.
     pub fn forget(&self, name: &str) {
         self.names.locked().remove(name);
     }
 }
 
 const MAX_NAMES: usize = 64;
-/// For this long after a failure, the good handshakes for a name are counted too.
+/// The number of summaries without a failure after which a server name is no longer tracked.
 const QUIET_SUMMARIES: u32 = 120;
 
 #[cfg(test)]

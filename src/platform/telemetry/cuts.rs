@@ -11,7 +11,7 @@ use tradewind_model::words;
 use super::metric_text;
 
 words! {
-    /// Why a node has ended something.
+    /// Why a node has ended a connection or a transfer.
     pub enum Cut {
         KeepAlive = "keep_alive",
         Handshake = "handshake",
@@ -34,7 +34,7 @@ words! {
     }
 }
 
-/// For each reason its count, and when it was last logged.
+/// The count of each `Cut` reason, and when the reason was last logged.
 #[derive(Debug, Default)]
 pub struct Cuts([(AtomicU64, Mutex<Option<Instant>>); Cut::ALL.len()]);
 
@@ -74,15 +74,17 @@ impl Cut {
 }
 
 impl Cuts {
-    /// Counts so many, and logs each reason at most once in `LOG_INTERVAL`.
+    /// Counts `count` terminations, and logs each reason at most once per `LOG_INTERVAL`.
     pub fn add(&self, cut: Cut, count: u64, detail: Option<&dyn Display>) {
         let (sum, logged) = &self.0[cut as usize];
         let total = sum.fetch_add(count, Relaxed) + count;
+
         let Ok(mut logged) = logged.try_lock() else { return };
         if count == 0 || logged.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             return;
         }
         *logged = Some(Instant::now());
+
         let (reason, text, detail) =
             (cut.as_str(), cut.text(), detail.map(tracing::field::display));
         match cut {
@@ -97,7 +99,6 @@ impl Cuts {
         }
     }
 
-    /// How many there were for this reason.
     pub fn count(&self, cut: Cut) -> u64 {
         self.0[cut as usize].0.load(Relaxed)
     }

@@ -1,6 +1,7 @@
 //! The latencies of a rule's target, and the bytes that it exchanged with clients.
 //!
-//! Written with relaxed additions on the traffic threads. About 440 bytes, for targets with traffic.
+//! The traffic threads update the counters with relaxed additions. They take about 440 bytes, and
+//! exist only for targets with traffic.
 
 use std::fmt::Write;
 use std::sync::atomic::AtomicU64;
@@ -11,7 +12,7 @@ use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::responses::{PLACES, Responses};
 use tradewind_model::reports::traffic::Figures;
 
-/// What a target of a rule responded.
+/// The latencies, byte counts and response classes of one target of a rule.
 #[derive(Debug)]
 pub struct Exchanges {
     latencies: [AtomicU64; BUCKETS],
@@ -34,19 +35,19 @@ impl Default for Exchanges {
 }
 
 impl Exchanges {
-    /// Adds its latencies and its responses.
+    /// Adds the target's latencies and response counts to `figures`.
     pub fn add_to(&self, figures: &mut Figures) {
         figures.latencies += &self.latencies();
         figures.responses += &self.responses();
     }
 
-    /// The target responded this long after the head of the request.
+    /// Records the time from a request's head to the target's response.
     pub fn responded(&self, latency: Duration) {
         self.latencies[Latencies::bucket(latency)].fetch_add(1, Relaxed);
         self.micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Relaxed);
     }
 
-    /// So many bytes of bodies or of a tunnel were received from the client and sent to it.
+    /// Counts the body or tunnel bytes that were received from a client and sent to it.
     pub fn exchanged(&self, received: u64, sent: u64) {
         if received > 0 {
             self.received.fetch_add(received, Relaxed);
@@ -56,27 +57,26 @@ impl Exchanges {
         }
     }
 
-    /// A response ended so: a place in `Responses`.
+    /// Counts a finished response. `response_class` is an index into `Responses`.
     pub fn ended(&self, response_class: usize) {
         self.responses[response_class].fetch_add(1, Relaxed);
     }
 
-    /// How all responses so far ended.
+    /// The counts of all finished responses, by class.
     pub(super) fn responses(&self) -> Responses {
         Responses(self.responses.each_ref().map(|count| count.load(Relaxed)))
     }
 
-    /// All latencies so far.
     pub(crate) fn latencies(&self) -> Latencies {
         Latencies(self.latencies.each_ref().map(|count| count.load(Relaxed)))
     }
 
-    /// Bytes of bodies received from clients, and sent to them.
+    /// The body bytes received from clients and sent to clients, in that order.
     pub(super) fn bytes(&self) -> [u64; 2] {
         [self.received.load(Relaxed), self.sent.load(Relaxed)]
     }
 
-    /// Adds those of another target.
+    /// Adds all counts of another target.
     pub(super) fn take_in(&self, other: &Exchanges) {
         let pairs = self.counts().zip(other.counts());
         pairs.for_each(|(mine, more)| _ = mine.fetch_add(more.load(Relaxed), Relaxed));
@@ -87,7 +87,8 @@ impl Exchanges {
         self.latencies.iter().chain(sums).chain(&self.responses)
     }
 
-    /// Writes the series of a Prometheus histogram: every second bound, which are powers of two.
+    /// Writes the latencies as a Prometheus histogram. Only every second bucket is written, so the
+    /// bounds are powers of two.
     pub(super) fn write(&self, name: &str, labels: &str, out: &mut String) {
         let mut total = 0;
         for (bucket, count) in self.latencies().0.iter().enumerate() {
@@ -97,6 +98,7 @@ impl Exchanges {
                 let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {total}");
             }
         }
+
         let sum = Duration::from_micros(self.micros.load(Relaxed)).as_secs_f64();
         let _ = writeln!(
             out,

@@ -1,14 +1,15 @@
 //! A gauge that all traffic threads change without writing the same cache line.
 //!
-//! It works like `percpu_counter` of Linux. A thread collects its changes, and adds them to the shared part
-//! once they are large. That part is enough to know that the gauge is far below a limit.
+//! The gauge works like Linux's `percpu_counter`. Each thread collects its changes, and adds them
+//! to the shared part once they are large. Reading the shared part is enough to know that the gauge
+//! is far below a limit.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
 
-/// Threads beyond this number share their parts.
+/// The number of per-thread parts. With more threads, several threads share a part.
 const THREADS: usize = 64;
-/// The part of a thread stays below this in either direction.
+/// The absolute value at which a thread's part is moved to the shared part.
 const BATCH: i64 = 64;
 
 /// A number that rises and falls.
@@ -18,7 +19,8 @@ pub struct Gauge {
     threads: Box<[Part; THREADS]>,
 }
 
-/// Processors fetch cache lines in pairs.
+/// One part of a gauge's value. It is aligned to two cache lines, because processors fetch them in
+/// pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Part(AtomicI64);
@@ -39,12 +41,11 @@ impl Gauge {
         }
     }
 
-    /// The current value.
     pub fn get(&self) -> i64 {
         self.threads.iter().chain([&self.shared]).map(|part| part.0.load(Relaxed)).sum()
     }
 
-    /// Whether the value is above `limit`. It reads the parts of the threads only near the limit.
+    /// Whether the value is above `limit`. The per-thread parts are only read near the limit.
     #[inline]
     pub fn exceeds(&self, limit: i64) -> bool {
         self.shared.0.load(Relaxed) + THREADS as i64 * BATCH > limit && self.get() > limit

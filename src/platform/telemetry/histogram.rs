@@ -1,4 +1,4 @@
-//! Histograms of durations for Prometheus: one thread writes, all may read, without a lock.
+//! Lock-free duration histograms for Prometheus, with one writing thread and any number of readers.
 
 use std::fmt::Write;
 use std::sync::atomic::AtomicU64;
@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::telemetry::metric_text::declare;
 
-/// A counter that one thread at a time writes and all may read.
+/// A counter that only one thread at a time may write, and that any thread may read.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
-/// A histogram with these bounds in seconds.
+/// A histogram of durations, whose bucket bounds are in seconds.
 #[derive(Debug)]
 pub struct Histogram<const N: usize> {
     bounds: &'static [f64; N],
@@ -20,38 +20,37 @@ pub struct Histogram<const N: usize> {
     sum_micros: Count,
 }
 
-/// Bounds for work within this node.
+/// The bucket bounds, in seconds, for the duration of work within this node.
 pub const FROM_50_MICROSECONDS: [f64; 11] =
     [5e-5, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1];
-/// Bounds for the propagation between nodes.
+/// The bucket bounds, in seconds, for propagation times between nodes.
 pub const FROM_A_MILLISECOND: [f64; 14] =
     [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 60.0];
 
 impl Count {
-    /// Only for the one thread that writes.
+    /// Increases the counter. Only the single writing thread may call this.
     pub fn add(&self, more: u64) {
         self.0.store(self.get().wrapping_add(more), Relaxed);
     }
 
-    /// Only for the one thread that writes, and for no more than it has added.
+    /// Decreases the counter. Only the single writing thread may call this, and it must not
+    /// subtract more than it has added.
     pub fn subtract(&self, less: u64) {
         self.0.store(self.get().wrapping_sub(less), Relaxed);
     }
 
-    /// The sum so far.
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
     }
 }
 
 impl<const N: usize> Histogram<N> {
-    /// Bounds must be in ascending order.
+    /// Creates an empty histogram. The bounds must be in ascending order.
     pub fn new(bounds: &'static [f64; N]) -> Histogram<N> {
         let within = std::array::from_fn(|_| Count::default());
         Histogram { bounds, within, beyond: Count::default(), sum_micros: Count::default() }
     }
 
-    /// Counts one duration.
     pub fn observe(&self, took: Duration) {
         let seconds = took.as_secs_f64();
         let index = self.bounds.iter().position(|bound| seconds <= *bound);
@@ -82,6 +81,7 @@ pub fn write<const N: usize>(
             total += count.get();
             let _ = writeln!(out, "{name}_bucket{{{label}{comma}le=\"{bound}\"}} {total}");
         }
+
         total += histogram.beyond.get();
         let sum = Duration::from_micros(histogram.sum_micros.get()).as_secs_f64();
         let _ = writeln!(out, "{name}_bucket{{{label}{comma}le=\"+Inf\"}} {total}");

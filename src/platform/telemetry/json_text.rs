@@ -1,17 +1,18 @@
-//! JSON values of an access log line: strings, whole numbers, milliseconds.
+//! Writes the JSON values of an access log line: strings, integers and milliseconds.
 //!
-//! The output equals that of serde_json, which writes the rare strings with something to escape.
-//! Other strings are copied as a whole. Durations have three decimals, which serde_json cannot
+//! The output equals that of serde_json. Most strings are simply copied, and serde_json writes the
+//! rare strings that need escaping. Durations have exactly three decimals, which serde_json cannot
 //! write.
 
 use std::time::Duration;
 
-/// A text in UTF-8 as a string, or `null`.
+/// Writes UTF-8 text as a JSON string, or `null` for `None`.
 pub(crate) fn string(text: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(text) = text else {
         out.extend_from_slice(b"null");
         return;
     };
+
     if is_plain(text) {
         plain_string(text, out);
     } else {
@@ -20,7 +21,8 @@ pub(crate) fn string(text: Option<&[u8]>, out: &mut Vec<u8>) {
     }
 }
 
-/// The value of a header field as a string, empty where it is not visible ASCII, or `null`.
+/// Writes a header value as a JSON string, or `null` for `None`. A value that is not visible ASCII
+/// becomes an empty string.
 pub(crate) fn field_value(value: Option<&[u8]>, out: &mut Vec<u8>) {
     let is_visible = |value: &[u8]| value.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
     match value {
@@ -36,7 +38,7 @@ fn plain_string(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// A whole number.
+/// Writes an integer in decimal.
 pub fn number(mut value: u64, out: &mut Vec<u8>) {
     let mut digits = [0; "18446744073709551615".len()];
     let mut first = digits.len();
@@ -48,10 +50,11 @@ pub fn number(mut value: u64, out: &mut Vec<u8>) {
             break;
         }
     }
+
     out.extend_from_slice(&digits[first..]);
 }
 
-/// A duration in milliseconds, rounded to a microsecond.
+/// Writes a duration in milliseconds, rounded to a microsecond.
 pub(crate) fn millis(duration: Duration, out: &mut Vec<u8>) {
     let micros = u64::from((duration.subsec_nanos() + 500) / 1_000);
     let micros = duration.as_secs().saturating_mul(1_000_000).saturating_add(micros);
@@ -60,7 +63,7 @@ pub(crate) fn millis(duration: Duration, out: &mut Vec<u8>) {
     out.extend_from_slice(&three_digits(micros % 1_000));
 }
 
-/// A number below a thousand in three digits.
+/// Formats a number below 1,000 as three digits.
 pub(crate) fn three_digits(number: u64) -> [u8; 3] {
     [digit(number / 100), digit(number / 10 % 10), digit(number % 10)]
 }
@@ -69,8 +72,8 @@ fn digit(number: u64) -> u8 {
     b'0' + number as u8
 }
 
-/// Whether JSON shows the text as it is, and all of it is ASCII. Looks at every byte, so that the
-/// compiler can compare many at once.
+/// Whether the text is ASCII that needs no escaping in JSON. The loop has no early exit, so that
+/// the compiler can vectorise it.
 fn is_plain(text: &[u8]) -> bool {
     let is_plain = |byte: u8| matches!(byte, b' '..=b'~') & (byte != b'"') & (byte != b'\\');
     text.iter().fold(true, |plain, byte| plain & is_plain(*byte))

@@ -4,13 +4,14 @@ use std::io::IsTerminal;
 
 use tracing_subscriber::EnvFilter;
 
-/// Sets up the log; `RUST_LOG` replaces the level. A second call does nothing.
+/// Sets up logging. `RUST_LOG` takes precedence over `default_level`. A second call does nothing.
 pub fn begin(default_level: &str) {
     let configured = std::env::var(EnvFilter::DEFAULT_ENV).ok();
     let filter = configured.and_then(|text| EnvFilter::try_new(with_current_targets(&text)).ok());
     let filter = filter.unwrap_or_else(|| EnvFilter::new(default_level));
+
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // Tests and the demo may have set it up already.
+    // An error is ignored, because tests and the demo may have set up logging already.
     let _ = if std::io::stderr().is_terminal() {
         builder.with_target(false).try_init()
     } else {
@@ -18,7 +19,8 @@ pub fn begin(default_level: &str) {
     };
 }
 
-/// The log targets of version 0.2.0 without `tradewind::`, and today's.
+/// Maps the log targets of version 0.2.0, without their prefix `tradewind::`, to the current
+/// targets.
 const FORMER_TARGETS: [(&str, &str); 12] = [
     ("cli::serve", "tradewind::cli::servers::serve"),
     ("cli::node", "tradewind::cli::servers::node"),

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-/// Writes the purpose and the kind of a metric; its samples follow.
+/// Writes the `HELP` and `TYPE` lines that precede a metric's samples.
 pub(crate) fn declare(name: &str, kind: &str, help: &str, out: &mut String) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
@@ -13,13 +13,14 @@ pub fn value(name: &str, kind: &str, help: &str, value: impl Display, out: &mut 
     let _ = writeln!(out, "{name} {value}");
 }
 
-/// How many requests of shared rate limits a node or an orchestrator could not report to the nodes.
+/// Writes the metric for requests under shared rate limits that this process could not report to
+/// the nodes.
 pub fn usage_dropped(requests: u64, out: &mut String) {
     let help = "Admitted requests of shared rate limits that did not fit into a report.";
     value("tradewind_rate_limit_usage_dropped_total", "counter", help, requests, out);
 }
 
-/// When the certificate of a program itself expires, where it has one.
+/// Writes the metric for the expiry of this program's own certificate, if it has one.
 pub fn own_expiry(expires: Option<u64>, out: &mut String) {
     if let Some(expires) = expires {
         let help = "When the certificate for control connections expires, since 1970.";

@@ -1,4 +1,4 @@
-//! The copies that `mirror` filters make, by the rule that gets them.
+//! Counts the request copies that `mirror` filters make, by the rule that receives them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -11,37 +11,43 @@ use tradewind_model::words;
 
 use super::metric_text;
 
-/// With more rules, those without a running copy are forgotten.
+/// The number of tracked rules above which rules without a running copy are forgotten.
 const MAX_RULES: usize = 10_000;
 
 words! {
-    /// What has become of a copy.
+    /// The result of a mirrored request.
     pub enum MirrorResult {
-        /// It got a response below 400, one from 400 to 499, or a higher one.
+        /// The copy received a status below 400.
         Good = "good",
+        /// The copy received a status from 400 to 499.
         Refused = "refused",
+        /// The copy received a status of 500 or above.
         Failed = "failed",
-        /// It got no response.
+        /// The copy received no response.
         Unanswered = "unanswered",
-        /// It was not sent: too many copies were running, or their memory was used up.
+        /// The copy was not sent, because too many copies were running or their memory was used up.
         Busy = "busy",
-        /// It was not sent: its body was too large, or did not arrive completely.
+        /// The copy was not sent, because the body was too large or did not arrive completely.
         Body = "body",
-        /// It was not sent: the node has no such rule with targets for requests.
+        /// The copy was not sent, because the receiving rule is missing on this node or has no
+        /// targets for requests.
         NoRule = "no_rule",
     }
 }
 
 type Counts = [AtomicU64; MirrorResult::ALL.len()];
 
-/// Each running copy holds one reference to `running`, and one to the counts of its rule.
+/// The counters of mirrored requests.
+///
+/// Running copies are tracked by reference counts: each copy holds one reference to `running`, and
+/// one to the counts of its rule.
 #[derive(Debug, Default)]
 pub struct MirrorCounters {
     by_rule: Mutex<BTreeMap<RuleId, Arc<Counts>>>,
     running: Arc<()>,
 }
 
-/// A copy, from the decision to make it to its result.
+/// Tracks a mirrored request, from the decision to copy it until its result.
 pub struct RunningCopy {
     counts: Arc<Counts>,
     running: Arc<()>,
@@ -53,6 +59,7 @@ impl MirrorCounters {
         if by_rule.len() > MAX_RULES {
             by_rule.retain(|_, counts| Arc::strong_count(counts) > 1);
         }
+
         let counts = by_rule.entry(rule.clone()).or_default().clone();
         RunningCopy { counts, running: self.running.clone() }
     }
@@ -66,18 +73,19 @@ impl MirrorCounters {
                 samples.push((labels, counts[result as usize].load(Relaxed)));
             }
         }
+
         let help = "Copies of requests, by the rule that gets them.";
         metric_text::samples("tradewind_mirrored_requests_total", "counter", help, samples, out);
     }
 }
 
 impl RunningCopy {
-    /// How many copies run for its rule, including this one.
+    /// The number of running copies for this copy's rule, including this copy.
     pub fn at_rule(&self) -> usize {
         Arc::strong_count(&self.counts) - 1
     }
 
-    /// The same for all rules.
+    /// The number of running copies on this node, including this copy.
     pub fn at_node(&self) -> usize {
         Arc::strong_count(&self.running) - 1
     }

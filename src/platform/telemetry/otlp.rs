@@ -23,19 +23,20 @@ use crate::http_client::client::{HttpClient, Options};
 use crate::http_client::dialer::Dialer;
 use crate::http_client::service_url::ServiceUrl;
 
-/// For one response of the collector.
+/// The timeout for one response from the collector.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
-/// Enough for the library's time limit of an export to end the retries, so that a collector can restart.
+/// The retry limit of an export. It is so high that the library's export timeout ends the retries
+/// first, which gives a collector time to restart.
 const MAX_RETRIES: usize = 100;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The address of a collector.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collector {
-    /// Without credentials, so that it can be logged.
+    /// The collector's URL without credentials, so that it can be logged.
     url: String,
-    /// For the user and the password that the URL had.
+    /// The `Authorization` header made from the URL's user name and password.
     authorization: Option<String>,
 }
 
@@ -46,16 +47,17 @@ pub(super) struct Exporter {
     last_warning: Option<Instant>,
 }
 
-/// Our HTTP client, for the library.
+/// Adapts our HTTP client to the OpenTelemetry library.
 struct Transport {
     client: HttpClient,
     url: String,
-    /// What became of the last request. The library's errors leave that out.
+    /// The status or error of the last request, which the library's errors omit.
     outcome: Mutex<String>,
 }
 
 impl Collector {
-    /// `http://HOST:4318` or `https://HOST:4318`, optionally with credentials or the whole path.
+    /// Parses a URL such as `http://HOST:4318` or `https://HOST:4318`, optionally with credentials
+    /// or a full path.
     pub fn parse(url: &str) -> Result<Collector, &'static str> {
         let ServiceUrl { origin, path, authorization } =
             ServiceUrl::parse(url, "is not a URL such as http://127.0.0.1:4318")?;
@@ -65,7 +67,8 @@ impl Collector {
 }
 
 impl Exporter {
-    /// `resource` names this program, unless the variables of OpenTelemetry do.
+    /// Creates an exporter. `resource` identifies this program, but the `OTEL_*` variables take
+    /// precedence.
     pub(super) fn new(
         collector: &Collector,
         dialer: Dialer,
@@ -78,6 +81,7 @@ impl Exporter {
             Options { idle_connections: 1, ..Options::new(RESPONSE_TIMEOUT) },
         );
         let transport = Arc::new(Transport { client, url, outcome: Mutex::default() });
+
         let mut inner = SpanExporter::builder()
             .with_http()
             .with_protocol(Protocol::HttpBinary)
@@ -87,19 +91,23 @@ impl Exporter {
             .with_shared_http_client(transport.clone())
             .build()
             .map_err(io::Error::other)?;
+
         let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
         let resource = Resource::builder_empty()
             .with_attributes(resource.into_iter().map(|(key, value)| KeyValue::new(key, value)))
             .with_detector(Box::new(EnvResourceDetector::new()))
             .with_attributes(name.map(|name| KeyValue::new("service.name", name)));
         inner.set_resource(&resource.build());
+
         Ok(Exporter { inner, transport, clock, last_warning: None })
     }
 
-    /// Returns whether the collector has taken the spans. Blocks its thread between retries.
+    /// Exports spans, and returns whether the collector has accepted them. Blocks the thread
+    /// between retries.
     pub(super) async fn send(&mut self, spans: Vec<Span>) -> bool {
         let spans = spans.into_iter().map(|span| span_data(span, self.clock)).collect();
         let is_taken = self.inner.export(spans).await.is_ok();
+
         if !is_taken && self.last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             self.last_warning = Some(Instant::now());
             tracing::warn!(
@@ -145,6 +153,7 @@ fn span_data(span: Span, clock: Clock) -> SpanData {
         SpanValue::Number(number) => KeyValue::new(key, number),
     };
     let scope = InstrumentationScope::builder("tradewind").with_version(env!("CARGO_PKG_VERSION"));
+
     SpanData {
         span_context: SpanContext::new(
             span.trace.into(),

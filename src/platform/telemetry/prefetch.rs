@@ -1,7 +1,7 @@
-//! Prefetches memory before its use. Waiting for one cache line that is not in a near cache takes
-//! about a hundredth of the time of a request.
+//! Prefetches memory before it is used. A single miss in the CPU's inner caches costs about 1 % of
+//! a request's time.
 //!
-//! Only a hint to the processor, and no effect where that is not x86.
+//! A prefetch is only a hint to the processor, and does nothing on architectures other than x86-64.
 
 /// Prefetches the cache line in which this value begins.
 #[inline(always)]

@@ -1,4 +1,5 @@
-//! Counters that only sites and rules with rate limits need. A traffic summary empties them.
+//! Counters that are needed only by sites, and by rules with rate limits. Each traffic summary
+//! resets them.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64};
@@ -41,8 +42,8 @@ impl SiteCounters {
 }
 
 impl LimitedClients {
-    /// Adds an entry of `ClientSample::entry`. Nearly all requests only read, so the threads do not
-    /// compete for the cache line.
+    /// Adds a client, given as the result of `ClientSample::entry`. Nearly all calls only read, so
+    /// the threads do not compete for the cache line.
     pub fn insert(&self, (slot, value): (usize, u16)) {
         if value < self.0[slot].load(Relaxed) {
             self.0[slot].fetch_min(value, Relaxed);

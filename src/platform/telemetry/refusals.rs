@@ -1,8 +1,8 @@
 //! Counts the requests that a node refuses, for its metrics and its traffic summaries.
 //!
-//! A traffic thread counts in a table of its own, so a flood of refusals makes no thread wait for
-//! another. Readers move those counts into the node's totals. A request that is not refused never
-//! comes here.
+//! Each traffic thread counts in its own table, so a flood of refusals causes no contention between
+//! threads. Readers move these counts into the node's totals. Only refused requests reach this
+//! module.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -15,16 +15,16 @@ use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals};
 use crate::auth_failure::AuthFailure;
 use crate::telemetry::metric_text;
 
-/// Entries of one table. Further refusals are counted by their cause alone.
+/// The maximum number of entries in a table. Further refusals are counted by their cause alone.
 const ENTRIES_MAX: usize = 2_000;
-/// Series of the metric, before further rules are counted together.
+/// The maximum number of series in the metric. Further rules are counted together.
 const SERIES_MAX: usize = 1_000;
 
-/// What the access log says about a refusal, besides the rule or site that decided.
+/// The details of a refusal for the access log, except for the rule or site that refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub cause: RefusalCause,
-    /// The filter that refused the request, as rules name it.
+    /// The name of the filter that refused the request, as written in rules.
     pub filter: Option<&'static str>,
 }
 
@@ -41,9 +41,9 @@ pub(super) struct NodeRefusals {
 
 #[derive(Debug, Default)]
 struct RefusalTable {
-    /// Requests and their clients, by the rule that they were for, and by their reason.
+    /// The number of refused requests and their clients, by matched rule and reason.
     counts: BTreeMap<(Option<RuleId>, RefusalReason), (u64, ClientSet)>,
-    /// Why each rule has last refused credentials.
+    /// The last authentication failure of each rule.
     auth_failures: BTreeMap<RuleId, AuthFailure>,
 }
 
@@ -62,6 +62,7 @@ impl ThreadRefusals {
         {
             table.auth_failures.insert(rule.clone(), failure);
         }
+
         table.add(rule, reason, 1, client);
     }
 
@@ -71,10 +72,11 @@ impl ThreadRefusals {
 }
 
 impl NodeRefusals {
-    /// Takes over what a thread has counted.
+    /// Moves a thread's counts into the node's totals.
     pub(super) fn collect(&mut self, thread: &ThreadRefusals) {
         let counted = std::mem::take(&mut *thread.table());
         self.since_summary.auth_failures.extend(counted.auth_failures);
+
         for ((rule, reason), (requests, clients)) in counted.counts {
             let mut series = reason.clone();
             if self.since_start.len() >= SERIES_MAX && !self.since_start.contains_key(&series) {
@@ -131,6 +133,7 @@ impl RefusalTable {
         if self.counts.len() >= ENTRIES_MAX && !self.counts.contains_key(&key) {
             key = (None, RefusalReason { cause: key.1.cause, by: None });
         }
+
         let (count, known_clients) = self.counts.entry(key).or_default();
         *count += requests;
         known_clients.merge(clients);

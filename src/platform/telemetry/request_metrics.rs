@@ -1,8 +1,8 @@
 //! The metrics of requests and connections, and their Prometheus text.
 //!
-//! Cost: a few relaxed additions a request. Each thread has counters of its own, which are summed
-//! when they are read, and no look-up of a series. Only the
-//! busiest rules have series of their own. Hosts are never a label.
+//! A request costs a few relaxed additions, and no look-up of a series. Each thread has its own
+//! counters, which are summed when they are read. Only the busiest rules have their own series.
+//! Hosts are never a label.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -47,21 +47,19 @@ pub struct RequestMetrics {
     pub shed: AtomicU64,
     /// Connections closed because too many were open.
     pub refused_connections: AtomicU64,
-    /// What becomes of connections, for summaries.
+    /// The outcomes of client connections, for summaries.
     pub connection_outcomes: super::connection_counters::ConnectionCounters,
-    /// Spans that the collector did not take.
+    /// Spans that the collector did not accept.
     pub spans_dropped: Arc<AtomicU64>,
-    /// Connections of load balancers that sent no PROXY header.
+    /// Connections from load balancers that sent no PROXY header.
     pub missing_proxy_headers: AtomicU64,
-    /// Bytes of bodies that were spliced.
     pub spliced_bytes: AtomicU64,
-    /// Failed TLS handshakes.
     pub failed_handshakes: AtomicU64,
-    /// Requests of other nodes, which count them.
+    /// Requests relayed for other nodes. The sending node includes them in its own request counts.
     pub relayed: AtomicU64,
     /// Bytes that this node has carried between two other regions.
     pub detour_bytes: AtomicU64,
-    /// Responses for which there was no memory for the best encoder.
+    /// Responses that could not use the best compression encoder for lack of memory.
     pub compression_shortages: AtomicU64,
     /// Responses that the cache did not store.
     pub unstored: ReasonCounts,
@@ -76,8 +74,7 @@ pub struct RequestMetrics {
     refusals: Mutex<NodeRefusals>,
 }
 
-/// The counters of one thread, in cache lines that no other thread writes: threads that write the
-/// same line wait for each other.
+/// The counters of one traffic thread. They have their own cache lines, to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct Tally {
@@ -94,18 +91,18 @@ pub struct Tally {
     pub evicted_target_connections: Count,
 }
 
-/// All rules, and which series show them.
+/// The counters of all rules, and the series in which each rule is reported.
 #[derive(Debug, Default)]
 struct Rules {
     all: BTreeMap<RuleId, (Arc<dyn Counted>, Series)>,
-    /// What `_other` counts in addition to its current rules, wrapping. Keeps `_other` from falling
-    /// when its rules change: Prometheus takes a falling counter for a restarted one.
+    /// A wrapping offset that is added to the `_other` series. It keeps the series from falling
+    /// when its set of rules changes, which Prometheus would take for a counter reset.
     apart: Sums,
 }
 
 type CountedRule = (RuleId, Arc<dyn Counted>);
 
-/// The series that showed a rule last.
+/// The series in which a rule was last reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Series {
     None,
@@ -116,7 +113,7 @@ enum Series {
 /// The OpenTelemetry boundaries for HTTP durations, in seconds.
 const DURATION_BOUNDS: [f64; 14] =
     [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1.0, 2.5, 5.0, 7.5, 10.0];
-/// Rules with series of their own.
+/// The number of busiest rules that get their own series.
 const BUSIEST: usize = 100;
 
 impl Default for Tally {
@@ -154,6 +151,8 @@ impl Rules {
             let is_busy = total > last || total == last && equals > 0;
             equals -= usize::from(is_busy && total == last);
             let now = if is_busy { Series::Own } else { Series::Other };
+
+            // The offset compensates for a rule that leaves or enters `_other`.
             match (std::mem::replace(series, now), now) {
                 (Series::Other, Series::Own) => {
                     self.apart.change(&rule.counters().sums(), u64::wrapping_add);
@@ -163,12 +162,14 @@ impl Rules {
                 }
                 _ => {}
             }
+
             match now {
                 Series::Own => own.push((id.clone(), rule.clone())),
                 _ if total == 0 && rule.counters().has_only_usual_counts() => {}
                 _ => rule.counters().add_to(&mut other),
             }
         }
+
         other.change(&self.apart, u64::wrapping_add);
         (own, other)
     }
@@ -179,7 +180,7 @@ impl RequestMetrics {
         RequestMetrics { options, ..RequestMetrics::default() }
     }
 
-    /// Counts a response of a rule by its exact status, if that is wanted.
+    /// Counts a rule's response by its exact status, if the option `status_codes` is set.
     #[inline]
     pub fn count_status(&self, rule: &RuleCounters, status: u16) {
         if self.options.status_codes {
@@ -187,7 +188,7 @@ impl RequestMetrics {
         }
     }
 
-    /// The counters of one more thread.
+    /// Creates and registers the counters for a traffic thread.
     pub fn tally(&self) -> Arc<Tally> {
         let tally = Arc::<Tally>::default();
         self.tallies.locked().push(tally.clone());
@@ -208,12 +209,12 @@ impl RequestMetrics {
         sum
     }
 
-    /// Requests with a response since the start.
+    /// The number of requests answered since the start.
     pub fn answered(&self) -> u64 {
         self.by_status().total()
     }
 
-    /// The same by the class of their status.
+    /// The number of requests answered since the start, by status class.
     pub fn by_status(&self) -> StatusClasses {
         StatusClasses(self.together().by_status.each_ref().map(Count::get))
     }
@@ -228,7 +229,7 @@ impl RequestMetrics {
         self.collected_refusals().take_auth_failures()
     }
 
-    /// The refusals, with those that the threads have counted meanwhile.
+    /// Collects the new refusals of all threads, and returns the node's totals.
     fn collected_refusals(&self) -> MutexGuard<'_, NodeRefusals> {
         let mut refusals = self.refusals.locked();
         for tally in &*self.tallies.locked() {
@@ -237,7 +238,7 @@ impl RequestMetrics {
         refusals
     }
 
-    /// Shows these counters for a rule.
+    /// Registers a rule's counters, so that they appear in the metrics.
     pub fn count(&self, id: RuleId, counted: Arc<dyn Counted>) {
         let mut rules = self.rules.locked();
         rules.all.insert(id, (counted, Series::None));
@@ -255,6 +256,7 @@ impl RequestMetrics {
     /// Writes all metrics as Prometheus text.
     pub fn write(&self, out: &mut String) {
         let (own, other) = self.rules.locked().shown();
+
         let name = "tradewind_requests_total";
         declare(name, "counter", "Requests answered.", out);
         for (id, rule) in &own {
@@ -262,6 +264,7 @@ impl RequestMetrics {
         }
         write_requests(name, "_other", &other, out);
         write_requests(name, "_none", &self.unrouted.sums(), out);
+
         let name = "tradewind_responses_total";
         declare(name, "counter", "Responses by their status, with --metrics-status-codes.", out);
         for (id, rule) in &own {
@@ -269,6 +272,7 @@ impl RequestMetrics {
         }
         status_counters::write(name, "_other", &other.statuses, out);
         status_counters::write(name, "_none", &self.unrouted.sums().statuses, out);
+
         let name = "tradewind_unsuccessful_requests_total";
         declare(name, "counter", "Requests that went wrong for their clients.", out);
         let counted =
@@ -278,6 +282,7 @@ impl RequestMetrics {
         {
             symptom_counters::write(name, rule, &counts, out);
         }
+
         let name = "tradewind_upstream_attempts_total";
         declare(name, "counter", "Attempts at targets.", out);
         for (id, rule) in &own {
@@ -287,31 +292,37 @@ impl RequestMetrics {
         }
         write_attempts(name, "_other", "_other", other.attempts, out);
         write_exchanges(&own, self.options, out);
+
         let name = "tradewind_hedged_requests_total";
         declare(name, "counter", "Late requests, by what became of their copy.", out);
         for (id, rule) in &own {
             write_hedges(name, id.as_str(), &rule.counters().sums(), out);
         }
         write_hedges(name, "_other", &other, out);
+
         let name = "tradewind_cache_requests_total";
         declare(name, "counter", "Requests of rules with a cache, by what the cache did.", out);
         for (id, rule) in &own {
             cache_counters::write_results(name, id.as_str(), &rule.counters().sums().cache, out);
         }
         cache_counters::write_results(name, "_other", &other.cache, out);
+
         self.unstored.write(out);
         self.cuts.write(out);
         self.tunnels.write(out);
         self.mirrors.write(out);
         self.collected_refusals().write(out);
+
         let together = self.together();
         write_target_connections(&together, out);
         let Tally { duration, overhead, sticky, .. } = together;
         write_sticky(&sticky, out);
+
         let help = "From the request's head to the response's last byte.";
         histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
         let help = "To the response head, without the time spent waiting for the target.";
         histogram::write("tradewind_proxy_overhead_seconds", help, &[("", &overhead)], out);
+
         self.write_totals(out);
     }
 
@@ -325,6 +336,7 @@ impl RequestMetrics {
         for (name, gauge, help) in gauges {
             metric_text::value(name, "gauge", help, gauge.get(), out);
         }
+
         let counters = [
             (
                 "tradewind_requests_shed_total",
@@ -377,6 +389,7 @@ impl RequestMetrics {
 fn write_target_connections(sum: &Tally, out: &mut String) {
     let (name, help) = ("tradewind_target_connections_idle", "Idle connections to targets.");
     metric_text::value(name, "gauge", help, sum.idle_target_connections.get(), out);
+
     let name = "tradewind_target_connections_evicted_total";
     let help = "Idle connections to targets that were closed because there were too many.";
     metric_text::value(name, "counter", help, sum.evicted_target_connections.get(), out);
@@ -400,12 +413,14 @@ fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut Stri
         }
         series
     };
+
     let name = "tradewind_target_response_seconds";
     let help = "From the request's head to the head of the target's response.";
     declare(name, "histogram", help, out);
     for (labels, exchanges) in series(options.histograms_by_rule) {
         exchanges.write(name, &labels, out);
     }
+
     let series = series(false);
     let counters = [
         ("tradewind_request_body_bytes_total", "Bytes of bodies from clients."),

@@ -1,6 +1,7 @@
-//! What is known of a request when it has ended: read by the access log and the metrics.
+//! The record of a finished request, which the access log and the metrics read.
 //!
-//! Plain values. `proxy/exchange/recorder.rs` fills them in while the request runs.
+//! The record holds plain values, which `proxy/exchange/recorder.rs` fills in while the request
+//! runs.
 
 use std::time::Duration;
 
@@ -15,60 +16,63 @@ use super::cache_counters::CacheUse;
 use super::refusals::Refusal;
 use crate::auth_failure::AuthFailure;
 
-/// The `protocol` of a connection that is passed through. No client is served in this version.
+/// The `protocol` value that marks a passthrough connection. HTTP/0.9 is free for this purpose,
+/// because it is never served.
 pub const PASSED_TLS: Version = Version::HTTP_09;
 
 /// One request, from the end of its head to the last byte of its response.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestRecord {
-    /// When its head was complete.
+    /// When the request's head was complete.
     pub begun: Moment,
     pub protocol: Version,
-    /// Whether it is a connection of a TCP rule.
+    /// Whether the record describes a connection of a TCP rule.
     pub is_tcp: bool,
-    /// The named port at which it has arrived.
+    /// The named port at which the request arrived.
     pub port: Option<&'static str>,
-    /// None: no rule matched, or the rule has no version.
+    /// The version of the matched rule; `None` if no rule matched or the rule has no version.
     pub rule_version: Option<ids::Version>,
-    /// Attempts at targets.
+    /// The number of attempts to send the request to a target.
     pub attempts: u32,
-    /// 0: the request ended without a response.
+    /// The response's status, or 0 if the request ended without a response.
     pub status: u16,
     /// Bytes of the request body that were passed on, or that a tunnel carried to the target.
     pub received: u64,
     /// Bytes of the response body that were passed on, or that a tunnel carried to the client.
     pub sent: u64,
-    /// To the last byte of the response, or of an upload that took longer.
+    /// The time until the last byte of the response, or of the upload if that took longer.
     pub duration: Duration,
-    /// To the head of a target's response, without the time spent waiting for targets.
+    /// The time until a target's response head, minus the time spent waiting for targets.
     pub overhead: Option<Duration>,
-    /// To the head of a target's response.
+    /// The time until a target's response head.
     pub responded: Option<Duration>,
     pub outcome: Outcome,
-    /// What `status` does not show: a gRPC error, a broken body, or a cancelled upload.
+    /// A failure that `status` does not show: a gRPC error, a broken body, or a cancelled upload.
     pub hidden: Option<Symptom>,
-    /// Why this node has answered with an error, or why the body broke off: an error type of RFC 9209.
+    /// The RFC 9209 error type that explains why this node answered with an error, or why the body
+    /// broke off.
     pub error: Option<&'static str>,
     /// Why no further attempt followed the last failed one.
     pub no_retry: Option<&'static str>,
-    /// Whether it is a gRPC call, and the status that its client got.
     pub is_grpc: bool,
+    /// The gRPC status that the client received.
     pub grpc_status: Option<u16>,
-    /// In network byte order.
+    /// The trace id, in network byte order.
     pub trace_id: Option<[u8; 16]>,
     /// Why authentication has refused the request.
     pub auth_failure: Option<AuthFailure>,
-    /// Present if this node has refused the request.
+    /// Why this node refused the request, if it did.
     pub refusal: Option<Refusal>,
-    /// Present if the request came to the cache of its rule.
+    /// What the cache did, if the request reached its rule's cache.
     pub cache: Option<CacheUse>,
-    /// Present if a target of a rule with a sticky cookie has responded.
+    /// Whether the sticky cookie was followed. Set if the rule has a sticky cookie and a target has
+    /// responded.
     pub sticky: Option<StickyResult>,
-    /// Present if the request was late under a rule with `retry.hedge`.
+    /// The result of hedging, if the request was slow enough to trigger its rule's `retry.hedge`.
     pub hedge: Option<HedgeResult>,
     /// The address of the last target, if its URL has a host name.
     pub replica: Option<std::net::IpAddr>,
-    /// Whether its line is written. People who watch the requests see it in any case.
+    /// Whether the request is written to the access log. Live watchers see the request either way.
     pub is_logged: bool,
     /// Whether a tunnel has ended before it had delivered all its bytes.
     pub is_cut_off: bool,
@@ -94,7 +98,7 @@ pub enum Outcome {
 /// Whether the target that responded is the one that the sticky cookie named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StickyResult {
-    /// It is.
+    /// The target that the cookie named has responded.
     Kept,
     /// The request had no cookie that could be read.
     New,
@@ -106,7 +110,7 @@ impl StickyResult {
     pub(crate) const ALL: [StickyResult; 3] =
         [StickyResult::Kept, StickyResult::New, StickyResult::Moved];
 
-    /// Its word in the access log and in metrics.
+    /// The value used in the access log and in metrics.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             StickyResult::Kept => "kept",
@@ -117,7 +121,7 @@ impl StickyResult {
 }
 
 impl RequestRecord {
-    /// A request whose head is complete; without a response it counts as cancelled.
+    /// Creates the record of a request whose head is complete. The outcome starts as `Cancelled`.
     pub fn new(begun: Moment, protocol: Version) -> RequestRecord {
         RequestRecord {
             begun,
@@ -150,13 +154,16 @@ impl RequestRecord {
         }
     }
 
-    /// The place of a target's response in `Responses`; none where the client left before its end.
+    /// The index of the response's class in `Responses`. Returns `None` if the client left before
+    /// the response ended.
     pub fn response_class(&self) -> Option<usize> {
         if self.is_tcp && self.outcome == Outcome::Tunnelled {
-            // Sizes would mislead, because the short connections of a new version end first.
+            // TCP connections are not classified by size. A new version's short connections end
+            // first, so its sizes would be misleading.
             let is_answered = self.hidden != Some(Symptom::Empty);
             return Some(Responses::place(200, u64::from(is_answered), true));
         }
+
         let is_complete = self.outcome != Outcome::Truncated;
         let status = if self.hidden == Some(Symptom::Rejected) { 400 } else { self.status };
         let response_class = || Responses::place(status, self.sent, is_complete);

@@ -1,7 +1,7 @@
 //! The counters of one rule: requests by protocol, method and status, attempts by target and
 //! result.
 //!
-//! Written with relaxed additions on the traffic threads, without a lock and without a look-up.
+//! The traffic threads update the counters with relaxed additions, without a lock or a look-up.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
@@ -27,24 +27,27 @@ use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
 use crate::telemetry::status_counters::StatusCounters;
 use crate::telemetry::symptom_counters::SymptomCounters;
 
-/// Holds the counters of a rule among other things.
+/// A value that contains the counters of a rule.
 pub trait Counted: Debug + Send + Sync {
-    /// The counters.
     fn counters(&self) -> &RuleCounters;
 }
 
-/// The counters of one rule; they outlive its versions. Those that nearly all requests write are
-/// last, in one cache line: successes of the first target, and successful GET requests.
+/// The counters of one rule, which are kept across the rule's versions.
+///
+/// Nearly all requests write the counters for the first target's successes and for successful GET
+/// requests. These fields come last, in one cache line.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct RuleCounters {
     targets: Box<Mutex<Targets>>,
     others: OnceLock<Box<Others>>,
-    /// The status of the last response from 500 on.
+    /// The most recent status of 500 or above.
     failed_with: AtomicU16,
-    /// The answered requests that summaries have had. It wraps around, to leave room for `ended`.
+    /// The number of answered requests that summaries have already reported. It has only 32 bits
+    /// and wraps around, to leave room for `ended`.
     summarized: AtomicU32,
-    /// GET over HTTP/1.1, the only requests of most rules. Those with a status 2xx are in `served`.
+    /// GET requests over HTTP/1.1, which are the only requests of most rules. A 2xx status is
+    /// counted in `served` instead.
     usual: Classes,
     first: TargetCounters,
     served: AtomicU64,
@@ -56,35 +59,38 @@ pub struct RuleCounters {
 #[derive(Debug, Default)]
 struct Others {
     requests: [[Classes; METHODS.len()]; 2],
-    /// Those over HTTP/3, and the connections of `passthrough` and of `tcp`.
+    /// The counts for HTTP/3 requests, `passthrough` connections and `tcp` connections, in that
+    /// order.
     rare: [OnceLock<Box<[Classes; METHODS.len()]>>; 3],
     /// Attempts at former targets of the rule.
     attempts: [AtomicU64; OUTCOMES.len()],
-    /// Of the targets without their own histogram.
+    /// The latencies and traffic of the targets without their own histogram.
     exchanges: OnceLock<Arc<Exchanges>>,
-    /// Of its former targets. Without them, the sum of all targets would fall with each deployment.
+    /// The latencies and traffic of the rule's former targets. Without them, the sum over all
+    /// targets would fall with each deployment.
     former_exchanges: OnceLock<Box<Exchanges>>,
     statuses: StatusCounters,
     site: SiteCounters,
     symptoms: SymptomCounters,
-    /// Late requests since the start, and since the last summary.
+    /// The hedging results since the start.
     hedges: [AtomicU64; HedgeResult::ALL.len()],
+    /// The hedging results since the last summary.
     new_hedges: [AtomicU64; HedgeResult::ALL.len()],
     limited: OnceLock<Box<LimitedClients>>,
     cache: OnceLock<Box<CacheCounters>>,
 }
 
-/// Requests by the first digit of their status, from 1 on.
+/// Request counts by status class, from 1xx to 5xx.
 type Classes = [AtomicU64; CLASSES];
 
 /// The targets of a rule that have counters, in the order of their addresses.
 #[derive(Debug, Default)]
 struct Targets {
     list: Vec<CountedTarget>,
-    /// Whether the rule has more than `SHOWN_TARGETS`.
+    /// Whether the rule has more than `SHOWN_TARGETS` targets.
     are_many: bool,
-    /// Whether the counters beside those of the rule are taken. They belong to its first target and
-    /// to no later one: an attempt at the first may still be running when it is removed.
+    /// Whether `RuleCounters::first` has been assigned to a target. These counters are never
+    /// reassigned, because an attempt may still be running when that target is removed.
     first_taken: bool,
 }
 
@@ -92,11 +98,11 @@ struct Targets {
 struct CountedTarget {
     address: Arc<TargetAddress>,
     at: CountedAt,
-    /// The counts that summaries have had; none before the first attempt.
+    /// The counts that summaries have already reported; `None` before the first attempt.
     summarized: Option<Box<(Attempts, Latencies)>>,
 }
 
-/// Where the attempts at a target of a rule are counted: in `RuleCounters`, or on their own.
+/// Where a target's counters are stored: inside `RuleCounters`, or in their own allocation.
 #[derive(Clone, Debug)]
 pub enum CountedAt {
     Rule,
@@ -106,12 +112,13 @@ pub enum CountedAt {
 /// The counters of one rule's target.
 #[derive(Debug, Default)]
 pub struct TargetCounters {
-    /// None before its first response: most of very many rules have no traffic.
+    /// The target's latencies and traffic. They are allocated at the first response, because most
+    /// rules of a large rule set have no traffic.
     exchanges: OnceLock<Arc<Exchanges>>,
     outcomes: [AtomicU64; OUTCOMES.len()],
 }
 
-/// How an attempt ended, as a label.
+/// How an attempt ended, as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEnd {
     /// A 5xx or a broken connection.
@@ -126,7 +133,7 @@ pub enum AttemptEnd {
     Success,
 }
 
-/// Requests and attempts of each kind.
+/// A snapshot of the counts of one rule, or their sum over several rules.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sums {
     requests: [[[u64; CLASSES]; METHODS.len()]; PROTOCOLS.len()],
@@ -138,14 +145,14 @@ pub(super) struct Sums {
 }
 
 const CLASSES: usize = 5;
-/// A rule with more targets has one histogram for all of them.
+/// The number of targets above which a rule reports one histogram for all of its targets.
 const SHOWN_TARGETS: usize = 16;
-/// The class of the statuses 2xx.
+/// The index of the status class 2xx.
 const SERVED: usize = 1;
-/// The class of the statuses from 500 on.
+/// The index of the class for statuses of 500 and above.
 const FAILED: usize = 4;
 const METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "other"];
-/// The protocols of clients; HTTP/1.0 counts as HTTP/1.1.
+/// The labels for client protocols. HTTP/1.0 is reported as HTTP/1.1.
 const PROTOCOLS: [&str; 5] = ["http/1.1", "http/2", "http/3", "tls", "tcp"];
 const OUTCOMES: [&str; 5] = ["failure", "connect_error", "timeout", "aborted", "success"];
 
@@ -154,6 +161,7 @@ impl RuleCounters {
     pub fn request(&self, protocol: Version, method: &str, status: u16) {
         let row = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
         let class = self.class_of(status);
+
         let count = match (protocol, row, class) {
             (Version::HTTP_3, ..) => &self.others().rare[0].get_or_init(Box::default)[row][class],
             (PASSED_TLS, ..) => &self.others().rare[1].get_or_init(Box::default)[row][class],
@@ -165,13 +173,14 @@ impl RuleCounters {
         count.fetch_add(1, Relaxed);
     }
 
-    /// The same for a connection of a TCP rule.
+    /// Counts a connection of a TCP rule.
     pub fn tcp_connection(&self, status: u16) {
         let [.., without_method] = &**self.others().rare[2].get_or_init(Box::default);
         without_method[self.class_of(status)].fetch_add(1, Relaxed);
     }
 
-    /// Also keeps the status if it is a failure.
+    /// Returns the index of a status's class, and records a status of 500 or above in
+    /// `failed_with`.
     #[inline]
     fn class_of(&self, status: u16) -> usize {
         let class = usize::from((status / 100).saturating_sub(1)).min(FAILED);
@@ -220,7 +229,7 @@ impl RuleCounters {
         &self.others().statuses
     }
 
-    /// Where the requests are counted that went wrong.
+    /// The counters for the rule's unsuccessful requests.
     pub fn symptoms(&self) -> &SymptomCounters {
         &self.others().symptoms
     }
@@ -231,13 +240,13 @@ impl RuleCounters {
         self.others.get().is_some_and(|others| others.symptoms.claims_sample())
     }
 
-    /// All requests so far.
+    /// The outcomes of all requests so far.
     pub fn outcomes(&self) -> Outcomes {
         let wrong = self.others.get().map(|others| others.symptoms.read()).unwrap_or_default();
         Outcomes { requests: wrong.requests + self.total(), ..wrong }
     }
 
-    /// The requests since the last call, for the one task that summarises them.
+    /// Returns the outcomes since the last call. Only the task that builds summaries may call this.
     pub fn take_outcomes(&self) -> Outcomes {
         #[allow(clippy::cast_possible_truncation, reason = "only the difference counts")]
         let total = self.total() as u32;
@@ -246,30 +255,30 @@ impl RuleCounters {
         Outcomes { requests: wrong.requests + answered, ..wrong }
     }
 
-    /// Counts a request that has ended, after its symptom.
+    /// Counts a request that has ended. Call this after counting the request's symptom.
     pub fn ended(&self) {
         self.ended.fetch_add(1, Relaxed);
     }
 
-    /// Those since the last call.
+    /// Returns the number of requests that have ended since the last call.
     pub fn take_ended(&self) -> u64 {
-        // Most of very many rules are idle, and reading is cheaper.
+        // Most rules of a large rule set are idle, and a load is cheaper than a swap.
         if self.ended.load(Relaxed) == 0 { 0 } else { self.ended.swap(0, Relaxed) }
     }
 
-    /// Counts a late request.
+    /// Counts the hedging result of a slow request.
     pub fn hedged(&self, result: HedgeResult) {
         self.others().hedges[result as usize].fetch_add(1, Relaxed);
         self.others().new_hedges[result as usize].fetch_add(1, Relaxed);
     }
 
-    /// The late requests since the last call.
+    /// Returns the hedging results since the last call.
     pub fn take_hedges(&self) -> HedgeCounts {
         let Some(others) = self.others.get() else { return HedgeCounts::default() };
         HedgeCounts(others.new_hedges.each_ref().map(|count| count.swap(0, Relaxed)))
     }
 
-    /// Where a site counts the requests that it applies to.
+    /// The counters for the requests that this site applies to.
     pub fn site(&self) -> &SiteCounters {
         &self.others().site
     }
@@ -279,7 +288,7 @@ impl RuleCounters {
         Some(self.others.get()?.site.take()).filter(|requests| *requests != SiteRequests::default())
     }
 
-    /// Where the clients are noted that rate limits check.
+    /// The sample of the clients that the rule's rate limits check.
     pub fn limited_clients(&self) -> &LimitedClients {
         self.others().limited.get_or_init(Box::default)
     }
@@ -290,22 +299,22 @@ impl RuleCounters {
         limited.map(|clients| clients.take()).unwrap_or_default()
     }
 
-    /// Where a rule with a cache counts its results.
+    /// The rule's cache counters, which are created on first use.
     pub fn cache(&self) -> &CacheCounters {
         self.others().cache.get_or_init(Box::default)
     }
 
-    /// The same, if a request of the rule has used the cache.
+    /// The rule's cache counters, if any of its requests has used the cache.
     pub fn used_cache(&self) -> Option<&CacheCounters> {
         self.others.get()?.cache.get().map(Box::as_ref)
     }
 
-    /// The last status from 500 on since the last call; 0 where there was none.
+    /// Returns the most recent status of 500 or above since the last call, or 0 if there was none.
     pub fn take_failed_with(&self) -> u16 {
         self.failed_with.swap(0, Relaxed)
     }
 
-    /// The counter that most requests write.
+    /// The counter that most requests write, for prefetching.
     pub fn usually_written(&self) -> &AtomicU64 {
         &self.served
     }
@@ -314,12 +323,13 @@ impl RuleCounters {
         self.others.get_or_init(Box::default)
     }
 
-    /// Whether nothing is counted beyond what `total` shows, and the attempts of open requests.
+    /// Whether the rarely needed counters are unused. If so, `total` covers everything except the
+    /// attempts of open requests.
     pub(super) fn has_only_usual_counts(&self) -> bool {
         self.others.get().is_none()
     }
 
-    /// All requests so far.
+    /// The number of requests answered so far.
     pub(super) fn total(&self) -> u64 {
         let others = self.others.get().into_iter();
         let others = others.flat_map(|others| others.classes());
@@ -327,10 +337,12 @@ impl RuleCounters {
         rest.map(|count| count.load(Relaxed)).sum()
     }
 
-    /// Says how many targets the rule has now, and which ones. Counts of others stay in its sums.
+    /// Updates the rule's targets: there are `count` of them, and `includes` recognises them. The
+    /// counts of removed targets stay in the rule's sums.
     pub fn set_targets(&self, count: usize, includes: impl Fn(&TargetAddress) -> bool) {
         let mut targets = self.targets.locked();
         targets.are_many = count > SHOWN_TARGETS;
+
         for CountedTarget { at, .. } in targets.list.extract_if(.., |it| !includes(&it.address)) {
             let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
             counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
@@ -340,14 +352,15 @@ impl RuleCounters {
         }
     }
 
-    /// Where a target is counted from now on. Of many targets, so many get a histogram of their own,
-    /// and the others share one.
+    /// Finds or creates the counters of a target. If the rule has many targets, only `histograms`
+    /// of them get their own histogram, and the others share one.
     pub fn target(&self, address: &Arc<TargetAddress>, histograms: usize) -> CountedAt {
         let mut targets = self.targets.locked();
         let position = match targets.position(address) {
             Ok(position) => return targets.list[position].at.clone(),
             Err(position) => position,
         };
+
         let at = if std::mem::replace(&mut targets.first_taken, true) {
             let mut counters = TargetCounters::default();
             let taken = || targets.list.iter().filter(|it| !self.shares_exchanges(&it.at)).count();
@@ -359,6 +372,7 @@ impl RuleCounters {
         } else {
             CountedAt::Rule
         };
+
         targets.list.reserve_exact(1);
         targets.list.insert(
             position,
@@ -392,23 +406,25 @@ impl RuleCounters {
         self.at(at).counts()
     }
 
-    /// Each target with how its attempts ended.
+    /// Returns each target's attempt counts, by outcome.
     pub(super) fn attempts(&self) -> Vec<(Arc<TargetAddress>, [u64; OUTCOMES.len()])> {
         let targets = self.targets.locked();
         targets.list.iter().map(|it| (it.address.clone(), self.counts(&it.at))).collect()
     }
 
-    /// The latencies and the traffic of each target that ever responded; those of all targets
-    /// together as `_all` if there are many, or on request.
+    /// Returns the latencies and traffic of each target that has ever responded. If there are many
+    /// targets or `together` is set, they are merged into one entry named `_all`.
     pub(super) fn exchanges_by_target(&self, together: bool) -> Vec<(String, Arc<Exchanges>)> {
         let targets = self.targets.locked();
         let held = targets.list.iter().filter_map(|CountedTarget { address, at, .. }| {
             Some((address.to_string(), self.own_exchanges(at)?.clone()))
         });
+
         let together = together && targets.first_taken;
         if !together && !targets.are_many && self.shared_exchanges().is_none() {
             return held.collect();
         }
+
         let all = Exchanges::default();
         held.for_each(|(_, exchanges)| all.take_in(&exchanges));
         self.shared_exchanges().into_iter().for_each(|shared| all.take_in(shared));
@@ -424,7 +440,7 @@ impl RuleCounters {
         sums
     }
 
-    /// Adds all counts. Of most rules, this reads only a few.
+    /// Adds all of the rule's counts to `sums`. For most rules, this reads only a few counters.
     pub(super) fn add_to(&self, sums: &mut Sums) {
         add_counts(&mut sums.requests[0][0], &self.usual);
         sums.requests[0][0][SERVED] += self.served.load(Relaxed);
@@ -485,7 +501,7 @@ impl Others {
 }
 
 impl Sums {
-    /// Combines each count with the other one's.
+    /// Combines each count with the matching count in `by`, using the operation `how`.
     pub(super) fn change(&mut self, by: &Sums, how: fn(u64, u64) -> u64) {
         let requests = self.requests.as_flattened_mut().as_flattened_mut();
         let theirs = by.requests.as_flattened().as_flattened();
@@ -501,6 +517,7 @@ impl Sums {
             .chain(&by.cache)
             .chain(&by.symptoms)
             .chain(&by.hedges);
+
         all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
         for (status, by) in &by.statuses {
             let mine = self.statuses.entry(*status).or_default();

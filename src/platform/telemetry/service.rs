@@ -1,4 +1,4 @@
-//! Tells a service manager that this process is ready or stopping (systemd's notify protocol).
+//! Notifies a service manager that this process is ready or stopping (systemd's notify protocol).
 //!
 //! Does nothing without `NOTIFY_SOCKET` in the environment.
 
@@ -6,7 +6,8 @@ use std::os::unix::net::UnixDatagram;
 
 use crate::os;
 
-/// This process is ready, and the one to watch: after a hand-over the process id is another one.
+/// The notification that this process is ready. It includes the process id, which changes with a
+/// hand-over.
 pub fn ready() -> String {
     format!("READY=1\nMAINPID={}", std::process::id())
 }

@@ -1,5 +1,5 @@
-//! The responses of one rule by their exact status. A rule has few of the 900 possible ones, so they are
-//! a list that only grows, and needs no lock.
+//! Counts the responses of one rule by their exact status. A rule sees few of the 900 possible
+//! statuses, so the counters form an append-only list that needs no lock.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

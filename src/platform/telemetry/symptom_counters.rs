@@ -1,4 +1,5 @@
-//! The requests of one rule that went wrong. A good request writes here only while it is sampled.
+//! Counts the unsuccessful requests of one rule. A successful request only writes here if it is
+//! sampled.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,19 +11,21 @@ use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::reports::places::RequestSample;
 
-/// Long requests may end when nobody collects samples any more.
+/// The maximum number of stored samples. Long requests may still add samples after collection has
+/// stopped.
 const MAX_SAMPLES: usize = 1_000;
 
-/// The counters.
+/// A rule's unsuccessful requests by symptom, and its sampled requests.
 #[derive(Debug, Default)]
 pub struct SymptomCounters {
     counts: [AtomicU64; Symptom::ALL.len()],
     summarized: Mutex<Outcomes>,
     rejected_with: AtomicU16,
-    /// By the index of the target, since they were last taken.
+    /// The rejections since the last `take_rejections`, by target index.
     rejected_at: Mutex<BTreeMap<usize, u64>>,
-    /// How many further requests are sampled, and those that have ended.
+    /// The number of further requests to sample.
     wanted_samples: AtomicU16,
+    /// The sampled requests that have ended.
     samples: Mutex<Vec<RequestSample>>,
 }
 
@@ -59,13 +62,13 @@ impl SymptomCounters {
         }
     }
 
-    /// The samples since the last call. So many of the next requests are sampled.
+    /// Returns the samples since the last call, and starts sampling the next `wanted` requests.
     pub fn take_samples(&self, wanted: u16) -> Vec<RequestSample> {
         self.wanted_samples.store(wanted, Relaxed);
         std::mem::take(&mut self.samples.locked())
     }
 
-    /// All so far. `requests` has only those without a response.
+    /// Returns the counts so far. The field `requests` includes only requests without a response.
     pub(super) fn read(&self) -> Outcomes {
         let read = Outcomes {
             requests: 0,
@@ -74,7 +77,8 @@ impl SymptomCounters {
         Outcomes { requests: read.unanswered(), ..read }
     }
 
-    /// The same since the last call.
+    /// Returns the counts since the last call. The field `requests` includes only requests without
+    /// a response.
     pub(super) fn take(&self) -> Outcomes {
         let now = self.read();
         now.since(&std::mem::replace(&mut self.summarized.locked(), now))

@@ -1,7 +1,7 @@
-//! Live requests for people who watch: lines of the access log, limited in rate.
+//! Streams access log lines, at a limited rate, to users who watch requests live.
 //!
-//! The thread that writes the access log offers each line while somebody watches. Without a
-//! watcher, a request costs one look at `is_watched`.
+//! While there is a watcher, the access log's writer thread offers it each line. Without a watcher,
+//! a request only reads the flag `is_watched`.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -15,20 +15,20 @@ use tradewind_model::network::Network;
 
 use super::access_line::Texts;
 
-/// Which requests somebody wants to see; what is not set may be anything.
+/// Selects the requests that a watcher sees. A field that is not set matches every request.
 #[derive(Clone, Debug, Default)]
 pub struct TapFilter {
-    /// The rule that took the request, or the rule or site that refused it.
+    /// The rule that matched the request, or the rule or site that refused it.
     pub rule: Option<String>,
     pub client: Option<Network>,
     pub host: Option<String>,
-    /// From the first to the last.
+    /// An inclusive range of statuses.
     pub statuses: Option<(u16, u16)>,
-    /// The most lines.
+    /// The maximum number of lines per second.
     pub per_second: u32,
 }
 
-/// Who watches the requests of this process.
+/// The watchers of this process's requests.
 #[derive(Debug, Default)]
 pub struct Tap {
     is_watched: AtomicBool,
@@ -39,9 +39,9 @@ pub struct Tap {
 struct Watcher {
     filter: TapFilter,
     lines: mpsc::Sender<Bytes>,
-    /// When the current second began, and how many lines it still has.
+    /// When the current second began, and how many more lines may be sent in it.
     second: (Instant, u32),
-    /// Lines that were too many since the last one sent.
+    /// The number of skipped lines that have not been reported to the watcher yet.
     skipped: u64,
 }
 
@@ -50,22 +50,24 @@ impl Tap {
         self.is_watched.load(Relaxed)
     }
 
-    /// Lines from now on, for as long as the receiver lives. `{"skipped":7}` stands for those beyond
-    /// the rate.
+    /// Streams the matching lines until the receiver is dropped. Lines beyond the rate limit are
+    /// replaced by a count, such as `{"skipped":7}`.
     pub fn watch(&self, filter: TapFilter) -> mpsc::Receiver<Bytes> {
         let (lines, received) = mpsc::channel(WAITING);
         let second = (Instant::now(), filter.per_second);
+
         let mut watchers = self.watchers.locked();
         watchers.push(Watcher { filter, lines, second, skipped: 0 });
         self.is_watched.store(true, Relaxed);
         received
     }
 
-    /// Passes a line on to those who want it.
+    /// Sends a line to each watcher whose filter matches.
     pub(super) fn offer(&self, status: u16, texts: &Texts<'_>, line: &[u8]) {
         let mut watchers = self.watchers.locked();
         watchers.retain(|watcher| !watcher.lines.is_closed());
         self.is_watched.store(!watchers.is_empty(), Relaxed);
+
         let now = Instant::now();
         for watcher in watchers.iter_mut().filter(|watcher| watcher.filter.wants(status, texts)) {
             watcher.offer(line, now);
@@ -74,7 +76,7 @@ impl Tap {
 }
 
 impl TapFilter {
-    /// Reads a status such as `404`, or `5xx` for all that begin so.
+    /// Parses a status such as `404`, or a pattern such as `5xx`, into an inclusive range.
     pub fn parse_statuses(text: &str) -> Option<(u16, u16)> {
         let bounds = ["0", "9"].map(|digit| text.to_ascii_lowercase().replace('x', digit).parse());
         let [Ok(first), Ok(last)] = bounds else { return None };
@@ -90,6 +92,7 @@ impl TapFilter {
             Some(colon) if !host.ends_with(b"]") => &host[..colon],
             _ => host,
         });
+
         let is_host = is(&self.host, host) || is(&self.host, texts.host);
         let is_status = self.statuses.is_none_or(|(first, last)| (first..=last).contains(&status));
         let is_rule = is(&self.rule, texts.rule) || is(&self.rule, texts.refused_by);
@@ -111,18 +114,20 @@ impl Watcher {
             return;
         }
         self.second.1 -= 1;
+
         if self.skipped > 0 {
             let skipped = format!("{{\"skipped\":{}}}", self.skipped);
             if self.lines.try_send(skipped.into()).is_ok() {
                 self.skipped = 0;
             }
         }
+
         let sent = self.lines.try_send(Bytes::copy_from_slice(line.trim_ascii_end()));
         self.skipped += u64::from(sent.is_err());
     }
 }
 
-/// Lines that wait for a slow reader.
+/// The maximum number of lines that are queued for a slow watcher.
 const WAITING: usize = 256;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Wall time as text: RFC 3339 in UTC to the millisecond. The part before the milliseconds is
-//! formatted once a second, and the wall clock is read as rarely.
+//! Formats wall times as RFC 3339 in UTC, with milliseconds. The wall clock is read, and the part
+//! before the milliseconds is formatted, only once per second.
 
 use std::time::Duration;
 
@@ -19,13 +19,14 @@ pub(crate) struct Timestamps {
 }
 
 impl Timestamps {
-    /// The first time is always formatted: no moment of a process lies in this second.
+    /// Creates a formatter. Its cached second lies in the far future, so the first time is always
+    /// formatted in full.
     pub(crate) fn new() -> Timestamps {
         Timestamps { began: Moment::from_nanos(u64::MAX), text: *b"2000-01-01T00:00:00.000Z" }
     }
 
-    /// The time of a moment; `wall` reads the wall clock. After that clock was set, times follow it
-    /// from the next second on.
+    /// Formats the moment `at`, whose wall time `wall` returns. An adjustment of the wall clock
+    /// takes effect from the next second.
     pub(crate) fn text(&mut self, at: Moment, wall: impl FnOnce() -> WallTime) -> Text {
         let mut nanos = at.as_nanos().wrapping_sub(self.began.as_nanos());
         if at < self.began || nanos >= 1_000_000_000 {
@@ -34,24 +35,26 @@ impl Timestamps {
             self.began = at - Duration::from_nanos(nanos);
             self.text[..SECOND].copy_from_slice(&second(wall));
         }
+
         self.text[SECOND..SECOND + 3].copy_from_slice(&three_digits(nanos / 1_000_000));
         self.text
     }
 }
 
-/// A wall time up to the point before the milliseconds.
+/// Formats a wall time up to and including the decimal point.
 fn second(at: WallTime) -> [u8; SECOND] {
     let seconds = i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX);
     let text = prost_types::Timestamp { seconds, nanos: 0 }.to_string();
+
     let mut second = *b"0000-00-00T00:00:00.";
-    // Behind the year 9999 there are more digits than anybody has a place for.
+    // A year after 9999 has too many digits, so its text is truncated.
     if let Some(whole) = text.as_bytes().first_chunk::<{ SECOND - 1 }>() {
         second[..SECOND - 1].copy_from_slice(whole);
     }
     second
 }
 
-/// Bytes up to the milliseconds.
+/// The length of a timestamp up to and including the decimal point.
 const SECOND: usize = "2000-01-01T00:00:00.".len();
 
 #[cfg(test)]

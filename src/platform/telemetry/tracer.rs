@@ -1,6 +1,6 @@
-//! Samples traces, and gives their spans to `otlp` in batches, on a thread of its own.
+//! Samples traces, and passes their spans to `otlp` in batches, on a dedicated thread.
 //!
-//! No request waits: where the collector does not keep up, spans are dropped and counted.
+//! Requests never wait: if the collector does not keep up, spans are dropped and counted.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -16,13 +16,13 @@ use super::clock::Clock;
 use super::otlp::{Collector, Exporter};
 use crate::http_client::dialer::Dialer;
 
-/// Takes the spans of this process.
+/// Samples traces and exports the spans of this process.
 #[derive(Debug)]
 pub struct Tracer {
-    /// The share of the traces that are begun here and recorded, of 2^32.
+    /// The sampling ratio for traces that begin here, multiplied by 2^32.
     sampled: u64,
     messages: Sender<Message>,
-    /// Spans that were dropped because the collector did not take them.
+    /// The number of spans that were dropped because the collector did not accept them.
     dropped: Arc<AtomicU64>,
     clock: Clock,
 }
@@ -30,22 +30,22 @@ pub struct Tracer {
 #[derive(Debug)]
 enum Message {
     Spans(Vec<Span>),
-    /// Answer when everything before is sent.
+    /// Requests a reply once all earlier spans are sent.
     Flush(std::sync::mpsc::SyncSender<()>),
 }
 
-/// Where traces go, and how many.
+/// The collector and the sampling ratio for traces.
 #[derive(Clone, Debug)]
 pub struct TraceOptions {
     pub collector: Collector,
     /// Connects to the collector.
     pub dialer: Dialer,
-    /// The share of the traces begun here that is recorded, from 0 to 1.
+    /// The sampling ratio for traces that begin here, from 0 to 1.
     pub ratio: f64,
 }
 
 impl Tracer {
-    /// Starts the thread. `resource` names this program in each trace.
+    /// Starts the export thread. `resource` identifies this program in each trace.
     pub fn start(
         options: &TraceOptions,
         resource: Vec<(&'static str, String)>,
@@ -59,23 +59,26 @@ impl Tracer {
         std::thread::Builder::new()
             .name("traces".to_string())
             .spawn(move || runtime.block_on(running))?;
+
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 2^32")]
         let sampled = (options.ratio.clamp(0.0, 1.0) * 2f64.powi(32)) as u64;
         Ok(Arc::new(Tracer { sampled, messages, dropped, clock }))
     }
 
-    /// The context of a request with this `traceparent`: follows the sender's decision, and decides
-    /// by chance where there is none. The parent is 0 in a new trace.
+    /// Returns the trace context for a request with the `received` `traceparent` header.
+    ///
+    /// The sender's sampling decision is followed. Without a valid header, a new trace begins,
+    /// which has parent 0 and is sampled at random.
     pub fn begin(&self, received: Option<&[u8]>, random: u128) -> TraceContext {
         received.and_then(TraceContext::parse).unwrap_or(TraceContext {
             trace: random.max(1),
             parent: 0,
-            // The low bits, as other programs may decide by the high ones.
+            // Sampling uses the id's low bits, because other programs may sample by the high bits.
             is_sampled: (random as u64 & u64::from(u32::MAX)) < self.sampled,
         })
     }
 
-    /// Passes on the spans of a finished request.
+    /// Queues the spans of a finished request for export.
     pub fn export(&self, spans: Vec<Span>) {
         let count = spans.len() as u64;
         if self.messages.try_send(Message::Spans(spans)).is_err() {
@@ -88,7 +91,7 @@ impl Tracer {
         self.clock
     }
 
-    /// Waits until everything passed on so far is sent, or `FLUSH_TIMEOUT` is over.
+    /// Waits until all queued spans are sent, but at most `FLUSH_TIMEOUT`.
     pub fn flush(&self) {
         let (done, sent) = sync_channel(1);
         if self.messages.try_send(Message::Flush(done)).is_ok() {
@@ -97,10 +100,11 @@ impl Tracer {
     }
 }
 
-/// Sends the spans in batches, until there is no sender.
+/// Sends the spans in batches, until all senders have been dropped.
 async fn run(mut exporter: Exporter, mut received: Receiver<Message>, dropped: Arc<AtomicU64>) {
     while let Some(mut message) = received.recv().await {
         let (mut batch, due) = (Vec::new(), Instant::now() + ROUND);
+
         let flushed = loop {
             match message {
                 Message::Spans(spans) => batch.extend(spans),
@@ -112,10 +116,12 @@ async fn run(mut exporter: Exporter, mut received: Receiver<Message>, dropped: A
             let Ok(Some(next)) = timeout_at(due, received.recv()).await else { break None };
             message = next;
         };
+
         let count = batch.len() as u64;
         if count > 0 && !exporter.send(batch).await {
             dropped.fetch_add(count, Relaxed);
         }
+
         if let Some(done) = flushed {
             // The receiver may have stopped waiting.
             let _ = done.send(());
@@ -123,10 +129,10 @@ async fn run(mut exporter: Exporter, mut received: Receiver<Message>, dropped: A
     }
 }
 
-/// Requests whose spans wait to be sent.
+/// The maximum number of requests whose spans wait to be sent.
 const WAITING: usize = 4_096;
-/// Spans in one request to the collector.
+/// The number of spans at which a batch is sent to the collector.
 const BATCH: usize = 512;
-/// The longest time until a span is sent.
+/// How long a batch collects spans, unless it fills up earlier.
 const ROUND: Duration = Duration::from_secs(1);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

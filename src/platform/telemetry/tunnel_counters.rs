@@ -1,6 +1,7 @@
-//! The open connections that are passed through, by rule and target.
+//! Counts the open passthrough connections, by rule and target.
 //!
-//! They are apart from the counters of rules, because a connection outlives its target and its rule.
+//! These counters are separate from a rule's counters, because a connection can outlive its target
+//! and its rule.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,11 +15,12 @@ use tradewind_model::reports::tunnels::Tunnels;
 
 use super::metric_text;
 
-/// Each open connection holds one reference to the bytes of its rule and target.
+/// The byte counts of passthrough connections, by rule and target. Each open connection holds one
+/// reference to its entry, so the reference count gives the number of connections.
 #[derive(Debug, Default)]
 pub struct TunnelCounters(Mutex<BTreeMap<(RuleId, String), Arc<TunnelBytes>>>);
 
-/// Bytes since the last summary.
+/// The bytes that the connections of one rule and target have carried since the last summary.
 #[derive(Debug, Default)]
 pub struct TunnelBytes {
     pub received: AtomicU64,
@@ -26,12 +28,12 @@ pub struct TunnelBytes {
 }
 
 impl TunnelCounters {
-    /// Counts a connection until the result is dropped.
+    /// Counts a connection as open until the returned handle is dropped.
     pub fn open(&self, rule: &RuleId, url: &str) -> Arc<TunnelBytes> {
         self.0.locked().entry((rule.clone(), url.to_owned())).or_default().clone()
     }
 
-    /// The figures since the last call. Forgets the targets without connections.
+    /// Returns the counts since the last call, and forgets the targets without open connections.
     pub fn take(&self) -> Vec<Tunnels> {
         let mut all = Vec::new();
         self.0.locked().retain(|(rule, url), bytes| {
@@ -40,6 +42,7 @@ impl TunnelCounters {
             all.push(Tunnels { rule: rule.clone(), url: url.clone(), open, received, sent });
             open > 0
         });
+
         all.sort_by_key(|tunnels| Reverse(tunnels.open));
         all
     }

@@ -1,5 +1,6 @@
-//! How a handshake asks a client for a certificate. It names the CAs by which the client chooses one
-//! (RFC 8446, section 4.2.4), and verifies only that the client has its key.
+//! Requests a client certificate during a handshake. The request names the CAs, so that the client
+//! can choose a certificate (RFC 8446, section 4.2.4). The handshake verifies only that the client
+//! has the certificate's key.
 
 use std::sync::Arc;
 
@@ -12,24 +13,27 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::unverified::AnyCertificate;
 
-/// The longest chain. A connection and its session ticket hold all of it.
+/// The maximum length of a client's chain. The connection and its session ticket both store the
+/// whole chain.
 const CHAIN_MAX: usize = 8;
 
-/// Accepts a client with any certificate whose key it has, or with none.
+/// A verifier that accepts a client without a certificate, or with any certificate whose key the
+/// client has.
 ///
-/// It also makes the session tickets, which are valid only for the same names. Otherwise a client that
-/// had no fitting certificate would resume its session, and not be asked after its CA has been added.
+/// This type also issues the session tickets, which are valid only for the same CA names. Otherwise
+/// a client without a suitable certificate would resume its session, and would not be asked again
+/// after its CA has been added.
 #[derive(Debug)]
 pub struct CertificateRequest {
     names: Vec<DistinguishedName>,
-    /// The digest of the names, with which the content of each ticket begins.
+    /// The digest of the CA names, which is prepended to the content of each ticket.
     digest: [u8; 32],
     tickets: Arc<dyn ProducesTickets>,
     signatures: AnyCertificate,
 }
 
 impl CertificateRequest {
-    /// The names are in DER.
+    /// Creates a request for a certificate from the CAs with these DER-encoded names.
     pub(super) fn new(
         names: &[Arc<[u8]>],
         tickets: Arc<dyn ProducesTickets>,

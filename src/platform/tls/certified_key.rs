@@ -1,4 +1,4 @@
-//! A certificate with its chain and its key, as TLS presents it, from the files that hold them.
+//! Loads a certificate with its chain and private key from files, in the form that TLS needs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use crate::tls::files::{chain_file, key_file};
 use crate::tls::pem::{Pem, PemError};
 use crate::tls::x509::{X509, unsupported_key_curve};
 
-/// The files of one certificate as they were read.
+/// The contents of the files that make up one certificate.
 pub struct CertificateFiles {
-    /// The certificate, the key if it has a file of its own, and the rest of the chain if it has.
+    /// The certificate's file, followed by the separate files for the key and the chain, if there
+    /// are any.
     contents: Vec<(PathBuf, Vec<u8>)>,
 }
 
@@ -24,21 +25,22 @@ pub struct CertificateFiles {
 #[derive(Debug)]
 pub enum CertificateError {
     Read(std::io::Error),
-    /// The file, or this one that belongs to it, cannot be read as PEM.
+    /// A file is not valid PEM. The path is set if the error is in a separate key or chain file.
     Pem(Option<PathBuf>, PemError),
-    /// There is no certificate; other blocks have these labels.
+    /// The file has no certificate. Holds the labels of its other PEM blocks.
     NoCertificate(Vec<String>),
     /// There is no key in the file, and none beside it.
     NoKey,
-    /// Only a password opens the key in this file.
+    /// The key in this file is protected by a password.
     EncryptedKey(PathBuf),
-    /// The key in this file is of a kind that the TLS library does not have.
+    /// The TLS library does not support the key in this file. Also holds the key's curve, if it is
+    /// known.
     UnsupportedKey(PathBuf, Option<&'static str>),
     /// The key in this file belongs to none of the certificates.
     OtherKey(PathBuf),
-    /// The certificate is not of X.509 version 3.
+    /// The certificate does not use X.509 version 3.
     Version,
-    /// The certificate authority cannot verify anything: its key is on this curve.
+    /// The CA cannot be used, because its key is on this unsupported curve.
     UnsupportedAuthority(&'static str),
     /// The certificate has no DNS name, so clients accept it for no host.
     NoNames,
@@ -58,14 +60,14 @@ pub struct UnusableFile {
 }
 
 impl CertificateError {
-    /// Names the file that has this error.
+    /// Attaches the path of the file that caused this error.
     pub fn at(self, path: &Path) -> UnusableFile {
         UnusableFile { path: path.to_path_buf(), why: self }
     }
 }
 
 impl CertificateFiles {
-    /// Reads a certificate file, and what belongs to it.
+    /// Reads a certificate file, and any key and chain files beside it.
     pub fn read(path: &Path) -> Result<CertificateFiles, CertificateError> {
         let beside = [key_file(path), chain_file(path)];
         let paths = [path.to_path_buf()].into_iter().chain(beside.into_iter().flatten());
@@ -76,7 +78,7 @@ impl CertificateFiles {
         Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
     }
 
-    /// Reads a certificate file, with the key in a file of any name.
+    /// Reads a certificate file, with its key in the file `key`.
     pub fn read_with_key(path: &Path, key: &Path) -> Result<CertificateFiles, UnusableFile> {
         let paths = [path.to_path_buf(), key.to_path_buf()].into_iter().chain(chain_file(path));
         let read = |path: PathBuf| match std::fs::read(&path) {
@@ -86,12 +88,12 @@ impl CertificateFiles {
         Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
     }
 
-    /// The two entries of a Kubernetes Secret.
+    /// Wraps the entries `tls.crt` and `tls.key` of a Kubernetes Secret.
     pub fn of_secret(chain: Vec<u8>, key: Vec<u8>) -> CertificateFiles {
         CertificateFiles::of_entries([("tls.crt", chain), ("tls.key", key)])
     }
 
-    /// A chain and a key, each with its name for messages.
+    /// Wraps a chain and a key, each with a name for error messages.
     pub fn of_entries(entries: [(&str, Vec<u8>); 2]) -> CertificateFiles {
         CertificateFiles { contents: entries.map(|(name, content)| (name.into(), content)).into() }
     }
@@ -101,17 +103,20 @@ impl CertificateFiles {
         digest(self.contents.iter().map(|(_, content)| &content[..]))
     }
 
-    /// The certificate that the key belongs to, and the others as its chain.
+    /// Returns the server certificate that matches the key, with the other certificates as its
+    /// chain.
     pub(crate) fn certified_key(&self) -> Result<CertifiedKey, CertificateError> {
         self.with_private_key().map(|(certified, _)| certified)
     }
 
-    /// The same for a client. It may be of X.509 version 1, which only the server has to judge.
+    /// Returns the client certificate that matches the key, with its chain. X.509 version 1 is
+    /// allowed, because the server decides whether to accept it.
     pub fn client_key(&self) -> Result<CertifiedKey, CertificateError> {
         self.of_any_version().map(|(certified, _)| certified)
     }
 
-    /// The certificate of a server, together with the private key as the files have it.
+    /// Returns a server's certificate and chain, together with the private key as read from the
+    /// files.
     pub(super) fn with_private_key(
         &self,
     ) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
@@ -123,19 +128,23 @@ impl CertificateFiles {
     fn of_any_version(&self) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
         let (mut certificates, mut keys, mut others) = (Vec::new(), Vec::new(), Vec::new());
         let mut encrypted = None;
+
         for (index, (path, content)) in self.contents.iter().enumerate() {
             let pem = Pem::read(content).map_err(|why| {
                 let beside = (index > 0).then(|| path.clone());
                 CertificateError::Pem(beside, why)
             })?;
+
             if pem.has_encrypted_key {
                 encrypted = Some(path);
             }
-            // A key file may have the certificate, too: it comes first only where there is no other.
+            // A key file may also contain the certificate, but the certificate file's own
+            // certificates come first.
             certificates.extend(pem.certificates);
             keys.extend(pem.keys.into_iter().map(|key| (index, path, key)));
             others.extend(pem.others);
         }
+
         if certificates.is_empty() {
             return Err(CertificateError::NoCertificate(others));
         }
@@ -143,7 +152,8 @@ impl CertificateFiles {
             let encrypted = encrypted.map(|path| CertificateError::EncryptedKey(path.clone()));
             return Err(encrypted.unwrap_or(CertificateError::NoKey));
         }
-        // The key beside a certificate comes before one in its file.
+
+        // A separate key file takes precedence over a key in the certificate's file.
         keys.sort_by_key(|(index, ..)| *index == 0);
         let mut failure = None;
         for (_, path, key) in keys {
@@ -179,8 +189,8 @@ fn load(path: &Path, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>,
     loaded.map_err(|_| CertificateError::UnsupportedKey(path.to_path_buf(), curve))
 }
 
-/// Puts the certificate of the key first, and each issuer after what it issued. What belongs to no
-/// other certificate comes last.
+/// Builds the chain for `key`. The key's certificate comes first, each certificate is followed by
+/// its issuer, and unrelated certificates come last.
 fn matched(
     certificates: &[CertificateDer<'static>],
     key: Arc<dyn SigningKey>,
@@ -190,7 +200,8 @@ fn matched(
     let is_of_key = |der: &CertificateDer<'_>| {
         parsed(der).is_some_and(|it| Some(it.public_key_info()) == public.as_deref())
     };
-    // With the key of an authority, its certificate would be presented in place of the server's.
+    // Issuers are excluded. Otherwise, with a CA's key, the CA certificate would be presented
+    // instead of the server's.
     let has_issued = |der: &CertificateDer<'_>| {
         let Some(issuer) = parsed(der) else { return false };
         certificates
@@ -199,11 +210,14 @@ fn matched(
             .any(|other| issuer.is_issuer_of(&other) && !other.is_self_issued())
     };
     let is_meant = |der: &CertificateDer<'_>| is_of_key(der) && !has_issued(der);
+
     let Some(first) = certificates.iter().position(is_meant) else {
         let is_readable = certificates.iter().any(|der| parsed(der).is_some());
         let other_key = CertificateError::OtherKey(key_path.to_path_buf());
         return Err(if is_readable { other_key } else { CertificateError::Version });
     };
+
+    // The chain follows the issuers upwards, and drops their duplicates.
     let mut left: Vec<&CertificateDer<'static>> = certificates.iter().collect();
     let mut chain = vec![left.remove(first)];
     left.retain(|der| **der != *chain[0]);
@@ -216,6 +230,7 @@ fn matched(
         left.retain(|der| **der != *next);
         chain.push(next);
     }
+
     Ok(CertifiedKey::new(chain.into_iter().chain(left).cloned().collect(), key))
 }
 

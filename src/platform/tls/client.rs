@@ -21,9 +21,9 @@ use super::x509::X509;
 /// The servers that a client accepts.
 #[derive(Clone)]
 pub enum Trust {
-    /// Servers with a certificate of a public CA, or of one in the machine's trust store.
+    /// Servers with a certificate from a public CA, or from a CA in the machine's trust store.
     Public,
-    /// Servers with a certificate of one of these CAs, or with one of these certificates itself.
+    /// Servers whose certificate is in this list, or was issued by a CA in this list.
     Private(Vec<CertificateDer<'static>>),
     /// Servers that `Public` or `Private` accepts.
     PublicAndPrivate(Vec<CertificateDer<'static>>),
@@ -44,11 +44,13 @@ impl Trust {
     /// Trusts the CAs in the contents of PEM files, except those whose keys are not supported.
     pub fn from_pem(files: &[(PathBuf, Vec<u8>)]) -> Result<Trust, UnusableFile> {
         let (mut trusted, mut unsupported) = (Vec::new(), None);
+
         for (path, text) in files {
             let pem = Pem::read(text).map_err(|why| CertificateError::Pem(None, why).at(path))?;
             if pem.certificates.is_empty() {
                 return Err(CertificateError::NoCertificate(pem.others).at(path));
             }
+
             for der in pem.certificates {
                 let parsed =
                     X509::parse(&der).map_err(|why| CertificateError::X509(why).at(path))?;
@@ -62,6 +64,7 @@ impl Trust {
                 }
             }
         }
+
         match unsupported {
             Some(error) if trusted.is_empty() => Err(error),
             _ => Ok(Trust::Private(trusted)),
@@ -77,22 +80,23 @@ impl Trust {
     }
 }
 
-/// A configuration without ALPN that presents `identity` to servers that request a certificate.
+/// Builds a configuration without ALPN. The client presents `identity` if a server requests a
+/// certificate.
 pub fn config(trust: Trust, identity: Option<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
     config_with(trust, identity, KeyExchange::PostQuantum)
 }
 
-/// The groups that a client offers.
+/// The key exchange groups that a client offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyExchange {
-    /// X25519MLKEM768 beside the classic ones.
+    /// X25519MLKEM768 in addition to the classic groups.
     #[default]
     PostQuantum,
-    /// Only those with which the ClientHello fits into one packet.
+    /// Only the classic groups, with which the ClientHello fits into one packet.
     Classic,
 }
 
-/// The same as `config`, with these groups.
+/// Builds a configuration like `config`, with the given key exchange groups.
 pub(crate) fn config_with(
     trust: Trust,
     identity: Option<CertifiedKey>,
@@ -105,12 +109,14 @@ pub(crate) fn config_with(
         KeyExchange::Classic => vec![X25519, SECP256R1, SECP384R1],
     };
     let provider = Arc::new(provider);
+
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let verifying = |roots, authorities| -> Result<_, rustls::Error> {
         let verifier = PrivateCaVerifier::new(roots, authorities, provider.clone())?;
         let builder = builder.clone().with_safe_default_protocol_versions()?;
         Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
     };
+
     let builder = match trust {
         Trust::Public => verifying(roots::compiled(), roots::of_machine().to_vec())?,
         Trust::Private(authorities) => verifying(RootCertStore::empty(), authorities)?,
@@ -127,6 +133,7 @@ pub(crate) fn config_with(
             builder.dangerous().with_custom_certificate_verifier(verifier)
         }
     };
+
     let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),

@@ -1,4 +1,5 @@
-//! The TLS configuration of a client from files of CAs and of its certificate, reloaded on a change.
+//! A client's TLS configuration, which is built from CA and certificate files and reloaded when
+//! they change.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,7 +16,8 @@ use super::client::{self, KeyExchange, Trust};
 use super::file_watch::FileWatch;
 use super::files::{authority_files, certificate_files, certificate_inputs};
 
-/// Bounds the configurations for CAs that rules no longer have.
+/// The maximum number of cached configurations for rules. Without a limit, configurations for CAs
+/// that rules no longer use would accumulate.
 const MAX_RULE_CONFIGS: usize = 1_024;
 
 /// A client's TLS configuration, which can be reloaded from its files.
@@ -24,7 +26,7 @@ pub struct ClientFiles {
     identity: Option<PathBuf>,
     key_exchange: KeyExchange,
     current: ArcSwap<Configs>,
-    /// The files as they were before the last successful reload.
+    /// The state of the files just before the last successful reload.
     watch: Mutex<Option<FileWatch>>,
 }
 
@@ -33,13 +35,11 @@ pub struct ClientFiles {
 pub enum Alpn {
     /// HTTP/2 and HTTP/1.1.
     Any,
-    /// Only HTTP/1.1.
     Http1,
-    /// Only HTTP/2.
     Http2,
 }
 
-/// The TLS configuration of one moment.
+/// The TLS configurations built from one version of the files.
 pub struct Configs {
     /// Offers HTTP/2 and HTTP/1.1.
     pub any: Arc<ClientConfig>,
@@ -47,25 +47,28 @@ pub struct Configs {
     pub http1: Arc<ClientConfig>,
     /// Offers only HTTP/2, for gRPC.
     http2: Arc<ClientConfig>,
-    /// Also trusts the public CAs, and has neither ALPN nor a client certificate.
+    /// The configuration for fetching the keys of JWT issuers. It also trusts the public CAs, and
+    /// has neither ALPN nor a client certificate.
     pub issuers: Arc<ClientConfig>,
     /// The digest of the files.
     content: blake3::Hash,
-    /// The configurations for rules with `targetTls`, by the arguments of `for_target`. Each has
-    /// its own sessions, because a resumed session is not verified again.
+    /// The configurations for rules with `targetTls`, keyed by the arguments of `for_target`. Each
+    /// has its own session cache, because a resumed session is not verified again.
     of_rules: Mutex<HashMap<(TargetTrust, Alpn), Arc<ClientConfig>>>,
 }
 
-/// The files as read.
+/// The contents of the CA files and of the client certificate's files.
 struct Contents {
     authorities: Vec<(PathBuf, Vec<u8>)>,
     identity: Option<(PathBuf, CertificateFiles)>,
 }
 
 impl ClientFiles {
-    /// Trusts `authorities` (PEM files or their directories; none: the public root certificates),
-    /// and authenticates with `identity` (a certificate chain and its key, in one file or beside each
-    /// other) where a server requests it.
+    /// Loads a client's TLS configuration.
+    ///
+    /// `authorities` are PEM files or directories with the trusted CAs. If there are none, the
+    /// public CAs are trusted. `identity` is the certificate chain for servers that request one,
+    /// with its key in the same file or beside it.
     pub fn new(
         authorities: &[PathBuf],
         identity: Option<&Path>,
@@ -73,7 +76,7 @@ impl ClientFiles {
         ClientFiles::offering(KeyExchange::default(), authorities, identity)
     }
 
-    /// The same with this key exchange.
+    /// Loads a configuration like `new`, with the given key exchange groups.
     pub fn offering(
         key_exchange: KeyExchange,
         authorities: &[PathBuf],
@@ -90,13 +93,15 @@ impl ClientFiles {
         })
     }
 
-    /// Reads the files again if they have changed, and returns whether they have. New connections use
-    /// them. After an error the previous configuration stays in use.
+    /// Reloads the files for new connections, and returns whether they have changed. After an
+    /// error, the previous configuration stays in use.
     pub fn reload(&self) -> Result<bool, UnusableFile> {
         let mut watch = self.watch.locked();
         if watch.as_mut().is_some_and(|watch| !watch.poll()) {
             return Ok(false);
         }
+
+        // The watch stays unset after an error, so that the next call reads the files again.
         *watch = None;
         let next_watch = self.watch_files();
         let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
@@ -104,6 +109,7 @@ impl ClientFiles {
         if has_changed {
             self.current.store(Arc::new(Configs::new(&contents, self.key_exchange)?));
         }
+
         *watch = Some(next_watch);
         Ok(has_changed)
     }
@@ -116,7 +122,8 @@ impl ClientFiles {
         FileWatch::new(&configured, authorities.chain(identity).flatten().collect())
     }
 
-    /// The configuration for a new connection to a target, with the CAs of its rule if that has any.
+    /// Returns the configuration for a new connection to a target. `trust` is the rule's own
+    /// `targetTls` setting, if it has one.
     pub fn for_target(
         &self,
         trust: Option<&TargetTrust>,
@@ -129,11 +136,13 @@ impl ClientFiles {
             Alpn::Http2 => &configs.http2,
         };
         let Some(trust) = trust else { return Ok(usual.clone()) };
+
         let key = (trust.clone(), alpn);
         let mut known = configs.of_rules.locked();
         if let Some(config) = known.get(&key) {
             return Ok(config.clone());
         }
+
         let source = Path::new("targetTls.ca");
         let trust = match trust {
             TargetTrust::Any => Trust::Any,
@@ -141,10 +150,12 @@ impl ClientFiles {
                 Trust::from_pem(&[(source.into(), pem.as_bytes().into())])?
             }
         };
+
         let mut config = client::config_with(trust, None, self.key_exchange)
             .map_err(|why| CertificateError::Tls(why).at(source))?;
         config.client_auth_cert_resolver = usual.client_auth_cert_resolver.clone();
         config.alpn_protocols.clone_from(&usual.alpn_protocols);
+
         if known.len() >= MAX_RULE_CONFIGS {
             known.clear();
         }
@@ -168,6 +179,7 @@ impl Configs {
             Some((path, files)) => Some(files.client_key().map_err(|why| why.at(path))?),
             None => None,
         };
+
         let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);
         let unusable = |why| CertificateError::Tls(why).at(source);
         let issuers = Arc::new(
@@ -175,6 +187,7 @@ impl Configs {
                 .map_err(unusable)?,
         );
         let config = client::config_with(trust, identity, key_exchange).map_err(unusable)?;
+
         let offering = |protocols: &[&str]| {
             let mut config = config.clone();
             config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
@@ -197,20 +210,24 @@ impl Contents {
         for path in authorities {
             let files = authority_files(path).map_err(unreadable(path))?;
             if files.is_empty() {
-                // Without any authority, the public ones would be trusted.
+                // An empty directory is an error, because the public CAs would otherwise be
+                // trusted.
                 return Err(no_certificate(path));
             }
+
             for file in files {
                 let text = std::fs::read(&file).map_err(unreadable(&file))?;
                 contents.authorities.push((file, text));
             }
         }
+
         if let Some(path) = identity {
             let files = certificate_files(path).map_err(unreadable(path))?;
             let file = files.first().ok_or_else(|| no_certificate(path))?;
             let read = CertificateFiles::read(file).map_err(|why| why.at(file))?;
             contents.identity = Some((file.clone(), read));
         }
+
         Ok(contents)
     }
 

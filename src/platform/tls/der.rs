@@ -5,13 +5,15 @@ use x509_parser::asn1_rs::{Any, FromDer};
 pub const INTEGER: u8 = 0x02;
 pub const BIT_STRING: u8 = 0x03;
 pub const SEQUENCE: u8 = 0x30;
-/// From this length on, the first byte says how many bytes the length has.
+/// The smallest length that needs DER's long form, in which the first byte holds the number of
+/// length bytes.
 const LONG_FORM: u8 = 0x80;
 
-/// The element with this tag whose content is these parts.
+/// Encodes an element with this tag, whose content is the concatenation of `parts`.
 pub fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let mut element = vec![tag];
+
     if content.len() < LONG_FORM.into() {
         element.push(content.len() as u8);
     } else {
@@ -19,11 +21,13 @@ pub fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         element.push(LONG_FORM | length.clone().count() as u8);
         element.extend(length);
     }
+
     element.extend(content);
     element
 }
 
-/// The elements of a sequence, each with its header. None unless joining them gives the same bytes.
+/// Splits a sequence into its elements, each with its header. Returns `None` unless encoding them
+/// again gives the same bytes.
 pub fn fields(sequence: &[u8]) -> Option<Vec<&[u8]>> {
     let mut rest = content(sequence)?;
     let mut fields = Vec::new();
@@ -32,10 +36,11 @@ pub fn fields(sequence: &[u8]) -> Option<Vec<&[u8]>> {
         fields.push(&rest[..rest.len() - after.len()]);
         rest = after;
     }
+
     (element(SEQUENCE, &fields) == sequence).then_some(fields)
 }
 
-/// An element without its header.
+/// Returns an element's content, without its header.
 pub(super) fn content(element: &[u8]) -> Option<&[u8]> {
     Some(Any::from_der(element).ok()?.1.data)
 }

@@ -25,7 +25,7 @@ const ATTRIBUTES: [(&str, &str); 17] = [
     ("1.2.840.113549.1.9.1", "emailAddress"),
 ];
 
-/// Such as `CN=billing,O=Partner\, Inc.`. The result is printable ASCII.
+/// Formats a name as printable ASCII, such as `CN=billing,O=Partner\, Inc.`.
 pub(super) fn text(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> =
         name.iter().map(|part| Vec::from_iter(part.iter().map(attribute)).join("+")).collect();
@@ -37,10 +37,12 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let id = attribute.attr_type().to_id_string();
     let known = ATTRIBUTES.iter().find(|(known, _)| *known == id).map(|(_, name)| *name);
     let mut text = format!("{}=", known.unwrap_or(&id));
+
     let Some(value) = known.and(attribute.as_str().ok()) else {
         let der = attribute.attr_value().to_der_vec().unwrap_or_default();
         return der.iter().fold(text + "#", |text, byte| format!("{text}{byte:02X}"));
     };
+
     for (at, byte) in value.bytes().enumerate() {
         let is_special = b"\"+,;<>\\".contains(&byte)
             || at == 0 && b" #".contains(&byte)

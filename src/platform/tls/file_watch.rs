@@ -1,9 +1,11 @@
 //! Finds out whether files have changed, without reading them.
 //!
-//! Only the metadata of a file decides. Each poll compares it for the configured paths and for at most
-//! `PATHS_PER_POLL` others in turn, so an idle poll does not get more expensive with the number of files.
-//! Where there are more, inotify says when all of them have to be compared. Changes that it does not
-//! report, as on a network file system, are found when the turn of their file comes.
+//! Only the files' metadata is compared. Each poll checks the configured paths, and at most
+//! `PATHS_PER_POLL` other paths in rotation, so the cost of an idle poll does not grow with the
+//! number of files.
+//!
+//! If there are more paths, an inotify event triggers a check of all of them. The rotation finds
+//! the changes that inotify does not report, as on a network file system.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -12,9 +14,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::os;
 
-/// At one poll a second, the files of 5,000 certificates of certbot are compared within 30 s.
+/// The number of found paths that one poll checks. At one poll per second, the files of 5,000
+/// certbot certificates are checked within 30 s.
 const PATHS_PER_POLL: usize = 500;
-/// File systems store times coarsely, so a second write within this time may leave the same metadata.
+/// The assumed precision of file timestamps. A second write within this time may leave the metadata
+/// unchanged.
 const TIMESTAMP_GRANULARITY: Duration = Duration::from_secs(2);
 
 /// The state of some files at one moment. Create it before the files are read.
@@ -30,11 +34,11 @@ pub(crate) struct FileWatch {
 
 struct Snapshot {
     path: PathBuf,
-    /// None if the path does not exist.
+    /// The path's metadata, or `None` if the path does not exist.
     metadata: Option<Metadata>,
 }
 
-/// What changes when a file is written, replaced or given other permissions.
+/// The metadata that changes when a file is written, replaced or given other permissions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {
     device: u64,
@@ -46,7 +50,7 @@ pub struct Metadata {
 }
 
 impl FileWatch {
-    /// Watches configured paths, what was found in them, and the directory of each file.
+    /// Watches the `configured` paths, the files `found` in them, and the directory of each file.
     pub(crate) fn new(configured: &[PathBuf], found: Vec<PathBuf>) -> FileWatch {
         FileWatch::at(configured, found, SystemTime::now())
     }
@@ -54,27 +58,33 @@ impl FileWatch {
     fn at(configured: &[PathBuf], found: Vec<PathBuf>, now: SystemTime) -> FileWatch {
         let directories: BTreeSet<PathBuf> = found.iter().map(|path| directory(path)).collect();
         let paths: BTreeSet<PathBuf> = found.into_iter().chain(directories.clone()).collect();
+
         let mut notifications = None;
         if paths.len() > PATHS_PER_POLL {
-            // A file that is overwritten causes an event in the directory that really holds it.
+            // Overwriting the target of a symbolic link causes an event only in the target's
+            // directory.
             let links = paths.iter().filter(|path| path.is_symlink());
             let targets = links.filter_map(|link| Some(directory(&link.canonicalize().ok()?)));
             notifications = Notifications::new(&directories.into_iter().chain(targets).collect());
         }
+
         let configured: Vec<Snapshot> = configured.iter().cloned().map(Snapshot::new).collect();
         let found: Vec<Snapshot> = paths.into_iter().map(Snapshot::new).collect();
         let has_recent_change = configured.iter().chain(&found).any(|file| file.is_recent(now));
         FileWatch { configured, found, next: 0, has_recent_change, notifications }
     }
 
-    /// Whether the files have to be read again, with a new `FileWatch`.
+    /// Returns whether the files must be read again. If so, the caller also needs a new
+    /// `FileWatch`.
     pub(crate) fn poll(&mut self) -> bool {
         if self.has_recent_change || self.configured.iter().any(Snapshot::has_changed) {
             return true;
         }
+
         if self.notifications.as_ref().is_some_and(Notifications::take) {
             return self.found.iter().any(Snapshot::has_changed);
         }
+
         let turn = self.next..self.found.len().min(self.next + PATHS_PER_POLL);
         self.next = if turn.end == self.found.len() { 0 } else { turn.end };
         self.found[turn].iter().any(Snapshot::has_changed)
@@ -100,11 +110,12 @@ impl Snapshot {
 }
 
 impl Metadata {
-    /// Follows symbolic links.
+    /// Reads a file's metadata, following symbolic links.
     pub fn read(path: &Path) -> Option<Metadata> {
         let metadata = std::fs::metadata(path).ok()?;
         let seconds = u64::try_from(metadata.ctime()).unwrap_or(0);
         let nanoseconds = u32::try_from(metadata.ctime_nsec()).unwrap_or(0);
+
         Some(Metadata {
             device: metadata.dev(),
             inode: metadata.ino(),
@@ -115,7 +126,7 @@ impl Metadata {
     }
 }
 
-/// A directory itself, or the directory of a file.
+/// Returns `path` if it is a directory, and otherwise its parent.
 fn directory(path: &Path) -> PathBuf {
     if path.is_dir() {
         return path.to_path_buf();

@@ -1,28 +1,31 @@
-//! Which files hold a certificate, its chain and its key: a file and its key beside it, and the
-//! directories of certbot, of Kubernetes secrets and of mkcert.
+//! Finds the files that hold a certificate, its chain and its key. Supports a key file beside the
+//! certificate, and the directory layouts of certbot, Kubernetes Secrets and mkcert.
 //!
-//! Names decide, not contents: while files are renewed one after the other, their contents do not
-//! match.
+//! Files are paired by name, because their contents do not match while a renewal replaces them one
+//! after the other.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tradewind_model::text::file_text::is_temporary;
 
-/// The certificate files of a configured path, in the order of their names. A directory without any
-/// is that of several directories, such as `live` of certbot.
+/// Lists the certificate files of a configured path, sorted by name. If a directory has none, its
+/// subdirectories are searched, as certbot's `live` requires.
 pub fn certificate_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_path_buf()]);
     }
+
     let (files, directories) = list(path)?;
     let own = certificates_among(files);
     if !own.is_empty() {
         return Ok(own);
     }
+
     let below = directories.into_iter().flat_map(|directory| match list(&directory) {
         Ok((files, _)) => certificates_among(files),
-        // Reading it reports the error, and the other directories are not affected.
+        // An unreadable directory is returned as if it were a file. The caller then reports the
+        // error, and other directories are not affected.
         Err(_) => vec![directory],
     });
     Ok(below.collect())
@@ -40,7 +43,7 @@ pub(crate) fn certificate_inputs(path: &Path) -> Vec<PathBuf> {
     inputs
 }
 
-/// The files with certificate authorities of a configured path.
+/// Lists the CA files of a configured path.
 pub(crate) fn authority_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_path_buf()]);
@@ -49,7 +52,7 @@ pub(crate) fn authority_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     if of_secret.is_file() { Ok(vec![of_secret]) } else { Ok(list(path)?.0) }
 }
 
-/// The file that holds the key of a certificate file, if it is not in the file itself.
+/// Finds the separate key file of a certificate file, if there is one.
 pub(crate) fn key_file(certificate: &Path) -> Option<PathBuf> {
     let beside = certificate.with_extension("key");
     let named = name(certificate).and_then(|name| {
@@ -62,14 +65,15 @@ pub(crate) fn key_file(certificate: &Path) -> Option<PathBuf> {
     if beside.is_file() { Some(beside) } else { named }
 }
 
-/// The file with the rest of the chain where a certificate stands alone, as in `cert.pem` of
-/// certbot.
+/// Finds the separate chain file of a certificate file, such as `chain.pem` for certbot's
+/// `cert.pem`.
 pub(crate) fn chain_file(certificate: &Path) -> Option<PathBuf> {
     let number = name(certificate)?.strip_prefix("cert")?;
     Some(certificate.with_file_name(format!("chain{number}"))).filter(|path| path.is_file())
 }
 
-/// Leaves out the files that belong to another one of these, which are sorted.
+/// Removes the files that only accompany another certificate file, such as its key or chain.
+/// `files` must be sorted.
 fn certificates_among(files: Vec<PathBuf>) -> Vec<PathBuf> {
     let belongs = |file: &PathBuf| {
         let Some(name) = name(file) else { return false };
@@ -94,11 +98,12 @@ fn certificates_among(files: Vec<PathBuf>) -> Vec<PathBuf> {
     files.iter().filter(|file| !belongs(file) || is_whole(file)).cloned().collect()
 }
 
-/// The certificate files and the visible directories of a directory, sorted.
+/// Lists a directory's certificate files and its non-hidden subdirectories, both sorted.
 fn list(path: &Path) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
     let entries = std::fs::read_dir(path)?.collect::<io::Result<Vec<_>>>()?;
     let mut paths: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     paths.sort();
+
     let (mut directories, mut files): (Vec<_>, Vec<_>) =
         paths.into_iter().partition(|path| path.is_dir());
     directories.retain(|path| name(path).is_some_and(|name| !name.starts_with('.')));
@@ -106,6 +111,7 @@ fn list(path: &Path) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
         file.extension().is_some_and(|end| end == "pem" || end == "crt")
             && !name(file).is_some_and(is_temporary)
     });
+
     Ok((files, directories))
 }
 

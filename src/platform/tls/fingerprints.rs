@@ -8,7 +8,8 @@ use x509_parser::num_bigint::BigInt;
 
 use super::der::{self, BIT_STRING, INTEGER, SEQUENCE};
 
-/// The order n of P-256, P-384 and P-521 (SEC 2, section 2). A signature does not name its curve.
+/// The orders n of P-256, P-384 and P-521 (SEC 2, section 2). All are tried, because a signature
+/// does not name its curve.
 const CURVE_ORDERS: [&str; 3] = [
     "ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551",
     "ffffffffffffffffffffffffffffffffffffffffffffffffc7634d81f4372ddf58\
@@ -17,7 +18,8 @@ const CURVE_ORDERS: [&str; 3] = [
      a51868783bf2f966b7fcc0148f709a5d03bb5c9b8899c47aebb6fb71e91386409",
 ];
 
-/// The SHA-256 fingerprints that a certificate may have had when it was issued. Its own comes first.
+/// Returns the SHA-256 fingerprints that a certificate may have had when it was issued. Its current
+/// fingerprint comes first.
 pub fn of(certificate: &[u8]) -> Vec<String> {
     let fingerprint = |der: &[u8]| hex(digest(&SHA256, der).as_ref());
     let others = CURVE_ORDERS.iter().filter_map(|order| with_other_signature(certificate, order));
@@ -29,11 +31,13 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// None unless the signature has the form of ECDSA (RFC 3279, section 2.2.3).
+/// Re-encodes a certificate with the signature (r, n - s), where n is `order`. Returns `None`
+/// unless the signature has the form of ECDSA (RFC 3279, section 2.2.3).
 fn with_other_signature(certificate: &[u8], order: &str) -> Option<Vec<u8>> {
     let [signed, algorithm, signature] = der::fields(certificate)?[..] else { return None };
     let (unused_bits, pair) = der::content(signature)?.split_at_checked(1)?;
     let [r, s] = der::fields(pair)?[..] else { return None };
+
     let s =
         BigInt::parse_bytes(order.as_bytes(), 16)? - BigInt::from_signed_bytes_be(der::content(s)?);
     let pair = der::element(SEQUENCE, &[r, &der::element(INTEGER, &[&s.to_signed_bytes_be()])]);

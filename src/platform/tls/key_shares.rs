@@ -1,15 +1,17 @@
 //! The key shares that a client sends in its ClientHello.
 //!
-//! By default, rustls sends a share only for the group that the server of that name chose last. Our
-//! first choice, X25519MLKEM768, includes a share for X25519, so both are sent whichever of them was
-//! chosen. Otherwise a server that has been upgraded, or another one with the same name, would have
-//! to ask for its share in an additional round trip, or would stay with X25519.
+//! By default, rustls sends a share only for the group that the server last chose. Our first
+//! choice, X25519MLKEM768, includes a share for X25519, so we send both shares if the server last
+//! chose either group.
+//!
+//! Otherwise an upgraded server, or another server with the same name, would need an extra round
+//! trip to request its share, or would stay with X25519.
 
 use rustls::NamedGroup;
 use rustls::client::{KeyShareSelection, KeyShareSelector, PostQuantumAndClassical};
 use rustls::crypto::SupportedKxGroup;
 
-/// Follows the last choice of a server only if a first connection would not offer that group.
+/// Selects the default key shares, unless the server last chose a group that they do not include.
 #[derive(Debug)]
 pub(super) struct KeyShares;
 

@@ -1,12 +1,15 @@
-//! Certificates, keys and TLS configurations, below everything that uses them.
+//! Certificates, keys and TLS configurations.
 //!
-//! `pem`, `der` and `x509` read the formats, `files` finds certificate files, `file_watch` detects their
-//! changes, and `certified_key` pairs a chain with its key. `client` and `server` build the
-//! configurations, and `verifier` and `pinned` check servers against what the operator has configured.
-//! `key_shares` chooses what a client offers first. `certificate_request` asks clients for a
-//! certificate, and `client_certificates`, `version1` and `fingerprints` check it.
-//! `store` and `on_demand` hold the certificates of traffic ports, and `upload` checks those that
-//! are sent to an orchestrator.
+//! - `pem`, `der` and `x509` read the formats.
+//! - `files` finds certificate files, `file_watch` detects their changes, and `certified_key` pairs
+//!   a chain with its key.
+//! - `client` and `server` build the configurations, and `key_shares` chooses a client's key
+//!   shares.
+//! - `verifier` and `pinned` check servers against the configured certificates.
+//! - `certificate_request` asks clients for a certificate, which `client_certificates`, `version1`
+//!   and `fingerprints` check.
+//! - `store` and `on_demand` hold the certificates of traffic ports.
+//! - `upload` checks the certificates that are sent to an orchestrator.
 
 pub mod certificate_request;
 pub mod certified_key;

@@ -1,14 +1,14 @@
-//! Applies the name constraints of a CA (RFC 5280, section 4.2.1.10) to a name that has no type.
+//! Applies the name constraints of a CA (RFC 5280, section 4.2.1.10) to a name given as plain text.
 //!
-//! webpki checks each alternative name only against the constraints of its own type, and no common name.
-//! Rules compare names as text, so here the form of the text decides which constraints apply. As in
-//! OpenSSL, none apply to a name such as `Billing`.
+//! webpki checks each alternative name only against the constraints of its own type, and does not
+//! check common names. Rules compare names as text, so here the form of the text decides which
+//! constraints apply. As in OpenSSL, no constraints apply to a name such as `Billing`.
 
 use std::net::IpAddr;
 
 use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
 
-/// What a name looks like.
+/// The type of a name, as inferred from its text.
 #[derive(Clone, Copy)]
 enum Form<'n> {
     Address(IpAddr),
@@ -24,10 +24,12 @@ pub(super) fn permit(constraints: &NameConstraints<'_>, name: &str) -> bool {
     let compare = |subtrees: &Option<Vec<GeneralSubtree<'_>>>| -> Vec<bool> {
         subtrees.iter().flatten().filter_map(|it| form.is_within(&it.base)).collect()
     };
+
     let permitted = compare(&constraints.permitted_subtrees);
     let excluded = compare(&constraints.excluded_subtrees);
+
     if let Form::Uri = form {
-        // webpki, too, refuses all URIs of a CA that constrains them.
+        // If a CA has any URI constraint, all URIs are refused, as in webpki.
         return permitted.is_empty() && excluded.is_empty();
     }
     (permitted.is_empty() || permitted.contains(&true)) && !excluded.contains(&true)
@@ -49,7 +51,8 @@ impl Form<'_> {
         }
     }
 
-    /// `None` if the subtree is for names of another form.
+    /// Whether the name lies within `subtree`. Returns `None` if the subtree is for another type of
+    /// name.
     fn is_within(self, subtree: &GeneralName<'_>) -> Option<bool> {
         Some(match (self, subtree) {
             (Form::Address(IpAddr::V4(address)), GeneralName::IPAddress(range)) => {
@@ -70,7 +73,8 @@ impl Form<'_> {
     }
 }
 
-/// A base with a leading dot names the hosts below it, and an empty one names all.
+/// Whether `host` matches the `base` of a constraint. A base with a leading dot matches its
+/// subdomains, and an empty base matches all hosts.
 fn is_named_by(host: &str, base: &str) -> bool {
     if base.is_empty() || base.starts_with('.') {
         host.to_ascii_lowercase().ends_with(&base.to_ascii_lowercase())
@@ -79,7 +83,7 @@ fn is_named_by(host: &str, base: &str) -> bool {
     }
 }
 
-/// A range is an address that is followed by its mask.
+/// Whether `address` lies in `range`, which is a network address followed by its mask.
 fn is_in_range(address: &[u8], range: &[u8]) -> bool {
     let (network, mask) = range.split_at(range.len() / 2);
     network.len() == address.len()

@@ -1,4 +1,5 @@
-//! Names that clients connect with and that have no certificate: the orchestrator may order one on demand.
+//! Requests certificates on demand from the orchestrator, when a client connects with a server name
+//! that has none.
 //!
 //! The handshake waits meanwhile. Whether a name may have a certificate is decided elsewhere; refusals are
 //! remembered for a minute.
@@ -12,19 +13,19 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 use tradewind_model::lock::Locked;
 
-/// What handshakes and the control side share.
+/// The on-demand certificate requests, shared between handshakes and the control tasks.
 #[derive(Debug)]
 pub struct Demand {
     /// Whether the fleet orders certificates on demand.
     is_on: AtomicBool,
     wanted: mpsc::Sender<String>,
-    /// Names that were asked for lately, and whether they were refused.
+    /// The recently requested names, each with a timestamp and whether it was refused.
     asked: Mutex<BTreeMap<String, (Instant, bool)>>,
     decided: watch::Sender<()>,
 }
 
 impl Demand {
-    /// With the names that clients want.
+    /// Creates the shared state, and a receiver for the names that need a certificate.
     pub fn new() -> (Demand, mpsc::Receiver<String>) {
         let (wanted, names) = mpsc::channel(WAITING);
         (
@@ -46,30 +47,33 @@ impl Demand {
         self.is_on.load(Relaxed)
     }
 
-    /// No certificate is ordered for this name.
+    /// Records that no certificate will be ordered for this name, and wakes the waiting handshakes.
     pub fn refuse(&self, name: String) {
         self.asked().insert(name, (Instant::now(), true));
         self.decided.send_replace(());
     }
 
-    /// There are other certificates than before.
+    /// Wakes the waiting handshakes after the node's certificates have changed.
     pub(super) fn certificates_changed(&self) {
         self.decided.send_replace(());
     }
 
-    /// Waits until `has` says that there is a certificate for the name, or until there will be none.
+    /// Requests a certificate for `name`, and waits until `has` returns true or the request is
+    /// refused.
     pub(super) async fn wait(&self, name: &str, has: impl Fn() -> bool) {
         if !self.is_on() || !name.contains('.') {
             return;
         }
+
         let mut decided = self.decided.subscribe();
         while !has() && self.ask(name) {
-            // The sender is part of this.
+            // This cannot fail, because `self` owns the sender.
             let _ = decided.changed().await;
         }
     }
 
-    /// Asks for a certificate, unless that was done a moment ago; `false` where there will be none.
+    /// Requests a certificate, unless it was requested recently. Returns `false` if no certificate
+    /// will come.
     fn ask(&self, name: &str) -> bool {
         let mut asked = self.asked();
         if let Some((at, refused)) = asked.get(name)
@@ -77,12 +81,14 @@ impl Demand {
         {
             return !refused;
         }
+
         if asked.len() >= NAMES {
             asked.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
         }
         if asked.len() >= NAMES || self.wanted.try_send(name.to_owned()).is_err() {
             return false;
         }
+
         asked.insert(name.to_owned(), (Instant::now(), false));
         true
     }
@@ -92,11 +98,11 @@ impl Demand {
     }
 }
 
-/// Names that wait to be asked for: clients may make them up.
+/// The maximum number of queued names. Clients can invent any number of names.
 const WAITING: usize = 64;
-/// Names that are remembered.
+/// The maximum number of remembered names.
 const NAMES: usize = 10_000;
-/// For how long a name is not asked for again.
+/// How long a name is remembered, and therefore not requested again.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! The certificates and private keys of a PEM file (RFC 7468), in the forms that tools and people
-//! leave: joined without a line break, with byte-order marks, indented, or within other text.
+//! Reads the certificates and private keys of a PEM file (RFC 7468). The parser tolerates
+//! byte-order marks, indentation, surrounding text, and blocks that are joined without a line
+//! break.
 //!
-//! Invariant: what is not returned is an error, or named in `others`.
+//! Invariant: no block is skipped silently. A block that is not returned causes an error, or is
+//! recorded in `others` or `has_encrypted_key`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,7 +15,7 @@ use tradewind_model::text::file_text;
 pub struct Pem {
     pub certificates: Vec<CertificateDer<'static>>,
     pub keys: Vec<PrivateKeyDer<'static>>,
-    /// Whether there is a private key that only a password opens.
+    /// Whether the file has a password-protected private key.
     pub(crate) has_encrypted_key: bool,
     /// The labels of all other blocks.
     pub(crate) others: Vec<String>,
@@ -22,7 +24,7 @@ pub struct Pem {
 /// Why a PEM file cannot be read.
 #[derive(Debug)]
 pub enum PemError {
-    /// It is binary: DER or PKCS #12.
+    /// The file is binary: DER or PKCS #12.
     Binary,
     /// The block that begins in this line has no end.
     Unfinished { line: usize, label: String },
@@ -33,13 +35,16 @@ pub enum PemError {
 impl Pem {
     /// Reads all blocks of a file.
     pub fn read(bytes: &[u8]) -> Result<Pem, PemError> {
-        // A sequence of DER. In text the second character is no control character.
+        // These bytes begin a DER sequence. In text, the second byte would not be a control
+        // character.
         if matches!(bytes, [0x30, 0x80..=0x84, ..]) {
             return Err(PemError::Binary);
         }
+
         // Text around the blocks may have any encoding.
         let text = file_text::decode(bytes.to_vec())
             .unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+
         let mut pem = Pem::default();
         let mut rest = &text[..];
         while let Some((before, block)) = rest.split_once(BEGIN) {
@@ -52,9 +57,11 @@ impl Pem {
             if body.contains(BEGIN) {
                 return Err(PemError::Unfinished { line, label });
             }
+
             pem.add(label, body, line)?;
             rest = after;
         }
+
         Ok(pem)
     }
 
@@ -63,12 +70,14 @@ impl Pem {
             self.has_encrypted_key = true;
             return Ok(());
         }
+
         let der = || {
             // Files that went through a variable or JSON may have `\n` in place of line breaks.
             let body = body.replace("\\n", "");
             let digits: String = body.chars().filter(|char| !char.is_whitespace()).collect();
             BASE64.decode(digits).map_err(|_| PemError::NotBase64 { line, label: label.clone() })
         };
+
         match label.as_str() {
             "CERTIFICATE" | "X509 CERTIFICATE" => self.certificates.push(der()?.into()),
             "PRIVATE KEY" => self.keys.push(PrivateKeyDer::Pkcs8(der()?.into())),

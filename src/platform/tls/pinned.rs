@@ -1,9 +1,11 @@
 //! Server certificates that are trusted by their content, because they have no name to verify.
 //!
-//! Devices often sign their own certificate, with a common name only. If the operator has configured
-//! exactly this certificate, a server that proves to have its key is accepted under any name. That gives
-//! the key no new power: as a configured CA, it could sign a certificate for any name. Such certificates
-//! are often of X.509 version 1, which webpki does not parse, so signatures are verified with the bare key.
+//! Devices often have a self-signed certificate with only a common name. If the operator has
+//! configured exactly this certificate, a server that has its key is accepted under any name. This
+//! gives the key no new power: as a configured CA, it could sign a certificate for any name.
+//!
+//! Such certificates often use X.509 version 1, which webpki does not parse, so signatures are
+//! verified with the raw public key.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -18,13 +20,14 @@ use super::x509::X509;
 pub(super) struct PinnedCertificate {
     pub(super) der: CertificateDer<'static>,
     key: SubjectPublicKeyInfoDer<'static>,
-    /// The first and the last second of its validity, counted from 1970.
+    /// The first and the last second in which the certificate is valid, counted from 1970.
     validity: (u64, u64),
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl PinnedCertificate {
-    /// None for a certificate with subject alternative names, which are verified as usual.
+    /// Pins a certificate. Returns `None` if it has subject alternative names, because it is then
+    /// verified as usual.
     pub(super) fn new(
         der: &CertificateDer<'static>,
         algorithms: WebPkiSupportedAlgorithms,
@@ -58,7 +61,8 @@ impl PinnedCertificate {
         }
     }
 
-    /// In TLS 1.2 a scheme does not name the curve, so it may stand for several algorithms.
+    /// Verifies a TLS 1.2 handshake signature. All algorithms of the scheme are tried, because a
+    /// TLS 1.2 scheme does not name the curve.
     pub(super) fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -69,6 +73,7 @@ impl PinnedCertificate {
             found.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         let key =
             RawPublicKeyEntity::try_from(&self.key).map_err(|_| CertificateError::BadEncoding)?;
+
         let mut algorithms = algorithms.iter();
         if algorithms.any(|one| key.verify_signature(*one, message, signed.signature()).is_ok()) {
             Ok(HandshakeSignatureValid::assertion())

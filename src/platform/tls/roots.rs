@@ -1,5 +1,5 @@
-//! The CAs that a client trusts unless a flag or a rule names others: a compiled list of the public ones,
-//! which an empty container needs, and those of the machine's trust store.
+//! The CAs that a client trusts by default: the machine's trust store, and a compiled-in list of
+//! public CAs for containers without one. A flag or a rule can name other CAs instead.
 
 use std::sync::LazyLock;
 
@@ -11,8 +11,8 @@ pub(super) fn compiled() -> RootCertStore {
     RootCertStore { roots: TLS_SERVER_ROOTS.to_vec() }
 }
 
-/// The further certificates of the machine. They are read once, and `SSL_CERT_FILE` and `SSL_CERT_DIR` name
-/// another store, as for OpenSSL.
+/// The CAs of the machine's trust store that are not in the compiled-in list. They are read once.
+/// As with OpenSSL, `SSL_CERT_FILE` and `SSL_CERT_DIR` select another store.
 pub(super) fn of_machine() -> &'static [CertificateDer<'static>] {
     static CERTIFICATES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(read);
     &CERTIFICATES
@@ -23,7 +23,9 @@ fn read() -> Vec<CertificateDer<'static>> {
     if let Some(error) = found.errors.first() {
         tracing::warn!(%error, "skipped a part of the machine's trust store: see SSL_CERT_FILE");
     }
-    // The compiled list limits some CAs to certain names, which a file of certificates cannot say.
+
+    // The compiled-in entry of a CA takes precedence, because it may have name constraints that a
+    // certificate file cannot express.
     found.certs.retain(|certificate| {
         webpki::anchor_from_trusted_cert(certificate).is_ok_and(|own| {
             !TLS_SERVER_ROOTS.iter().any(|it| {

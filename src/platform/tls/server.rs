@@ -14,7 +14,7 @@ use super::certificate_request::CertificateRequest;
 pub enum Port {
     /// A traffic port over TCP.
     Tcp,
-    /// The same for a host that asks clients for a certificate.
+    /// A traffic port over TCP, for a host that requests client certificates.
     TcpAsking(Arc<CertificateRequest>),
     /// A traffic port over QUIC.
     Quic,
@@ -22,7 +22,7 @@ pub enum Port {
     Control(Arc<dyn ClientCertVerifier>),
 }
 
-/// The configuration of a port that presents the certificate that `certificates` selects.
+/// Builds the configuration for a port. `certificates` selects the certificate to present.
 pub fn config(
     port: Port,
     certificates: impl ResolvesServerCert + 'static,
@@ -38,11 +38,13 @@ pub fn config(
         Port::TcpAsking(request) => request.clone(),
         Port::Tcp | Port::Quic => Arc::new(NoClientAuth),
     };
+
     let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+
     if !matches!(port, Port::Control(_)) {
         // Tickets can be resumed on every traffic thread, without a session cache.
         config.ticketer = match port {
@@ -51,5 +53,6 @@ pub fn config(
         };
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
+
     Ok(config)
 }

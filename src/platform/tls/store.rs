@@ -1,13 +1,15 @@
 //! The server certificates of a node, selected by the server name that a client requests (SNI).
 //!
-//! Of several certificates for a name the valid one that lasts longest is used. An expired one is
-//! used only where no other covers the name, and a self-signed upload only where no other valid one does.
-//! An upload without DNS names comes after all others.
+//! If a name has several certificates, the valid certificate that expires last is used. A
+//! self-signed upload is used only if no other valid certificate covers the name, and an expired
+//! certificate only if no other covers it. An upload without DNS names comes last.
 //!
-//! They are read from PEM files, and again when these change. Where a file is not valid its last
-//! valid certificate stays in use, and other files are not affected. The fleet may have further
-//! ones: those of files come first. Open connections keep their certificate. Each certificate has a TLS
-//! configuration of its own, so that a session is never resumed with another certificate.
+//! Certificates are read from PEM files, and reloaded when the files change. If a file is invalid,
+//! its last valid certificate stays in use, and other files are not affected. The fleet may provide
+//! further certificates, but files take precedence.
+//!
+//! Open connections keep their certificate. Each certificate has its own TLS configuration, so that
+//! a session is never resumed with another certificate.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -34,53 +36,57 @@ use crate::tls::x509::X509;
 
 /// The certificates of a node, which can be reloaded.
 pub struct Certificates {
-    /// None where all are those of the fleet.
+    /// The configured files and directories; empty if all certificates come from the fleet.
     paths: Vec<PathBuf>,
     current: Arc<ArcSwap<CertificateSet>>,
-    /// Held while `current` is replaced: files and the fleet change on their own.
+    /// The lock for replacing `current`, because files and the fleet's certificates change
+    /// independently.
     replacing: Mutex<()>,
-    /// The files as they were before they were last read, and when that was.
+    /// The state of the files just before they were last read, and the time of that read.
     watch: Mutex<(FileWatch, Instant)>,
-    /// A line for each file that could not be used then.
+    /// An error message for each file that was unusable at the last read.
     unusable: ArcSwap<Vec<String>>,
-    /// How clients can get further ones.
+    /// Requests missing certificates on demand.
     demand: OnceLock<Arc<Demand>>,
-    /// Present while the fleet is known to have no certificate. It is in no set, so it counts nowhere.
+    /// The self-signed certificate that is served while the fleet is known to have no certificate.
+    /// It is not part of `current`, so look-ups by name and reports ignore it.
     fallback: ArcSwapOption<Certificate>,
 }
 
-/// The certificates of one moment.
+/// An immutable snapshot of a node's certificates.
 pub(crate) struct CertificateSet {
-    /// Those of files, then those of the fleet. Clients that request no name, or an unknown one, get the
-    /// certificate for the name of the first that is valid.
+    /// The certificates from files, followed by the fleet's certificates. A client that requests no
+    /// name or an unknown name is served as if it had requested the name of the first valid entry.
     all: Vec<Arc<Certificate>>,
-    /// How many are of files.
+    /// The number of entries in `all` that come from files.
     of_files: usize,
-    /// The certificates with a name, those that last longest first.
+    /// Indexes into `all` by exact name, with the latest expiry first.
     exact: HashMap<String, Vec<usize>>,
-    /// The same for wildcards: `example.com` for `*.example.com`.
+    /// Indexes into `all` by wildcard, with the latest expiry first. The key for `*.example.com` is
+    /// `example.com`.
     wildcard: HashMap<String, Vec<usize>>,
 }
 
 /// One certificate, with its key.
 pub struct Certificate {
-    /// The file, or the name that the fleet ordered it for.
+    /// The certificate's file, or the name for which the fleet ordered the certificate.
     path: PathBuf,
     /// The digest of the file's content.
     content: blake3::Hash,
     /// DNS names in lower case; wildcards include their `*.`.
     names: Vec<String>,
-    /// Whether it is also valid for an IP address.
+    /// Whether the certificate is also valid for an IP address.
     has_address: bool,
     /// The name for which an uploaded certificate is selected; others are selected for all their names.
     only_for: Option<String>,
-    /// Whether clients that request no name, or an unknown one, may get it.
+    /// Whether the certificate may be served to clients that request no name or an unknown name.
     may_be_default: bool,
-    /// Whether it is a self-signed upload. Such placeholders often last for ten years.
+    /// Whether the certificate is a self-signed upload. Such placeholders often last ten years, and
+    /// must not be preferred for their late expiry.
     is_placeholder: bool,
-    /// From when on it is valid, in seconds since 1970.
+    /// When the certificate becomes valid, in seconds since 1970.
     begins: u64,
-    /// When it expires, in seconds since 1970.
+    /// When the certificate expires, in seconds since 1970.
     expires: u64,
     key: Arc<CertifiedKey>,
     config: Arc<ServerConfig>,
@@ -88,9 +94,10 @@ pub struct Certificate {
     asking_tickets: OnceLock<Result<Arc<dyn ProducesTickets>, rustls::Error>>,
 }
 
-/// The certificate of one connection.
+/// The server certificate that was selected for one connection.
 pub struct Identity {
-    /// The node's current certificates. Those of the handshake would stay in memory with the connection.
+    /// The node's current certificates. A snapshot from the time of the handshake would stay in
+    /// memory for as long as the connection.
     current: Arc<ArcSwap<CertificateSet>>,
     certificate: Arc<Certificate>,
     name: Option<String>,
@@ -99,13 +106,16 @@ pub struct Identity {
     is_fallback: bool,
 }
 
-/// A line for each file that is not valid. Its last valid certificate stays in use.
+/// The error messages for invalid certificate files, one per file. Each file's last valid
+/// certificate stays in use.
 #[derive(Debug)]
 pub struct Unusable(Vec<String>);
 
 impl Certificates {
-    /// Reads files with a certificate chain and its key each (or the key in a file beside it), and
-    /// directories of such files. Fails only if no certificate is usable; `warnings` names the others.
+    /// Reads certificate files, and directories of such files. Each file holds a chain, with its
+    /// key in the same file or beside it.
+    ///
+    /// Fails only if no certificate is usable. `warnings` reports the unusable files.
     pub fn read(paths: Vec<PathBuf>) -> Result<Certificates, Unusable> {
         let certificates = Certificates::new(paths);
         match certificates.reload() {
@@ -114,7 +124,7 @@ impl Certificates {
         }
     }
 
-    /// Without files: there are none until the fleet has some.
+    /// Creates a store without files, which is empty until the fleet provides certificates.
     pub fn of_fleet() -> Certificates {
         Certificates::new(Vec::new())
     }
@@ -131,7 +141,7 @@ impl Certificates {
         }
     }
 
-    /// Whether there are no files.
+    /// Whether all certificates come from the fleet, because no files are configured.
     pub fn are_of_fleet(&self) -> bool {
         self.paths.is_empty()
     }
@@ -142,13 +152,14 @@ impl Certificates {
         let before = self.current.load();
         let of_files = before.all[..before.of_files].to_vec();
         self.current.store(Arc::new(CertificateSet::new(of_files, fleet)));
+
         if let Some(demand) = self.demand.get() {
             demand.certificates_changed();
         }
     }
 
-    /// Says whether the fleet has no certificate at all. Clients then get a self-signed one, so that
-    /// the challenge for the first certificate passes a redirect to HTTPS, or a CDN.
+    /// Records whether the fleet has no certificate at all. Clients then get a self-signed
+    /// certificate, so that the first ACME challenge can pass through a redirect to HTTPS or a CDN.
     pub fn set_fleet_has_none(&self, has_none: bool) {
         if !has_none || !self.are_of_fleet() {
             self.fallback.store(None);
@@ -157,13 +168,14 @@ impl Certificates {
         }
     }
 
-    /// From now on certificates may be ordered on demand.
+    /// Attaches the `Demand` through which missing certificates are requested.
     pub fn offer(&self, demand: Arc<Demand>) {
-        // It is offered once, at the start.
+        // This cannot fail, because it is called only once, at start-up.
         let _ = self.demand.set(demand);
     }
 
-    /// Waits for the certificate of a name that has none, where one is ordered on demand.
+    /// Waits for an on-demand certificate if `name` has no certificate yet and the fleet orders
+    /// them on demand.
     pub async fn wait_for(&self, name: Option<&str>) {
         let (Some(demand), Some(name)) = (self.demand.get(), name) else { return };
         let name = name.to_ascii_lowercase();
@@ -174,7 +186,7 @@ impl Certificates {
         }
     }
 
-    /// Whether a certificate has this name, which is in lower case.
+    /// Whether any certificate covers `name`, which must be in lower case.
     pub fn covers(&self, name: &str) -> bool {
         self.current.load().covering(name).next().is_some()
     }
@@ -184,22 +196,25 @@ impl Certificates {
         self.demand.get().is_some_and(|demand| demand.is_on())
     }
 
-    /// Reads the files again; true if they have changed. Valid files are used even if others are
-    /// not valid.
+    /// Reloads the files, and returns whether they have changed. Valid files are used even if
+    /// others are invalid.
     pub fn reload(&self) -> Result<bool, Unusable> {
         if self.are_of_fleet() {
             return Ok(false);
         }
+
         let _alone = self.replacing.locked();
         *self.watch.locked() = watch(&self.paths);
         let before = self.current.load();
         let (of_files, fleet) = before.all.split_at(before.of_files);
         let (all, flaws) = read_all(&self.paths, of_files);
+
         let same = |(new, old): (&Arc<Certificate>, &Arc<Certificate>)| Arc::ptr_eq(new, old);
         let changed = all.len() != of_files.len() || !all.iter().zip(of_files).all(same);
         if changed && !all.is_empty() {
             self.current.store(Arc::new(CertificateSet::new(all, fleet)));
         }
+
         self.unusable.store(Arc::new(flaws.clone()));
         if flaws.is_empty() { Ok(changed) } else { Err(Unusable(flaws)) }
     }
@@ -211,6 +226,7 @@ impl Certificates {
             let (watch, read_at) = &mut *self.watch.locked();
             watch.poll() || !unusable.is_empty() && read_at.elapsed() >= RETRY_INTERVAL
         };
+
         if is_due {
             self.reload()
         } else if unusable.is_empty() {
@@ -220,21 +236,25 @@ impl Certificates {
         }
     }
 
-    /// Selects the certificate for a client that requests this name, or no name. There may be none yet.
+    /// Selects the certificate for a client's requested server name. Returns `None` if there is no
+    /// certificate to serve yet.
     pub fn choose(&self, name: Option<&str>) -> Option<Identity> {
         let set = self.current.load();
         let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         let now = seconds(SystemTime::now());
         let found = name.as_deref().and_then(|name| set.find(name, now));
+
         let certificate = match found.or_else(|| set.default(now)) {
             Some(index) => set.all.get(index)?.clone(),
             None => self.fallback.load_full().filter(|_| set.all.is_empty())?,
         };
+
         let (current, is_fallback) = (self.current.clone(), set.all.is_empty());
         Some(Identity { current, certificate, name, matched: found.is_some(), is_fallback })
     }
 
-    /// When the certificate of each file expires, in seconds since 1970, and the first one of the fleet.
+    /// Returns the expiry of each file's certificate, and the earliest expiry among the fleet's
+    /// certificates, in seconds since 1970.
     pub fn expiries(&self) -> BTreeMap<PathBuf, u64> {
         let set = self.current.load();
         let (of_files, fleet) = set.all.split_at(set.of_files);
@@ -244,8 +264,8 @@ impl Certificates {
         of_files.iter().map(expiry).chain(first).collect()
     }
 
-    /// The certificates of files that clients get now, with when each begins and expires, in seconds since
-    /// 1970.
+    /// Returns the files whose certificates are currently served, each with the start and end of
+    /// its validity in seconds since 1970.
     pub fn used(&self) -> Vec<(PathBuf, u64, u64)> {
         let (set, now) = (self.current.load(), seconds(SystemTime::now()));
         let used = (0..set.of_files).filter(|index| set.is_used(*index, now));
@@ -253,8 +273,8 @@ impl Certificates {
         used.map(|it| (it.path.clone(), it.begins, it.expires)).collect()
     }
 
-    /// The names for which clients get the certificate of a file, with when it begins and expires, in
-    /// seconds since 1970.
+    /// Returns the names that are served with a certificate from a file, each with the start and
+    /// end of that certificate's validity in seconds since 1970.
     pub fn names_of_files(&self) -> Vec<(String, u64, u64)> {
         let (set, now) = (self.current.load(), seconds(SystemTime::now()));
         let mut names = Vec::new();
@@ -265,8 +285,8 @@ impl Certificates {
         names
     }
 
-    /// A line for each file that cannot be used, and for each certificate of a file that is not valid at
-    /// this time or that no client gets.
+    /// Returns a warning for each unusable file, and for each file whose certificate is not valid
+    /// at the time `at` or is never served.
     pub fn warnings(&self, at: SystemTime) -> Vec<String> {
         [self.unusable.load().to_vec(), self.current.load().warnings(seconds(at))].concat()
     }
@@ -278,7 +298,8 @@ impl Identity {
         self.certificate.config.clone()
     }
 
-    /// The same if the client is asked for a certificate of the CAs with these names.
+    /// Builds a TLS configuration for this connection that requests a client certificate from the
+    /// CAs with these names.
     pub fn asking_config(&self, names: &[Arc<[u8]>]) -> Result<Arc<ServerConfig>, rustls::Error> {
         let Certificate { key, asking_tickets, .. } = &*self.certificate;
         let tickets = asking_tickets.get_or_init(Ticketer::new).clone()?;
@@ -291,7 +312,8 @@ impl Identity {
         self.name.as_deref()
     }
 
-    /// Whether it is the self-signed certificate of a fleet that has no other.
+    /// Whether this is the self-signed fallback, which is served while the fleet has no
+    /// certificate.
     pub fn is_fallback(&self) -> bool {
         self.is_fallback
     }
@@ -302,14 +324,17 @@ impl Identity {
         self.matched || name.is_none() && self.certificate.has_address
     }
 
-    /// The file of its certificate.
+    /// The certificate's file.
     pub fn file(&self) -> &Path {
         &self.certificate.path
     }
 
-    /// Whether the connection may carry requests for this host (lower case, no port): its
-    /// certificate covers the name, or the client got the default one and no other covers the name
-    /// either (RFC 9110, section 15.5.20). The name of the handshake stays allowed when it gets a certificate.
+    /// Whether the connection may carry requests for `host`, which is in lower case and has no port
+    /// (RFC 9110, section 15.5.20).
+    ///
+    /// A host is allowed if the connection's certificate covers it. A connection that got the
+    /// default certificate also allows hosts without a certificate, and the name from its handshake
+    /// even if that name has since got a certificate.
     pub fn serves(&self, host: &str) -> bool {
         let mut names = self.certificate.names.iter().chain(&self.certificate.only_for);
         let is_covered = names.any(|name| covers(name, host));
@@ -323,6 +348,7 @@ impl CertificateSet {
         let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
         let of_files = all.len();
         all.extend_from_slice(fleet);
+
         let mut longest_first: Vec<usize> = (0..all.len()).collect();
         longest_first.sort_by_key(|index| Reverse(all[*index].expires));
         for index in longest_first {
@@ -334,11 +360,12 @@ impl CertificateSet {
                 with_name.push(index);
             }
         }
+
         CertificateSet { all, of_files, exact, wildcard }
     }
 
-    /// The certificates for a name, the preferred one first: those of files, then those of the fleet. A
-    /// wildcard matches one label (RFC 9525, section 6.3).
+    /// The certificates for a name in order of preference, with files before the fleet. A wildcard
+    /// matches one label (RFC 9525, section 6.3).
     fn with_name(&self, name: &str) -> impl Iterator<Item = usize> {
         let wildcard = name.split_once('.').and_then(|(_, rest)| self.wildcard.get(rest));
         let all = self.exact.get(name).into_iter().chain(wildcard).flatten().copied();
@@ -346,18 +373,19 @@ impl CertificateSet {
         of_files.chain(all.filter(|index| *index >= self.of_files))
     }
 
-    /// Those of them that have the name themselves.
+    /// The certificates for a name, except for uploads without DNS names.
     fn covering(&self, name: &str) -> impl Iterator<Item = usize> {
         self.with_name(name).filter(|index| !self.all[*index].is_nameless_upload())
     }
 
-    /// The certificate for a name: the first that is valid, or else the first.
+    /// Selects the first valid certificate for a name, or the first certificate if none is valid.
     fn find(&self, name: &str, now: u64) -> Option<usize> {
         let first = || self.covering(name).chain(self.with_name(name)).next();
         self.first_valid(self.covering(name), now).or_else(first)
     }
 
-    /// The first of these that is valid. A placeholder counts only if no other one is.
+    /// Returns the first valid certificate among `indexes`. A placeholder is returned only if no
+    /// other certificate is valid.
     fn first_valid(&self, indexes: impl Iterator<Item = usize>, now: u64) -> Option<usize> {
         let mut placeholder = None;
         for index in indexes.filter(|index| self.all[*index].is_valid(now)) {
@@ -375,6 +403,7 @@ impl CertificateSet {
         let mut allowed = all.clone().filter(|index| !self.all[*index].is_nameless_upload());
         let valid = allowed.clone().find(|index| self.all[*index].is_valid(now));
         let first = valid.or_else(|| allowed.next()).or_else(|| all.next())?;
+
         let name = self.all[first].selected_for().first();
         let preferred = name.and_then(|name| self.find(name, now));
         Some(preferred.filter(|index| self.all[*index].may_be_default).unwrap_or(first))
@@ -388,10 +417,12 @@ impl CertificateSet {
     fn warnings(&self, now: u64) -> Vec<String> {
         let mut lines = Vec::new();
         for (index, certificate) in self.all[..self.of_files].iter().enumerate() {
-            // `*.example.com` finds the certificates with this wildcard, like any other label.
+            // `find` also works for a name such as `*.example.com`, because it treats `*` like any
+            // other label.
             let mut chosen = certificate.names.iter().filter_map(|name| self.find(name, now));
             let is_used = self.is_used(index, now);
             let instead = chosen.next().filter(|_| !is_used).map(|other| &self.all[other].path);
+
             let why = if certificate.expires < now {
                 format!("expired on {}", date(certificate.expires))
             } else if certificate.begins > now {
@@ -401,6 +432,7 @@ impl CertificateSet {
             } else {
                 "is not used".to_string()
             };
+
             let path = certificate.path.display();
             lines.push(match instead {
                 Some(other) => format!("{path} {why}; clients get {}", other.display()),
@@ -439,23 +471,26 @@ impl Certificate {
         }
     }
 
-    /// One that the fleet has for a name.
+    /// Builds the certificate that the fleet has for `name`.
     pub fn of_fleet(
         name: &str,
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Certificate, Unusable> {
         let name = Path::new(name);
-        // Files are compared by their content; these have versions.
+        // No digest is needed, because the fleet's certificates are compared by version.
         let content = blake3::Hash::from_bytes([0; 32]);
         let parsed = certified_key::from_der(chain, key).map_err(CertificateError::Tls);
         let parsed = parsed.and_then(|certified| parse(name, content, certified));
         parsed.map_err(|why| Unusable(vec![why.at(name).to_string()]))
     }
 
-    /// Limits it to the name for which it was uploaded. The certificate of a Secret becomes the default
-    /// only with `--default-certificate`, or a team would have it served for the hosts of others. One
-    /// without names claims no host, so it may be the last default.
+    /// Restricts the certificate to the name for which it was uploaded.
+    ///
+    /// The certificate of a Kubernetes Secret becomes the default only with
+    /// `--default-certificate`. Otherwise one team's certificate would be served for the hosts of
+    /// other teams. A certificate without names claims no host, so it may be the default of last
+    /// resort.
     pub fn limited_to(self, upload: &Upload) -> Certificate {
         let only_for = Some(upload.name().to_owned());
         let may_be_default = upload.is_manual()
@@ -475,6 +510,7 @@ fn parse(
     let names = certificate.dns_names();
     let has_address = !certificate.addresses().is_empty();
     let (begins, expires) = certificate.validity();
+
     let key = Arc::new(certified);
     let config = server::config(Port::Tcp, SingleCertAndKey::from(key.clone()))
         .map_err(CertificateError::Tls)?;
@@ -503,7 +539,8 @@ fn self_signed() -> Option<Certificate> {
     Certificate::of_fleet(FALLBACK, chain, PrivateKeyDer::Pkcs8(key.serialize_der().into())).ok()
 }
 
-/// Refuses every handshake, with an alert: there is no certificate yet.
+/// Builds a configuration that refuses every handshake with an alert, for use while there is no
+/// certificate.
 pub fn refusal() -> Result<Arc<ServerConfig>, rustls::Error> {
     server::config(Port::Tcp, NoCertificate).map(Arc::new)
 }
@@ -522,20 +559,21 @@ fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// A time in seconds since 1970, as people read it.
+/// Formats a time in seconds since 1970 as a readable date.
 fn date(seconds: u64) -> String {
-    // Later times cannot be written.
+    // `httpdate` cannot format a time after `LAST_DATE`.
     let time = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_DATE));
     httpdate::fmt_http_date(time)
 }
 
-/// How often files are read while one is unusable: an I/O error can end without a change of the file.
+/// How often the files are reread while one of them is unusable. An I/O error can go away without
+/// any change to the file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The name in the self-signed certificate of a fleet that has no other.
+/// The name in the self-signed fallback certificate.
 const FALLBACK: &str = "fallback.tradewind.invalid";
-/// How metrics name the certificates of the fleet.
+/// The metric label that the fleet's certificates have in place of a path.
 const FLEET: &str = "fleet";
-/// The end of the year 9999, the last that certificates and dates of HTTP have.
+/// The end of the year 9999, which is the latest date that certificates and HTTP can express.
 const LAST_DATE: u64 = 253_402_300_799;
 
 fn watch(paths: &[PathBuf]) -> (FileWatch, Instant) {
@@ -543,15 +581,15 @@ fn watch(paths: &[PathBuf]) -> (FileWatch, Instant) {
     (FileWatch::new(paths, inputs), Instant::now())
 }
 
-/// Reads all certificates, and returns the errors. Where a path is not valid its certificates from
-/// `before` are returned.
+/// Reads all certificates, and returns them with the error messages. An unusable path keeps its
+/// certificates from `before`.
 fn read_all(
     paths: &[PathBuf],
     before: &[Arc<Certificate>],
 ) -> (Vec<Arc<Certificate>>, Vec<String>) {
     let previous: BTreeMap<&Path, &Arc<Certificate>> =
         before.iter().map(|certificate| (certificate.path.as_path(), certificate)).collect();
-    // `path` may be a directory.
+    // Paths are compared by prefix, because `path` may be a directory.
     let below = |path: &Path| -> Vec<Arc<Certificate>> {
         previous
             .iter()
@@ -559,6 +597,7 @@ fn read_all(
             .map(|(_, it)| (*it).clone())
             .collect()
     };
+
     let (mut all, mut flaws) = (Vec::new(), Vec::new());
     for path in paths {
         let files = certificate_files(path).unwrap_or_else(|why| {
@@ -566,6 +605,7 @@ fn read_all(
             flaws.push(CertificateError::Read(why).at(path).to_string());
             Vec::new()
         });
+
         for file in files {
             match Certificate::read(&file, previous.get(file.as_path()).copied()) {
                 Ok(certificate) => all.push(certificate),
@@ -576,6 +616,7 @@ fn read_all(
             }
         }
     }
+
     if all.is_empty() && flaws.is_empty() {
         let why = CertificateError::NoCertificate(Vec::new());
         flaws.push(why.at(&paths.first().cloned().unwrap_or_default()).to_string());

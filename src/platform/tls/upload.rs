@@ -1,4 +1,5 @@
-//! A certificate with its private key on the way from a file or a Secret to the ledger.
+//! Validates a certificate and its private key for upload from a file or a Kubernetes Secret to the
+//! ledger.
 //!
 //! Invariant: the key belongs to the first certificate of the chain, and nodes can serve the pair.
 
@@ -16,9 +17,10 @@ use crate::tls::x509::X509;
 pub struct CertificatePair {
     /// The certificate and its issuers, in DER.
     pub chain: Vec<Bytes>,
-    /// In DER.
+    /// The private key, in DER.
     pub key: Bytes,
-    /// Its DNS names in lower case, sorted. An old certificate names its host only in its subject.
+    /// The certificate's DNS names, in lower case and sorted. The list is empty for an old
+    /// certificate that names its host only in its subject.
     pub names: Vec<String>,
     pub begins: WallTime,
     pub ends: WallTime,
@@ -33,11 +35,12 @@ impl CertificatePair {
         CertificatePair::of_der(chain, Bytes::copy_from_slice(key.secret_der()))
     }
 
-    /// Checks a chain that is already in order.
+    /// Validates a key and a chain that is already in order.
     pub fn of_der(chain: Vec<Bytes>, key: Bytes) -> Result<CertificatePair, CertificateError> {
         if chain.iter().map(Bytes::len).sum::<usize>() + key.len() > limits::UPLOAD_BYTES {
             return Err(CertificateError::TooLarge);
         }
+
         let first = chain.first().ok_or_else(|| CertificateError::NoCertificate(Vec::new()))?;
         let certificate = X509::parse(first).map_err(CertificateError::X509)?;
         let mut names = certificate.dns_names();
@@ -45,9 +48,12 @@ impl CertificatePair {
         names.dedup();
         let (begins, ends) = certificate.validity();
         let is_self_signed = certificate.is_self_issued();
+
+        // Loading the pair verifies that the key is supported and matches the certificate.
         let private = PrivateKeyDer::try_from(key.to_vec()).map_err(|_| CertificateError::NoKey)?;
         let copy = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
         certified_key::from_der(copy, private).map_err(CertificateError::Tls)?;
+
         let time = |seconds: u64| WallTime(seconds.saturating_mul(1_000));
         Ok(CertificatePair {
             chain,
@@ -64,7 +70,8 @@ impl CertificatePair {
         if self.names.is_empty() { Err(CertificateError::NoNames) } else { Ok(self) }
     }
 
-    /// Whether clients accept it for this host, or for all hosts of this wildcard.
+    /// Whether the certificate covers the host `name`, or all matching hosts if `name` is a
+    /// wildcard.
     pub fn covers(&self, name: &str) -> bool {
         self.names.iter().any(|certified| covers(certified, name))
     }

@@ -1,9 +1,10 @@
 //! Verifies server certificates against the CAs that the operator has configured.
 //!
-//! A self-signed certificate is its own CA. webpki refuses one that says so (`CA:TRUE`, which
-//! `openssl req -x509` writes by default); here it is accepted where it is configured itself,
-//! and so is a server's certificate whose CA is not. A configured
-//! certificate without subject alternative names is verified by `pinned`.
+//! A server's own certificate may also be configured directly. It is then accepted in two cases
+//! that webpki refuses: if its CA is not configured, and if it is marked as a CA itself (`CA:TRUE`,
+//! which `openssl req -x509` writes by default).
+//!
+//! The module `pinned` verifies configured certificates without subject alternative names.
 
 use std::sync::Arc;
 
@@ -36,9 +37,11 @@ impl PrivateCaVerifier {
         for authority in &authorities {
             roots.add(authority.clone())?;
         }
+
         let algorithms = provider.signature_verification_algorithms;
         let pinned = authorities.iter().filter_map(|der| PinnedCertificate::new(der, algorithms));
         let pinned = pinned.collect();
+
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
@@ -62,6 +65,7 @@ impl ServerCertVerifier for PrivateCaVerifier {
         if let Some(pinned) = self.pinned(end_entity) {
             return pinned.verify_validity(now);
         }
+
         let verified = self.webpki.verify_server_cert(
             end_entity,
             intermediates,
@@ -69,8 +73,10 @@ impl ServerCertVerifier for PrivateCaVerifier {
             ocsp_response,
             now,
         );
+
         match verified {
-            // Its validity was checked before.
+            // The certificate itself is configured. webpki has already checked its validity period,
+            // so only the name remains to be checked.
             Err(Error::InvalidCertificate(why))
                 if (is_authority(&why) || why == CertificateError::UnknownIssuer)
                     && self.authorities.contains(end_entity) =>
@@ -112,7 +118,7 @@ impl ServerCertVerifier for PrivateCaVerifier {
     }
 }
 
-/// Why a certificate is refused, for people.
+/// Describes why a certificate is refused, for error messages.
 pub fn reason(why: &CertificateError) -> String {
     match why {
         CertificateError::UnknownIssuer => "its CA is not trusted".to_string(),
@@ -121,7 +127,7 @@ pub fn reason(why: &CertificateError) -> String {
     }
 }
 
-/// Whether the only fault is that the certificate is one of an authority.
+/// Whether the certificate was refused for being a CA certificate.
 fn is_authority(why: &CertificateError) -> bool {
     let CertificateError::Other(OtherError(why)) = why else { return false };
     matches!(why.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))

@@ -1,8 +1,9 @@
-//! Lets webpki verify a client's certificate of X.509 version 1, which it does not parse.
+//! Lets webpki verify X.509 version 1 client certificates, which it cannot parse itself.
 //!
-//! Such a certificate says the same as one of version 3 without extensions. webpki gets that form,
-//! and algorithms that check its signature against the bytes that the CA has signed. So both versions
-//! pass the same checks of paths, dates and constraints. Without extensions, it cannot be a CA.
+//! A version 1 certificate is equivalent to a version 3 certificate without extensions. webpki
+//! receives that converted form, together with algorithms that verify the signature against the
+//! original bytes. Both versions therefore pass the same checks of paths, dates and constraints.
+//! Without extensions, the certificate cannot act as a CA.
 
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
@@ -12,10 +13,11 @@ use super::der::{self, INTEGER, SEQUENCE};
 
 /// The field `version` with the value `v3` (RFC 5280, section 4.1).
 const VERSION_3: &[u8] = &[0xa0, 3, INTEGER, 1, 2];
-/// The serial number, the algorithm, the issuer, the validity, the subject and the key.
+/// The number of signed fields in version 1: serial number, algorithm, issuer, validity, subject
+/// and key.
 const FIELD_COUNT: usize = 6;
 
-/// A certificate of version 1.
+/// A version 1 certificate, together with its conversion to version 3.
 #[derive(Debug)]
 pub(super) struct Version1<'c> {
     pub(super) as_version_3: CertificateDer<'static>,
@@ -25,7 +27,8 @@ pub(super) struct Version1<'c> {
     converted: Vec<u8>,
 }
 
-/// An algorithm that verifies the original in place of the converted certificate.
+/// A signature algorithm that verifies the original certificate when it is given the converted
+/// certificate.
 #[derive(Debug)]
 pub(super) struct Algorithm<'v> {
     inner: &'static dyn SignatureVerificationAlgorithm,
@@ -33,13 +36,15 @@ pub(super) struct Algorithm<'v> {
 }
 
 impl<'c> Version1<'c> {
-    /// None for another version, and for a certificate with fields that version 1 does not have.
+    /// Parses and converts a version 1 certificate. Returns `None` for other versions, and for a
+    /// certificate with fields that version 1 does not have.
     pub(super) fn parse(certificate: &'c [u8]) -> Option<Version1<'c>> {
         let [signed, algorithm, signature] = der::fields(certificate)?[..] else { return None };
         let fields = der::fields(signed)?;
         if fields.len() != FIELD_COUNT || !fields[0].starts_with(&[INTEGER]) {
             return None;
         }
+
         let converted = der::element(SEQUENCE, &[VERSION_3, &fields.concat()]);
         let as_version_3 = der::element(SEQUENCE, &[&converted, algorithm, signature]).into();
         Some(Version1 { as_version_3, signed, converted })

@@ -25,6 +25,7 @@ impl<'a> X509<'a> {
     /// wildcards with one label, such as `*.internal` of a private network.
     pub fn dns_names(&self) -> Vec<String> {
         let Ok(Some(extension)) = self.0.subject_alternative_name() else { return Vec::new() };
+
         let is_valid =
             |name: &str| DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
         let names = extension.value.general_names.iter().filter_map(|name| match name {
@@ -34,13 +35,15 @@ impl<'a> X509<'a> {
         names.collect()
     }
 
-    /// Whether its key usage lets it sign a handshake, as OpenSSL judges that of a client.
+    /// Whether the certificate's key usage allows client authentication, by the same rule as in
+    /// OpenSSL.
     pub(crate) fn may_authenticate(&self) -> bool {
         let usage = self.0.key_usage().ok().flatten();
         usage.is_none_or(|it| it.value.digital_signature() || it.value.key_agreement())
     }
 
-    /// The URIs among its alternative names, such as a SPIFFE ID, and then its common names.
+    /// The URIs among the certificate's alternative names, such as a SPIFFE ID, followed by its
+    /// common names.
     pub(super) fn other_names(&self) -> Vec<&str> {
         let extension = self.0.subject_alternative_name().ok().flatten();
         let names = extension.into_iter().flat_map(|it| &it.value.general_names);
@@ -51,13 +54,14 @@ impl<'a> X509<'a> {
         uris.chain(self.common_names()).collect()
     }
 
-    /// The common names in its subject.
     pub fn common_names(&self) -> Vec<&str> {
         self.0.subject().iter_common_name().filter_map(|it| it.as_str().ok()).collect()
     }
 
-    /// Whether a trusted certificate is a CA, and not that of one client. One without basic constraints,
-    /// such as a root of X.509 version 1, is a CA if it is its own issuer or may sign certificates.
+    /// Whether this trusted certificate is a CA, rather than the certificate of a single client.
+    ///
+    /// A certificate without basic constraints, such as an X.509 version 1 root, is a CA if it is
+    /// self-issued or its key usage allows signing certificates.
     pub(super) fn may_issue(&self) -> bool {
         if let Ok(Some(constraints)) = self.0.basic_constraints() {
             return constraints.value.ca;
@@ -66,24 +70,25 @@ impl<'a> X509<'a> {
         self.is_self_issued() || usage.is_some_and(|it| it.value.key_cert_sign())
     }
 
-    /// The name, in DER, by which a client finds what this trusted certificate admits: the subject of
-    /// a CA, or the issuer of a client's own certificate.
+    /// The DER-encoded CA name that a certificate request lists for this trusted certificate. This
+    /// is the subject for a CA, and the issuer for a client's own certificate.
     pub fn authority_name(&self) -> &[u8] {
         if self.may_issue() { self.0.subject().as_raw() } else { self.0.issuer().as_raw() }
     }
 
-    /// Whether the name constraints of this CA allow one of the `other_names` of a certificate below it.
+    /// Whether this CA's name constraints allow `name`, which is a URI or a common name from
+    /// `other_names`.
     pub(super) fn may_certify(&self, name: &str) -> bool {
         let constraints = self.0.name_constraints();
         constraints.is_ok_and(|it| it.is_none_or(|it| name_constraints::permit(it.value, name)))
     }
 
-    /// Its subject as text (RFC 4514).
+    /// The certificate's subject as text (RFC 4514).
     pub fn subject(&self) -> String {
         distinguished_name::text(self.0.subject())
     }
 
-    /// Its issuer as text (RFC 4514).
+    /// The certificate's issuer as text (RFC 4514).
     pub fn issuer(&self) -> String {
         distinguished_name::text(self.0.issuer())
     }
@@ -104,12 +109,12 @@ impl<'a> X509<'a> {
         !matches!(self.0.subject_alternative_name(), Ok(None))
     }
 
-    /// Whether the other one names this one's subject as its issuer.
+    /// Whether this certificate's subject is the issuer of `other`.
     pub(crate) fn is_issuer_of(&self, other: &X509<'_>) -> bool {
         self.0.subject().as_raw() == other.0.issuer().as_raw()
     }
 
-    /// Whether its issuer is its subject, as in a self-signed certificate.
+    /// Whether the certificate's issuer equals its subject, as in a self-signed certificate.
     pub(crate) fn is_self_issued(&self) -> bool {
         self.0.issuer().as_raw() == self.0.subject().as_raw()
     }
@@ -152,7 +157,8 @@ pub(crate) fn unsupported_key_curve(key: &PrivateKeyDer<'_>) -> Option<&'static 
     constructed.flat_map(|field| elements(field.data)).find_map(|it| unsupported_curve(&it))
 }
 
-/// The identifiers are those of SEC 2, appendix A.2.1.
+/// Returns the name of the curve that `parameters` identifies, if the curve is known to be
+/// unsupported (SEC 2, appendix A.2.1).
 fn unsupported_curve(parameters: &Any<'_>) -> Option<&'static str> {
     match parameters.as_oid().ok()?.to_id_string().as_str() {
         "1.3.132.0.10" => Some("secp256k1"),

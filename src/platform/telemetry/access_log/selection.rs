@@ -1,4 +1,4 @@
-//! Which requests the access log has: all, or only errors and slow ones.
+//! Selects the requests for the access log: all, or only failed and slow requests.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use tradewind_model::reports::outcome_counts::Symptom;
 
 use crate::telemetry::request_record::{Outcome, RequestRecord};
 
-/// A request is logged if it reaches either bound, or if there is none.
+/// The thresholds of the access log. A request is logged if it reaches either threshold, or if
+/// neither is set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Selection {
     pub min_status: Option<u16>,
@@ -21,7 +22,8 @@ impl Selection {
     }
 }
 
-/// Also for errors that the status does not show. 499 is nginx's status for a client that has left.
+/// The status to compare with `min_status`. It is raised for errors that the response's status does
+/// not show. 499 is nginx's status for a client that has left.
 fn status(record: &RequestRecord) -> u16 {
     let hidden = match (record.outcome, record.hidden) {
         (Outcome::Truncated, _) | (_, Some(Symptom::Failed)) => 500,
@@ -32,7 +34,8 @@ fn status(record: &RequestRecord) -> u16 {
     record.status.max(hidden)
 }
 
-/// A tunnel is slow only if it took long to open.
+/// The duration to compare with `min_duration`. For a tunnel, this is the time that it took to
+/// open.
 fn duration(record: &RequestRecord) -> Duration {
     match record.outcome {
         Outcome::Tunnelled => record.responded.unwrap_or_default(),
