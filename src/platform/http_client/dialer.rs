@@ -225,8 +225,8 @@ async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
     let resolver = service_fn(|name: Name| async move {
         dns::system::look_up(name.as_str(), 0).await.map(Vec::into_iter)
     });
-    let (address, mut connector) =
-        (proxy.uri().clone(), HttpConnector::new_with_resolver(resolver));
+    let address = proxy.uri().clone();
+    let mut connector = HttpConnector::new_with_resolver(resolver);
 
     let opened = if address.scheme_str() == Some("http") {
         let mut tunnel = Tunnel::new(address, connector);

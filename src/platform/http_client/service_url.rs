@@ -23,11 +23,9 @@ impl ServiceUrl {
     /// never contain the URL.
     pub fn parse(url: &str, malformed: &'static str) -> Result<ServiceUrl, &'static str> {
         let uri: Uri = url.trim().parse().unwrap_or_default();
-        let (Some(scheme @ ("http" | "https")), Some(authority), Some(path)) =
-            (uri.scheme_str(), uri.authority().map(|it| it.as_str()), uri.path_and_query())
-        else {
-            return Err(malformed);
-        };
+        let Some(scheme @ ("http" | "https")) = uri.scheme_str() else { return Err(malformed) };
+        let authority = uri.authority().ok_or(malformed)?.as_str();
+        let path = uri.path_and_query().ok_or(malformed)?;
 
         let (user, host) = authority.rsplit_once('@').unzip();
         // A password with an unescaped `/`, `?` or `#` ends the authority early, and looks like a

@@ -176,10 +176,15 @@ pub fn finish_renewal(directory: &Path, voucher: Voucher<'_>) -> io::Result<()> 
     let pair = KeyPair::from_pem(&text).map_err(io::Error::other)?;
 
     let statement = statement(voucher.cluster, &pair.subject_public_key_info());
-    let of_last = voucher.links.last().zip(voucher.vouched);
-    match of_last.is_some_and(|(link, by)| link.old.verifies(Domain::Authority, &statement, &by)) {
-        true => std::fs::rename(next, directory.join(FILE)),
-        false => std::fs::remove_file(next),
+    let last_rotation = voucher.links.last().zip(voucher.vouched);
+    let is_key_replaced = last_rotation.is_some_and(|(link, signature)| {
+        link.old.verifies(Domain::Authority, &statement, &signature)
+    });
+
+    if is_key_replaced {
+        std::fs::rename(next, directory.join(FILE))
+    } else {
+        std::fs::remove_file(next)
     }
 }
 
@@ -234,7 +239,8 @@ fn parse_link(cluster: ClusterId, text: &str) -> Option<KeyLink> {
     let mut parts = text.split('.');
     let serial = parts.next()?.parse().ok()?;
     let first_epoch = Epoch(parts.next()?.parse().ok()?);
-    let (old, new) = (PublicKey::parse(parts.next()?)?, PublicKey::parse(parts.next()?)?);
+    let old = PublicKey::parse(parts.next()?)?;
+    let new = PublicKey::parse(parts.next()?)?;
     let signature = parse_signature(parts.next()?)?;
     Some(KeyLink { cluster, serial, old, new, first_epoch, signature })
 }

@@ -70,7 +70,8 @@ impl Automaton {
 
     fn after_wildcard(&mut self) -> Option<BTreeSet<LazyStateID>> {
         if self.after_wildcard.is_empty() {
-            let (mut reached, mut open) = (BTreeSet::new(), vec![self.start]);
+            let mut reached = BTreeSet::new();
+            let mut open = vec![self.start];
             while let Some(state) = open.pop() {
                 for byte in HOST_CHARACTERS {
                     let next = self.next(state, *byte)?;

@@ -130,7 +130,8 @@ impl Identity {
 
     pub fn uri(&self) -> String {
         let Identity { cluster, role, name, region, writes, hosts, issued, issuers } = self;
-        let (role, name) = (role.as_str(), encoded(name));
+        let role = role.as_str();
+        let name = encoded(name);
         let mut uri = format!("{SCHEME}{cluster}/{role}/{name}?issued={}", issued.0);
 
         let pairs = Some(("region", region)).filter(|(_, region)| !region.is_empty());
@@ -147,16 +148,27 @@ impl Identity {
     }
 
     pub fn parse(uri: &str) -> Option<Identity> {
-        let (path, query) =
-            uri.strip_prefix(SCHEME)?.split_once('?').unwrap_or((uri.strip_prefix(SCHEME)?, ""));
+        let rest = uri.strip_prefix(SCHEME)?;
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+
         let mut parts = path.split('/');
-        let (cluster, role, name) = (parts.next()?, parts.next()?, parts.next()?);
-        let cluster = parse_cluster(cluster).filter(|_| parts.next().is_none())?;
-        let (role, name) = (Role::parse(role)?, decoded(name)?);
-        let (region, issued) = (String::new(), WallTime(0));
-        let (writes, hosts) = (Vec::new(), Vec::new());
-        let mut identity =
-            Identity { cluster, role, name, region, writes, hosts, issued, issuers: Vec::new() };
+        let cluster = parts.next()?;
+        let role = parts.next()?;
+        let name = parts.next()?;
+        if parts.next().is_some() {
+            return None;
+        }
+
+        let mut identity = Identity {
+            cluster: parse_cluster(cluster)?,
+            role: Role::parse(role)?,
+            name: decoded(name)?,
+            region: String::new(),
+            writes: Vec::new(),
+            hosts: Vec::new(),
+            issued: WallTime(0),
+            issuers: Vec::new(),
+        };
 
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=')? {
@@ -182,8 +194,16 @@ impl Identity {
 impl From<&WriterCertificate> for Identity {
     fn from(certificate: &WriterCertificate) -> Identity {
         let WriterCertificate { cluster, name, writes, hosts, issued, .. } = certificate.clone();
-        let (role, region) = (Role::Writer, String::new());
-        Identity { cluster, role, name, region, writes, hosts, issued, issuers: Vec::new() }
+        Identity {
+            cluster,
+            role: Role::Writer,
+            name,
+            region: String::new(),
+            writes,
+            hosts,
+            issued,
+            issuers: Vec::new(),
+        }
     }
 }
 

@@ -84,7 +84,8 @@ impl SealingKey {
         SystemRandom::new().fill(&mut nonce).map_err(|_| SealError)?;
 
         let mut content = secret.to_vec();
-        let (aad, unique) = (Aad::from(about), Nonce::assume_unique_for_key(nonce));
+        let aad = Aad::from(about);
+        let unique = Nonce::assume_unique_for_key(nonce);
         self.cipher()?
             .seal_in_place_append_tag(unique, aad, &mut content)
             .map_err(|_| SealError)?;
@@ -96,7 +97,9 @@ impl SealingKey {
     /// Decrypts a secret. Fails unless it was sealed with this key and the same `about`.
     pub fn open(&self, sealed: &Sealed, about: &str) -> Result<Vec<u8>, SealError> {
         let (nonce, content) = sealed.content.split_first_chunk::<NONCE_LEN>().ok_or(SealError)?;
-        let (mut content, nonce) = (content.to_vec(), Nonce::assume_unique_for_key(*nonce));
+        let mut content = content.to_vec();
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+
         let opened = self.cipher()?.open_in_place(nonce, Aad::from(about), &mut content);
         opened.map(|secret| secret.to_vec()).map_err(|_| SealError)
     }

@@ -107,22 +107,26 @@ pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     // The server name is not verified, because the certificate itself identifies its holder.
     let name = ServerName::try_from(CLUSTER_SERVER_NAME).map_err(io::Error::other)?;
     let connecting = TlsConnector::from(tls.client()).connect(name, stream);
-    let stream = tokio::time::timeout(PATIENCE, connecting).await?.map_err(|error| {
-        let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-        match cause {
-            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                io::Error::other(OtherCluster)
-            }
-            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-                io::Error::other(NO_TLS)
-            }
-            _ => error,
-        }
-    })?;
+    let stream =
+        tokio::time::timeout(PATIENCE, connecting).await?.map_err(explain_handshake_error)?;
 
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = tls.peer(chain).ok_or(io::ErrorKind::PermissionDenied)?;
     Ok((stream, peer))
+}
+
+/// Replaces the TLS errors that have a well-known cause with errors that name the cause.
+fn explain_handshake_error(error: io::Error) -> io::Error {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    match cause {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            io::Error::other(OtherCluster)
+        }
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            io::Error::other(NO_TLS)
+        }
+        _ => error,
+    }
 }
 
 impl ServerStream {

@@ -136,10 +136,11 @@ impl Configs {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let authority = credentials.as_ref().and_then(|own| own.chain.get(1));
         let authority = authority.and_then(|one| webpki::anchor_from_trusted_cert(one).ok());
-        let authorities = authority.iter();
-        let authorities = authorities.map(|one| DistinguishedName::in_sequence(&one.subject));
-        let (keys, authorities) = (keys.clone(), authorities.collect());
-        let verifier = Arc::new(Verifier { keys, provider, authorities });
+        let authorities = authority
+            .iter()
+            .map(|anchor| DistinguishedName::in_sequence(&anchor.subject))
+            .collect();
+        let verifier = Arc::new(Verifier { keys: keys.clone(), provider, authorities });
         let trust = Trust::Cluster(verifier.clone());
 
         let Some(own) = &credentials else {
@@ -161,7 +162,8 @@ fn valid_at(
     anchor: &TrustAnchor<'_>,
     time: UnixTime,
 ) -> Result<(), webpki::Error> {
-    let (usage, all) = (webpki::KeyUsage::client_auth(), webpki::ALL_VERIFICATION_ALGS);
+    let usage = webpki::KeyUsage::client_auth();
+    let all = webpki::ALL_VERIFICATION_ALGS;
     let anchors = std::slice::from_ref(anchor);
     certificate.verify_for_usage(all, anchors, &[], time, usage, None, None).map(|_| ())
 }

@@ -111,8 +111,10 @@ fn request(local: SocketAddr, peer: SocketAddr, extensions: u8) -> Vec<u8> {
         IpAddr::V6(ip) => ip.octets(),
     };
     let family = if local.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let (sequence_and_port, all_states, any_interface, no_cookie) =
-        ([0; 8], [0xff; 4], [0; 4], [0xff; 8]);
+    let sequence_and_port = [0; 8];
+    let all_states = [0xff; 4];
+    let any_interface = [0; 4];
+    let no_cookie = [0xff; 8];
 
     [
         &REQUEST_BYTES.to_ne_bytes()[..],

@@ -116,7 +116,8 @@ pub fn unanswered(local: SocketAddr, peer: SocketAddr) -> Unanswered {
 
 /// Returns how many bytes the kernel has yet to deliver to the peer, or 0 if that is unknown.
 pub fn undelivered(socket: &TcpStream) -> u32 {
-    let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return 0 };
+    let Ok(local) = socket.local_addr() else { return 0 };
+    let Ok(peer) = socket.peer_addr() else { return 0 };
     sock_diag::send_queue(local, peer).unwrap_or(0)
 }
 

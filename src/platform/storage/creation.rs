@@ -40,22 +40,26 @@ fn create(
     let begun = path.with_file_name(name);
     drop(private_file::create_new(&begun)?);
 
-    let made = make(&begun).and_then(|database| {
-        // The database is closed first, so that any process that finds the file can open it.
-        drop(database);
-        match fs::hard_link(&begun, path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            // Not every file system has links.
-            Err(_) => fs::rename(&begun, path).map_err(Into::into),
-            Ok(()) => Ok(()),
-        }
-    });
+    let made = make(&begun).and_then(|database| publish(database, &begun, path));
     // The temporary file is already gone if it was renamed.
     drop(fs::remove_file(&begun));
     made?;
 
     File::open(directory(path))?.sync_all()?;
     Ok(())
+}
+
+/// Gives a new database in the file `temporary` its final name `path`.
+fn publish(database: Database, temporary: &Path, path: &Path) -> Result<(), DatabaseError> {
+    // The database is closed first, so that any process that finds the file can open it.
+    drop(database);
+
+    match fs::hard_link(temporary, path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        // Not every file system has hard links.
+        Err(_) => fs::rename(temporary, path).map_err(Into::into),
+        Ok(()) => Ok(()),
+    }
 }
 
 /// Removes the temporary files that killed processes have left.

@@ -50,11 +50,12 @@ pub fn remove(path: &Path) {
 
 /// The newest content of a file, whether or not it is stored.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let waiting = WAITING.locked().get(path).map(|it| it.content.clone());
-    waiting.map_or_else(
-        || fs::read(path),
-        |content| content.ok_or_else(|| io::ErrorKind::NotFound.into()),
-    )
+    let pending = WAITING.locked().get(path).map(|change| change.content.clone());
+    match pending {
+        Some(Some(content)) => Ok(content),
+        Some(None) => Err(io::ErrorKind::NotFound.into()),
+        None => fs::read(path),
+    }
 }
 
 /// Whether the last change of this file has not reached the disk yet.
@@ -94,11 +95,15 @@ fn attempt(path: &Path, content: Option<&[u8]>) {
     let file = path.display();
     if let Err(error) = result {
         let waiting = Waiting { content: content.map(<[u8]>::to_vec), why: error.to_string() };
-        if WAITING.locked().insert(path.to_owned(), waiting).is_none() {
+        let is_first_failure = WAITING.locked().insert(path.to_owned(), waiting).is_none();
+        if is_first_failure {
             tracing::warn!(%file, %error, "cannot store a file: using it from memory, and retrying");
         }
-    } else if WAITING.locked().remove(path).is_some() {
-        tracing::info!(%file, "the file is stored again");
+    } else {
+        let was_waiting = WAITING.locked().remove(path).is_some();
+        if was_waiting {
+            tracing::info!(%file, "the file is stored again");
+        }
     }
 }
 

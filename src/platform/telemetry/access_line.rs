@@ -64,9 +64,11 @@ impl LineTexts {
     /// known yet. Truncates long texts, and removes user names and passwords from URLs.
     pub(super) fn copy(&mut self, texts: &Texts<'_>) {
         let Texts { client, method, host, path, request_id, user_agent, referrer, .. } = *texts;
-        let (host, path) = (host.map(without_userinfo), path.map(without_credentials));
+        let host = host.map(without_userinfo);
+        let path = path.map(without_credentials);
         let referrer = referrer.map(without_query).map(without_credentials);
-        let (path, referrer) = (path.as_deref(), referrer.as_deref());
+        let path = path.as_deref();
+        let referrer = referrer.as_deref();
 
         self.bytes.clear();
         self.lengths[RULE..].fill(NONE);
@@ -197,9 +199,10 @@ pub(super) fn write(
         Some(overhead) => json_text::millis(overhead, line),
         None => line.extend_from_slice(b"null"),
     }
-    line.extend_from_slice(match record.outcome.is_complete() && !record.is_cut_off {
-        true => b",\"complete\":true}\n".as_slice(),
-        false => b",\"complete\":false}\n",
+    line.extend_from_slice(if record.outcome.is_complete() && !record.is_cut_off {
+        b",\"complete\":true}\n".as_slice()
+    } else {
+        b",\"complete\":false}\n"
     });
 }
 
@@ -282,7 +285,8 @@ fn without_credentials(path: &[u8]) -> Cow<'_, [u8]> {
         return Cow::Borrowed(path);
     }
 
-    let (mut kept, mut rest) = (Vec::with_capacity(path.len()), path);
+    let mut kept = Vec::with_capacity(path.len());
+    let mut rest = path;
     while let Some(at) = memmem::find(rest, b"://") {
         let (before, url) = rest.split_at(at + 3);
         let (authority, after) = url.split_at(memchr(b'/', url).unwrap_or(url.len()));

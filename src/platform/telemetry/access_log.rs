@@ -82,7 +82,8 @@ impl AccessLog {
 
     fn to(path: Option<PathBuf>, output: Box<dyn Write + Send>) -> io::Result<AccessLog> {
         let (messages, received) = channel();
-        let (dropped, reopen) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
+        let dropped = Arc::<AtomicU64>::default();
+        let reopen = Arc::<AtomicBool>::default();
         let tap = Arc::<Tap>::default();
 
         let writer = Writer::new(path, output, dropped.clone(), reopen.clone(), tap.clone());

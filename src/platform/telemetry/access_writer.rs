@@ -51,9 +51,17 @@ impl Writer {
         reopen: Arc<AtomicBool>,
         tap: Arc<Tap>,
     ) -> Writer {
-        let (lines, torn) = (Vec::new(), Vec::new());
-        let (failing, reopen_failed) = (false, false);
-        Writer { path, output, lines, torn, dropped, reopen, tap, failing, reopen_failed }
+        Writer {
+            path,
+            output,
+            lines: Vec::new(),
+            torn: Vec::new(),
+            dropped,
+            reopen,
+            tap,
+            failing: false,
+            reopen_failed: false,
+        }
     }
 
     /// Handles messages until all senders have been dropped.
@@ -74,11 +82,13 @@ impl Writer {
 
     fn write_batch(&mut self, batch: &Batch, clock: Clock) {
         let mut lines = std::mem::take(&mut self.lines);
-        let (mut times, mut texts) = (Timestamps::new(), batch.texts.as_slice());
+        let mut times = Timestamps::new();
+        let mut texts = batch.texts.as_slice();
 
         for (record, lengths) in &batch.lines {
             let time = times.text(record.begun, || clock.wall_at(record.begun));
-            let (begin, own) = (lines.len(), Texts::take(*lengths, &mut texts));
+            let begin = lines.len();
+            let own = Texts::take(*lengths, &mut texts);
             access_line::write(&time, record, &own, &mut lines);
 
             if self.tap.is_watched() {
@@ -136,7 +146,8 @@ impl Writer {
     }
 
     fn open_again(&mut self) {
-        if !self.reopen.swap(false, Relaxed) {
+        let is_requested = self.reopen.swap(false, Relaxed);
+        if !is_requested {
             return;
         }
         let Some(path) = &self.path else { return };
@@ -152,7 +163,8 @@ impl Writer {
             Err(error) => {
                 // The next write tries again.
                 self.reopen.store(true, Relaxed);
-                if !std::mem::replace(&mut self.reopen_failed, true) {
+                if !self.reopen_failed {
+                    self.reopen_failed = true;
                     let path = path.display();
                     tracing::error!(%error, %path, "cannot reopen the access log: the old file is \
                         still written to");

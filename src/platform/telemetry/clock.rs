@@ -37,7 +37,9 @@ impl Clock {
     /// started.
     pub fn moment_at(&self, wall: WallTime) -> Option<Moment> {
         let ago = Duration::from_millis(self.wall().0.saturating_sub(wall.0));
-        Some(self.now()).filter(|now| now.since(Moment::START + FIRST) > ago).map(|now| now - ago)
+        let now = self.now();
+        let uptime = now.since(Moment::START + FIRST);
+        if uptime > ago { Some(now - ago) } else { None }
     }
 
     /// The wall time of a recent moment.

@@ -58,7 +58,8 @@ impl ConnectionCounters {
     /// Returns the connection counts since the last call, and the handshake counts by server name.
     pub fn take(&self) -> (Connections, BTreeMap<String, Handshakes>) {
         let (failed, fault) = std::mem::take(&mut *self.failed.locked());
-        let [usable, refused] = [&self.usable, &self.refused].map(|it| it.swap(0, Relaxed));
+        let usable = self.usable.swap(0, Relaxed);
+        let refused = self.refused.swap(0, Relaxed);
 
         let mut names = self.names.locked();
         let taken = names.clone();

@@ -85,8 +85,9 @@ impl Cuts {
         }
         *logged = Some(Instant::now());
 
-        let (reason, text, detail) =
-            (cut.as_str(), cut.text(), detail.map(tracing::field::display));
+        let reason = cut.as_str();
+        let text = cut.text();
+        let detail = detail.map(tracing::field::display);
         match cut {
             Cut::KeepAlive => tracing::debug!(reason, total, detail, "{text}"),
             Cut::MaxConnections

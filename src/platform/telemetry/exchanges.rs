@@ -78,8 +78,9 @@ impl Exchanges {
 
     /// Adds all counts of another target.
     pub(super) fn take_in(&self, other: &Exchanges) {
-        let pairs = self.counts().zip(other.counts());
-        pairs.for_each(|(mine, more)| _ = mine.fetch_add(more.load(Relaxed), Relaxed));
+        for (sum, count) in self.counts().zip(other.counts()) {
+            sum.fetch_add(count.load(Relaxed), Relaxed);
+        }
     }
 
     fn counts(&self) -> impl Iterator<Item = &AtomicU64> {
@@ -93,7 +94,9 @@ impl Exchanges {
         let mut total = 0;
         for (bucket, count) in self.latencies().0.iter().enumerate() {
             total += count;
-            if let Some(bound) = Latencies::upper_bound(bucket).filter(|_| bucket % 2 == 0) {
+            if bucket % 2 == 0
+                && let Some(bound) = Latencies::upper_bound(bucket)
+            {
                 let bound = bound.as_secs_f64();
                 let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {total}");
             }

@@ -60,7 +60,9 @@ impl<const N: usize> Histogram<N> {
 
     /// Adds the counts of another histogram.
     pub(crate) fn take_in(&self, other: &Histogram<N>) {
-        self.within.iter().zip(&other.within).for_each(|(mine, theirs)| mine.add(theirs.get()));
+        for (sum, count) in self.within.iter().zip(&other.within) {
+            sum.add(count.get());
+        }
         self.beyond.add(other.beyond.get());
         self.sum_micros.add(other.sum_micros.get());
     }

@@ -39,15 +39,16 @@ const FORMER_TARGETS: [(&str, &str); 12] = [
 /// Translates the directives of `RUST_LOG` that name a former target. A plain `tradewind` needs no
 /// translation, because targets match by prefix.
 fn with_current_targets(directives: &str) -> String {
-    let translate = |directive: &str| {
-        let translated = FORMER_TARGETS.iter().find_map(|(former, current)| {
-            let rest = directive.trim().strip_prefix("tradewind::")?.strip_prefix(former)?;
-            // `cli::servers` is not `cli::serve`.
-            (!rest.starts_with(char::is_alphabetic)).then(|| format!("{current}{rest}"))
-        });
-        translated.unwrap_or_else(|| directive.to_owned())
-    };
-    directives.split(',').map(translate).collect::<Vec<_>>().join(",")
+    directives.split(',').map(with_current_target).collect::<Vec<_>>().join(",")
+}
+
+fn with_current_target(directive: &str) -> String {
+    let translated = FORMER_TARGETS.iter().find_map(|(former, current)| {
+        let rest = directive.trim().strip_prefix("tradewind::")?.strip_prefix(former)?;
+        // Only whole names match, so that `cli::servers` is not taken for `cli::serve`.
+        (!rest.starts_with(char::is_alphabetic)).then(|| format!("{current}{rest}"))
+    });
+    translated.unwrap_or_else(|| directive.to_owned())
 }
 
 #[cfg(test)]

@@ -142,14 +142,19 @@ impl Rules {
     fn shown(&mut self) -> (Vec<CountedRule>, Sums) {
         let totals: Vec<u64> = self.all.values().map(|(rule, _)| rule.counters().total()).collect();
         let mut order = totals.clone();
-        let last = (order.len() > BUSIEST)
-            .then(|| *order.select_nth_unstable_by(BUSIEST - 1, |a, b| b.cmp(a)).1);
-        let last = last.unwrap_or(0);
-        let mut equals = BUSIEST - totals.iter().filter(|total| **total > last).count();
-        let (mut own, mut other) = (Vec::new(), Sums::default());
+        let threshold = if order.len() > BUSIEST {
+            *order.select_nth_unstable_by(BUSIEST - 1, |a, b| b.cmp(a)).1
+        } else {
+            0
+        };
+        // Rules that are exactly at the threshold fill the remaining places.
+        let mut free_places = BUSIEST - totals.iter().filter(|total| **total > threshold).count();
+
+        let mut own = Vec::new();
+        let mut other = Sums::default();
         for ((id, (rule, series)), total) in self.all.iter_mut().zip(totals) {
-            let is_busy = total > last || total == last && equals > 0;
-            equals -= usize::from(is_busy && total == last);
+            let is_busy = total > threshold || total == threshold && free_places > 0;
+            free_places -= usize::from(is_busy && total == threshold);
             let now = if is_busy { Series::Own } else { Series::Other };
 
             // The offset compensates for a rule that leaves or enters `_other`.
@@ -199,8 +204,13 @@ impl RequestMetrics {
     fn together(&self) -> Tally {
         let sum = Tally::default();
         for tally in &*self.tallies.locked() {
-            sum.by_status.iter().zip(&tally.by_status).for_each(|(sum, own)| sum.add(own.get()));
-            sum.sticky.iter().zip(&tally.sticky).for_each(|(sum, own)| sum.add(own.get()));
+            for (total, count) in sum.by_status.iter().zip(&tally.by_status) {
+                total.add(count.get());
+            }
+            for (total, count) in sum.sticky.iter().zip(&tally.sticky) {
+                total.add(count.get());
+            }
+
             sum.idle_target_connections.add(tally.idle_target_connections.get());
             sum.evicted_target_connections.add(tally.evicted_target_connections.get());
             sum.duration.take_in(&tally.duration);
@@ -387,7 +397,8 @@ impl RequestMetrics {
 }
 
 fn write_target_connections(sum: &Tally, out: &mut String) {
-    let (name, help) = ("tradewind_target_connections_idle", "Idle connections to targets.");
+    let name = "tradewind_target_connections_idle";
+    let help = "Idle connections to targets.";
     metric_text::value(name, "gauge", help, sum.idle_target_connections.get(), out);
 
     let name = "tradewind_target_connections_evicted_total";
@@ -404,24 +415,14 @@ fn write_sticky(counts: &[Count; 3], out: &mut String) {
 
 /// Writes the latencies and bytes of each target of these rules.
 fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut String) {
-    let series = |together| {
-        let mut series: Vec<(String, Arc<Exchanges>)> = Vec::new();
-        for (id, rule) in rules {
-            for (target, exchanges) in rule.counters().exchanges_by_target(together) {
-                series.push((format!("rule=\"{id}\",target=\"{target}\""), exchanges));
-            }
-        }
-        series
-    };
-
     let name = "tradewind_target_response_seconds";
     let help = "From the request's head to the head of the target's response.";
     declare(name, "histogram", help, out);
-    for (labels, exchanges) in series(options.histograms_by_rule) {
+    for (labels, exchanges) in target_series(rules, options.histograms_by_rule) {
         exchanges.write(name, &labels, out);
     }
 
-    let series = series(false);
+    let series = target_series(rules, false);
     let counters = [
         ("tradewind_request_body_bytes_total", "Bytes of bodies from clients."),
         ("tradewind_response_body_bytes_total", "Bytes of bodies to clients."),
@@ -430,6 +431,17 @@ fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut Stri
         let bytes = series.iter().map(|(labels, of)| (labels, of.bytes()[direction]));
         metric_text::samples(name, "counter", help, bytes, out);
     }
+}
+
+/// Returns the labels and counters of each target. With `together`, a rule's targets are merged.
+fn target_series(rules: &[CountedRule], together: bool) -> Vec<(String, Arc<Exchanges>)> {
+    let mut series = Vec::new();
+    for (id, rule) in rules {
+        for (target, exchanges) in rule.counters().exchanges_by_target(together) {
+            series.push((format!("rule=\"{id}\",target=\"{target}\""), exchanges));
+        }
+    }
+    series
 }
 
 #[cfg(test)]

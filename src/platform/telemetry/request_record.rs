@@ -164,10 +164,13 @@ impl RequestRecord {
             return Some(Responses::place(200, u64::from(is_answered), true));
         }
 
+        if self.outcome == Outcome::Cancelled {
+            return None;
+        }
+
         let is_complete = self.outcome != Outcome::Truncated;
         let status = if self.hidden == Some(Symptom::Rejected) { 400 } else { self.status };
-        let response_class = || Responses::place(status, self.sent, is_complete);
-        (self.outcome != Outcome::Cancelled).then(response_class)
+        Some(Responses::place(status, self.sent, is_complete))
     }
 }
 

@@ -344,8 +344,9 @@ impl RuleCounters {
         targets.are_many = count > SHOWN_TARGETS;
 
         for CountedTarget { at, .. } in targets.list.extract_if(.., |it| !includes(&it.address)) {
-            let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
-            counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
+            for (count, sum) in self.counts(&at).into_iter().zip(&self.others().attempts) {
+                sum.fetch_add(count, Relaxed);
+            }
             if let Some(own) = self.own_exchanges(&at) {
                 self.others().former_exchanges.get_or_init(Box::default).take_in(own);
             }
@@ -361,7 +362,7 @@ impl RuleCounters {
             Err(position) => position,
         };
 
-        let at = if std::mem::replace(&mut targets.first_taken, true) {
+        let at = if targets.first_taken {
             let mut counters = TargetCounters::default();
             let taken = || targets.list.iter().filter(|it| !self.shares_exchanges(&it.at)).count();
             if targets.are_many && taken() >= histograms {
@@ -370,6 +371,7 @@ impl RuleCounters {
             }
             CountedAt::Own(Arc::new(counters))
         } else {
+            targets.first_taken = true;
             CountedAt::Rule
         };
 
@@ -384,8 +386,11 @@ impl RuleCounters {
     /// Adds the latencies and the responses of the `wanted` targets that have their own histogram.
     pub fn add_figures(&self, figures: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
         let targets = self.targets.locked();
-        let wanted = targets.list.iter().filter(|it| wanted(&it.address));
-        wanted.filter_map(|it| self.own_exchanges(&it.at)).for_each(|own| own.add_to(figures));
+        for target in targets.list.iter().filter(|target| wanted(&target.address)) {
+            if let Some(exchanges) = self.own_exchanges(&target.at) {
+                exchanges.add_to(figures);
+            }
+        }
     }
 
     /// The latencies and the traffic of the targets without their own histogram.
@@ -399,7 +404,8 @@ impl RuleCounters {
     }
 
     fn own_exchanges<'a>(&'a self, at: &'a CountedAt) -> Option<&'a Arc<Exchanges>> {
-        self.at(at).exchanges.get().filter(|_| !self.shares_exchanges(at))
+        let exchanges = self.at(at).exchanges.get()?;
+        if self.shares_exchanges(at) { None } else { Some(exchanges) }
     }
 
     fn counts(&self, at: &CountedAt) -> [u64; OUTCOMES.len()] {
@@ -426,10 +432,16 @@ impl RuleCounters {
         }
 
         let all = Exchanges::default();
-        held.for_each(|(_, exchanges)| all.take_in(&exchanges));
-        self.shared_exchanges().into_iter().for_each(|shared| all.take_in(shared));
-        let former = self.others.get().and_then(|others| others.former_exchanges.get());
-        former.into_iter().for_each(|former| all.take_in(former));
+        for (_, exchanges) in held {
+            all.take_in(&exchanges);
+        }
+        if let Some(shared) = self.shared_exchanges() {
+            all.take_in(shared);
+        }
+        if let Some(former) = self.others.get().and_then(|others| others.former_exchanges.get()) {
+            all.take_in(former);
+        }
+
         vec![("_all".to_string(), Arc::new(all))]
     }
 
@@ -457,7 +469,9 @@ impl RuleCounters {
 }
 
 fn add_counts(sums: &mut [u64], counts: &[AtomicU64]) {
-    sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.load(Relaxed));
+    for (sum, count) in sums.iter_mut().zip(counts) {
+        *sum += count.load(Relaxed);
+    }
 }
 
 impl Targets {
@@ -478,18 +492,16 @@ impl Others {
         add_counts(&mut sums.attempts, &self.attempts);
         add_counts(&mut sums.hedges, &self.hedges);
 
-        sums.symptoms
-            .iter_mut()
-            .zip(self.symptoms.read().symptoms)
-            .for_each(|(sum, count)| *sum += count);
+        for (sum, count) in sums.symptoms.iter_mut().zip(self.symptoms.read().symptoms) {
+            *sum += count;
+        }
         for (status, count) in self.statuses.read() {
             *sums.statuses.entry(status).or_default() += count;
         }
         if let Some(cache) = self.cache.get() {
-            sums.cache
-                .iter_mut()
-                .zip(cache.requests().by_result)
-                .for_each(|(sum, count)| *sum += count);
+            for (sum, count) in sums.cache.iter_mut().zip(cache.requests().by_result) {
+                *sum += count;
+            }
         }
     }
 
@@ -518,7 +530,9 @@ impl Sums {
             .chain(&by.symptoms)
             .chain(&by.hedges);
 
-        all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
+        for (mine, by) in all.zip(theirs) {
+            *mine = how(*mine, *by);
+        }
         for (status, by) in &by.statuses {
             let mine = self.statuses.entry(*status).or_default();
             *mine = how(*mine, *by);

@@ -103,7 +103,8 @@ impl Tracer {
 /// Sends the spans in batches, until all senders have been dropped.
 async fn run(mut exporter: Exporter, mut received: Receiver<Message>, dropped: Arc<AtomicU64>) {
     while let Some(mut message) = received.recv().await {
-        let (mut batch, due) = (Vec::new(), Instant::now() + ROUND);
+        let mut batch = Vec::new();
+        let due = Instant::now() + ROUND;
 
         let flushed = loop {
             match message {
@@ -118,8 +119,11 @@ async fn run(mut exporter: Exporter, mut received: Receiver<Message>, dropped: A
         };
 
         let count = batch.len() as u64;
-        if count > 0 && !exporter.send(batch).await {
-            dropped.fetch_add(count, Relaxed);
+        if count > 0 {
+            let is_accepted = exporter.send(batch).await;
+            if !is_accepted {
+                dropped.fetch_add(count, Relaxed);
+            }
         }
 
         if let Some(done) = flushed {

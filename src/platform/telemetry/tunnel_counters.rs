@@ -38,7 +38,8 @@ impl TunnelCounters {
         let mut all = Vec::new();
         self.0.locked().retain(|(rule, url), bytes| {
             let open = open_connections(bytes);
-            let [received, sent] = [&bytes.received, &bytes.sent].map(|it| it.swap(0, Relaxed));
+            let received = bytes.received.swap(0, Relaxed);
+            let sent = bytes.sent.swap(0, Relaxed);
             all.push(Tunnels { rule: rule.clone(), url: url.clone(), open, received, sent });
             open > 0
         });

@@ -126,7 +126,9 @@ impl CertificateFiles {
     }
 
     fn of_any_version(&self) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
-        let (mut certificates, mut keys, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let mut certificates = Vec::new();
+        let mut keys = Vec::new();
+        let mut others = Vec::new();
         let mut encrypted = None;
 
         for (index, (path, content)) in self.contents.iter().enumerate() {

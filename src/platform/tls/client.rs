@@ -43,7 +43,8 @@ impl Trust {
 
     /// Trusts the CAs in the contents of PEM files, except those whose keys are not supported.
     pub fn from_pem(files: &[(PathBuf, Vec<u8>)]) -> Result<Trust, UnusableFile> {
-        let (mut trusted, mut unsupported) = (Vec::new(), None);
+        let mut trusted = Vec::new();
+        let mut unsupported = None;
 
         for (path, text) in files {
             let pem = Pem::read(text).map_err(|why| CertificateError::Pem(None, why).at(path))?;

@@ -83,10 +83,9 @@ impl ClientFiles {
         identity: Option<&Path>,
     ) -> Result<ClientFiles, UnusableFile> {
         let configs = Configs::new(&Contents::read(authorities, identity)?, key_exchange)?;
-        let (authorities, identity) = (authorities.to_vec(), identity.map(Path::to_path_buf));
         Ok(ClientFiles {
-            authorities,
-            identity,
+            authorities: authorities.to_vec(),
+            identity: identity.map(Path::to_path_buf),
             key_exchange,
             current: ArcSwap::from_pointee(configs),
             watch: Mutex::default(),
@@ -97,7 +96,8 @@ impl ClientFiles {
     /// error, the previous configuration stays in use.
     pub fn reload(&self) -> Result<bool, UnusableFile> {
         let mut watch = self.watch.locked();
-        if watch.as_mut().is_some_and(|watch| !watch.poll()) {
+        let may_have_changed = watch.as_mut().is_none_or(FileWatch::poll);
+        if !may_have_changed {
             return Ok(false);
         }
 

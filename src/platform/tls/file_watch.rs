@@ -81,7 +81,8 @@ impl FileWatch {
             return true;
         }
 
-        if self.notifications.as_ref().is_some_and(Notifications::take) {
+        let has_events = self.notifications.as_ref().is_some_and(Notifications::take);
+        if has_events {
             return self.found.iter().any(Snapshot::has_changed);
         }
 

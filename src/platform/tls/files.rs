@@ -75,27 +75,35 @@ pub(crate) fn chain_file(certificate: &Path) -> Option<PathBuf> {
 /// Removes the files that only accompany another certificate file, such as its key or chain.
 /// `files` must be sorted.
 fn certificates_among(files: Vec<PathBuf>) -> Vec<PathBuf> {
-    let belongs = |file: &PathBuf| {
-        let Some(name) = name(file) else { return false };
-        let has = |other: &str| files.binary_search(&file.with_file_name(other)).is_ok();
-        let of_certbot = ["cert", "chain", "privkey"].iter().find_map(|kind| {
-            let number = name.strip_prefix(kind)?;
-            let is_part = has(&format!("fullchain{number}"));
-            Some(is_part || *kind != "cert" && has(&format!("cert{number}")))
-        });
-        let is_key =
-            || name.strip_suffix("-key.pem").is_some_and(|stem| has(&format!("{stem}.pem")));
-        let is_authority = || name == "ca.crt" && has("tls.crt");
-        of_certbot == Some(true) || is_key() || is_authority()
-    };
-    // A file with a certificate and its key stands for itself, whatever its name.
-    let is_whole = |file: &PathBuf| {
-        let text = std::fs::read(file).unwrap_or_default();
-        let has = |part: &str| memchr::memmem::find(&text, part.as_bytes()).is_some();
-        has("BEGIN CERTIFICATE")
-            && (has("PRIVATE KEY-----") || file.with_extension("key").is_file())
-    };
-    files.iter().filter(|file| !belongs(file) || is_whole(file)).cloned().collect()
+    // A certificate with its own key is kept, whatever its name.
+    files
+        .iter()
+        .filter(|file| !is_companion(file, &files) || is_certificate_with_key(file))
+        .cloned()
+        .collect()
+}
+
+/// Whether the name of `file` marks it as a part of another certificate in the sorted `files`.
+fn is_companion(file: &Path, files: &[PathBuf]) -> bool {
+    let Some(name) = name(file) else { return false };
+    let has = |other: &str| files.binary_search(&file.with_file_name(other)).is_ok();
+
+    let of_certbot = ["cert", "chain", "privkey"].iter().find_map(|kind| {
+        let number = name.strip_prefix(kind)?;
+        let is_part = has(&format!("fullchain{number}"));
+        Some(is_part || *kind != "cert" && has(&format!("cert{number}")))
+    });
+    let is_key = || name.strip_suffix("-key.pem").is_some_and(|stem| has(&format!("{stem}.pem")));
+    let is_authority = || name == "ca.crt" && has("tls.crt");
+
+    of_certbot == Some(true) || is_key() || is_authority()
+}
+
+/// Whether a file holds a certificate, with a key in the same file or in a `.key` file beside it.
+fn is_certificate_with_key(file: &Path) -> bool {
+    let text = std::fs::read(file).unwrap_or_default();
+    let has = |part: &str| memchr::memmem::find(&text, part.as_bytes()).is_some();
+    has("BEGIN CERTIFICATE") && (has("PRIVATE KEY-----") || file.with_extension("key").is_file())
 }
 
 /// Lists a directory's certificate files and its non-hidden subdirectories, both sorted.

@@ -85,7 +85,12 @@ impl Demand {
         if asked.len() >= NAMES {
             asked.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
         }
-        if asked.len() >= NAMES || self.wanted.try_send(name.to_owned()).is_err() {
+        if asked.len() >= NAMES {
+            return false;
+        }
+
+        let is_queued = self.wanted.try_send(name.to_owned()).is_ok();
+        if !is_queued {
             return false;
         }
 

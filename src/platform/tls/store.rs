@@ -177,7 +177,9 @@ impl Certificates {
     /// Waits for an on-demand certificate if `name` has no certificate yet and the fleet orders
     /// them on demand.
     pub async fn wait_for(&self, name: Option<&str>) {
-        let (Some(demand), Some(name)) = (self.demand.get(), name) else { return };
+        let Some(demand) = self.demand.get() else { return };
+        let Some(name) = name else { return };
+
         let name = name.to_ascii_lowercase();
         let name = name.trim_end_matches('.');
         let has = || self.covers(name);
@@ -246,10 +248,12 @@ impl Certificates {
 
         let certificate = match found.or_else(|| set.default(now)) {
             Some(index) => set.all.get(index)?.clone(),
-            None => self.fallback.load_full().filter(|_| set.all.is_empty())?,
+            None if set.all.is_empty() => self.fallback.load_full()?,
+            None => return None,
         };
 
-        let (current, is_fallback) = (self.current.clone(), set.all.is_empty());
+        let current = self.current.clone();
+        let is_fallback = set.all.is_empty();
         Some(Identity { current, certificate, name, matched: found.is_some(), is_fallback })
     }
 
@@ -267,7 +271,9 @@ impl Certificates {
     /// Returns the files whose certificates are currently served, each with the start and end of
     /// its validity in seconds since 1970.
     pub fn used(&self) -> Vec<(PathBuf, u64, u64)> {
-        let (set, now) = (self.current.load(), seconds(SystemTime::now()));
+        let set = self.current.load();
+        let now = seconds(SystemTime::now());
+
         let used = (0..set.of_files).filter(|index| set.is_used(*index, now));
         let used = used.map(|index| &set.all[index]);
         used.map(|it| (it.path.clone(), it.begins, it.expires)).collect()
@@ -276,7 +282,9 @@ impl Certificates {
     /// Returns the names that are served with a certificate from a file, each with the start and
     /// end of that certificate's validity in seconds since 1970.
     pub fn names_of_files(&self) -> Vec<(String, u64, u64)> {
-        let (set, now) = (self.current.load(), seconds(SystemTime::now()));
+        let set = self.current.load();
+        let now = seconds(SystemTime::now());
+
         let mut names = Vec::new();
         for (index, file) in set.all[..set.of_files].iter().enumerate() {
             let served = file.names.iter().filter(|name| set.find(name, now) == Some(index));
@@ -345,7 +353,8 @@ impl Identity {
 
 impl CertificateSet {
     fn new(mut all: Vec<Arc<Certificate>>, fleet: &[Arc<Certificate>]) -> CertificateSet {
-        let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
+        let mut exact = HashMap::new();
+        let mut wildcard = HashMap::new();
         let of_files = all.len();
         all.extend_from_slice(fleet);
 
@@ -421,7 +430,8 @@ impl CertificateSet {
             // other label.
             let mut chosen = certificate.names.iter().filter_map(|name| self.find(name, now));
             let is_used = self.is_used(index, now);
-            let instead = chosen.next().filter(|_| !is_used).map(|other| &self.all[other].path);
+            let instead =
+                if is_used { None } else { chosen.next().map(|other| &self.all[other].path) };
 
             let why = if certificate.expires < now {
                 format!("expired on {}", date(certificate.expires))
@@ -514,9 +524,9 @@ fn parse(
     let key = Arc::new(certified);
     let config = server::config(Port::Tcp, SingleCertAndKey::from(key.clone()))
         .map_err(CertificateError::Tls)?;
-    let (path, config) = (path.to_path_buf(), Arc::new(config));
+
     Ok(Certificate {
-        path,
+        path: path.to_path_buf(),
         content,
         names,
         has_address,
@@ -526,7 +536,7 @@ fn parse(
         begins,
         expires,
         key,
-        config,
+        config: Arc::new(config),
         asking_tickets: OnceLock::new(),
     })
 }
@@ -598,13 +608,17 @@ fn read_all(
             .collect()
     };
 
-    let (mut all, mut flaws) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut flaws = Vec::new();
     for path in paths {
-        let files = certificate_files(path).unwrap_or_else(|why| {
-            all.extend(below(path));
-            flaws.push(CertificateError::Read(why).at(path).to_string());
-            Vec::new()
-        });
+        let files = match certificate_files(path) {
+            Ok(files) => files,
+            Err(why) => {
+                all.extend(below(path));
+                flaws.push(CertificateError::Read(why).at(path).to_string());
+                continue;
+            }
+        };
 
         for file in files {
             match Certificate::read(&file, previous.get(file.as_path()).copied()) {
