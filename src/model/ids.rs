@@ -1,6 +1,6 @@
-//! The names and numbers that everything else is said with.
+//! Identifiers and sequence numbers that all other modules use.
 //!
-//! Newtypes with checked constructors; no parsing of larger things and no IO.
+//! They are newtypes, whose constructors reject invalid values.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,13 +16,13 @@ macro_rules! text_ids {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks and takes a text; `None` when it is not one.
+            /// Parses an id. Returns `None` if the text is not valid for this type.
             pub fn parse(text: &str) -> Option<$name> {
                 let is_valid: fn(&[u8]) -> bool = $is_valid;
                 is_valid(text.as_bytes()).then(|| $name(Arc::from(text)))
             }
 
-            /// As text.
+            /// The id as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -45,12 +45,13 @@ text_ids! {
         let fits = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
         (1..=63).contains(&text.len()) && text.iter().all(fits)
     },
-    /// The id of one write, made by the writer or where it arrives: 1 to 128 visible characters.
+    /// The id of one write: 1 to 128 visible characters. The client or the receiving server chooses
+    /// it.
     WriteId => |text| (1..=128).contains(&text.len()) && text.iter().all(u8::is_ascii_graphic),
 }
 
 impl RuleId {
-    /// What the record with this id stands for.
+    /// The kind of ledger record that this id names.
     pub fn kind(&self) -> RecordKind {
         RecordKind::of(self.as_str())
     }
@@ -63,26 +64,27 @@ pub struct Version(u64);
 impl Version {
     /// The first version of a rule.
     pub const FIRST: Version = Version(1);
-    /// The highest version there can be.
+    /// The highest possible version.
     pub const MAX: Version = Version((1 << 53) - 1);
 
-    /// Checks and takes a number.
+    /// Creates a version. Returns `None` if the number is 0 or above `MAX`.
     pub fn new(number: u64) -> Option<Version> {
         (1..=Version::MAX.0).contains(&number).then_some(Version(number))
     }
 
-    /// The number.
+    /// The version number.
     pub fn get(self) -> u64 {
         self.0
     }
 
-    /// The next version; `None` at the end of the numbers.
+    /// The next version, or `None` after `MAX`.
     pub fn next(self) -> Option<Version> {
         Version::new(self.0 + 1)
     }
 }
 
-/// Position in the orchestrator's history: contiguous from 1; 0 is "before the first commit".
+/// The sequence number of a commit in the orchestrator's history. Commits are numbered from 1, and
+/// 0 means "before the first commit".
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub u64);
 
@@ -93,27 +95,30 @@ impl Revision {
     }
 }
 
-/// One life of the orchestrator's history, from 1.
+/// The number of an unbranched stretch of the orchestrator's history, starting at 1. A merge or a
+/// recovery opens a new epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
-/// A fleet: the hash of its first key.
+/// The id of a fleet: the hash of its first cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub [u8; 32]);
 
-/// The peer port of a node: an address literal, spoken to over plain HTTP.
+/// The IP address and port at which a node serves its peers over HTTP.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerAddr(pub SocketAddr);
 
 impl PeerAddr {
-    /// Takes `http://ADDRESS:PORT` (a literal; names never travel between peers).
+    /// Parses `http://ADDRESS:PORT`. The address must be an IP literal, because peers never
+    /// exchange host names.
     pub fn parse(url: &str) -> Option<PeerAddr> {
         let rest = url.strip_prefix("http://")?;
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         rest.parse().ok().filter(|at: &SocketAddr| at.port() != 0).map(PeerAddr)
     }
 
-    /// For people and programs. Nodes always write `http://`, and know when to use TLS.
+    /// The URL with its real scheme, for operators and external tools. Between nodes, the scheme is
+    /// always written as `http://`, because nodes know when to use TLS.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn url(self, has_tls: bool) -> String {
         format!("{}://{}", if has_tls { "https" } else { "http" }, self.0)
@@ -127,7 +132,7 @@ impl fmt::Display for PeerAddr {
 }
 
 impl ClusterId {
-    /// The first eight bytes in hexadecimal: enough for people.
+    /// The first eight bytes of the id in hexadecimal, for display.
     pub fn short(&self) -> String {
         hex(&self.0[..8])
     }

@@ -1,4 +1,5 @@
-//! The data types of Tradewind and their algebra: the lowest layer, which every other crate uses.
+//! The data types of Tradewind and their operations: the lowest layer, which every other crate
+//! uses.
 //!
 //! It has no IO, clock, randomness or serialisation framework. Begin with [`rule::Rule`], which says
 //! what to do with a request, and [`ledger::Ledger`], which carries rules to every node.

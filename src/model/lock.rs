@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A mutex whose data stays usable after a panic.
 pub trait Locked<T> {
-    /// Locks it, also if a thread has panicked while it held the lock.
+    /// Locks the mutex, even if a thread has panicked while holding the lock.
     fn locked(&self) -> MutexGuard<'_, T>;
 }
 

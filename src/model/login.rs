@@ -5,26 +5,26 @@ use std::fmt;
 use super::ids::RuleId;
 use crate::words;
 
-/// Somebody with a password.
+/// A user of Basic authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// What the client gives.
+    /// The user name that the client sends.
     pub name: String,
-    /// As `htpasswd` writes it.
+    /// The password hash, in the format of `htpasswd`.
     pub hash: String,
 }
 
-/// Where the keys of an issuer of tokens are (JWKS).
+/// The location of a JWT issuer's key set (JWKS).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeySource {
-    /// At its server.
+    /// A URL from which nodes fetch the keys.
     Url(String),
-    /// In a file of each node.
+    /// The name of a file on each node.
     File(String),
 }
 
 words! {
-    /// What is wrong with something that authentication depends on, the worst first.
+    /// A fault of a password file, key set or auth service. The worst faults sort first.
     pub enum AuthFault {
         /// A password file or key file cannot be read, or a key file has no usable key.
         UnusableFile = "unusable_file",
@@ -34,35 +34,36 @@ words! {
         NoService = "no_service",
         /// All targets of the rule that `forwardAuth` names fail.
         ServiceDown = "service_down",
-        /// The keys of an issuer cannot be fetched again, and the former ones stay in use.
+        /// The keys of an issuer cannot be refreshed, so the previous keys stay in use.
         StaleKeys = "stale_keys",
         /// Some lines of a password file are ignored.
         BadLines = "bad_lines",
     }
 }
 
-/// A fault of one source at one node.
+/// A fault of one password file, key set or auth service, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AuthProblem {
-    /// What is wrong.
+    /// The kind of fault.
     pub fault: AuthFault,
     /// The name of the file, the URL, or the id of the auth service's rule.
     pub source: String,
-    /// The cause, for people.
+    /// A human-readable cause.
     pub cause: String,
     /// One of the rules or sites that use the source.
     pub rule: RuleId,
-    /// Some of the rules that use the source, themselves or through a site, and have had failures.
+    /// Some of the rules that have had failed requests and use the source, directly or through a
+    /// site.
     pub failing_rules: Vec<RuleId>,
 }
 
 impl AuthFault {
-    /// Whether requests fail because of it.
+    /// Whether this fault makes requests fail.
     pub fn blocks_requests(self) -> bool {
         !matches!(self, AuthFault::StaleKeys | AuthFault::BadLines)
     }
 
-    /// What it means for requests.
+    /// Describes the effect of this fault on requests.
     pub fn consequence(self) -> &'static str {
         match self {
             AuthFault::UnusableFile => "requests get a 503 because a file cannot be used",
@@ -74,7 +75,7 @@ impl AuthFault {
         }
     }
 
-    /// What an operator can do about it.
+    /// Advice for the operator on how to repair this fault.
     pub fn next_step(self) -> &'static str {
         match self {
             AuthFault::UnusableFile => {
@@ -97,7 +98,8 @@ impl AuthFault {
 }
 
 impl AuthProblem {
-    /// What an operator can do about it at these nodes, for example `fra1`.
+    /// Advice for the operator on how to repair the problem. `nodes` names the affected nodes, such
+    /// as `fra1`.
     pub fn next_step(&self, nodes: &str) -> String {
         match self.fault {
             AuthFault::UnusableFile => format!(

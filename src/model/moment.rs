@@ -1,4 +1,5 @@
-//! Time as the engine sees it: handed in from outside, never read from a clock.
+//! Time types for deterministic code, which receives the time as an argument and never reads a
+//! clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -6,15 +7,15 @@ use std::time::Duration;
 
 /// A point on this process's monotonic clock, in nanoseconds since an arbitrary start.
 ///
-/// Never sent anywhere and never compared between processes.
+/// A moment is never sent to another process, where it would have no meaning.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// The arbitrary start.
+    /// The arbitrary start of the clock.
     pub const START: Moment = Moment(0);
 
-    /// So many nanoseconds after the start.
+    /// The moment `nanos` nanoseconds after `START`.
     pub fn from_nanos(nanos: u64) -> Moment {
         Moment(nanos)
     }
@@ -24,7 +25,7 @@ impl Moment {
         self.0
     }
 
-    /// How long ago `earlier` was; zero when it lies ahead.
+    /// The time elapsed since `earlier`, or zero if `earlier` is in the future.
     pub fn since(self, earlier: Moment) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -54,12 +55,12 @@ impl fmt::Debug for Moment {
     }
 }
 
-/// Whole milliseconds, as they stand in messages and documents.
+/// Converts a duration to whole milliseconds, the unit of messages and documents.
 pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Milliseconds since the Unix epoch on some machine's wall clock. Displayed, and never used
-/// to order events.
+/// Milliseconds since the Unix epoch on some machine's wall clock. Clocks differ, so the times of
+/// different machines do not reliably order events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallTime(pub u64);

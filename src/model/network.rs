@@ -9,14 +9,14 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 /// An address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
-    // Invariant: its address is the first one of the range.
+    // Invariant: the host bits of the address are zero.
     pub(crate) range: IpNet,
-    /// Whether `FurtherConditions` lists the range under `peerAddress`. Only that type uses this mark:
-    /// it is released with one list, and another type would need a copy of `Rule`.
+    /// Whether `FurtherConditions` lists the range under `peerAddress`. That released type has a
+    /// single list of networks, and adding a second list would require a copy of `Rule`.
     pub(crate) is_for_peers: bool,
 }
 
-/// Any number of networks, in which an address is found by a binary search.
+/// A set of networks that looks up addresses by binary search.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkSet {
     // Invariant: the first and last address of each range, sorted, and no two ranges overlap.
@@ -25,7 +25,7 @@ pub struct NetworkSet {
 }
 
 impl Network {
-    /// `10.0.0.0/8`, or a single address.
+    /// Parses a range such as `10.0.0.0/8`, or a single address.
     pub fn parse(text: &str) -> Option<Network> {
         let (base, bits) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
         let base: IpAddr = base.parse().ok()?;
@@ -36,12 +36,12 @@ impl Network {
         Some(Network { range, is_for_peers: false })
     }
 
-    /// Whether an address is in it; an IPv4 address is the same in its IPv6 form.
+    /// Whether the range contains `address`. An IPv4-mapped IPv6 address is treated as IPv4.
     pub fn contains(self, address: IpAddr) -> bool {
         self.range.contains(&address.to_canonical())
     }
 
-    /// Its first address, and the one after its last.
+    /// The first address of the range, and the first address after the range.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn bounds(self) -> [IpAddr; 2] {
         let next = match self.range.broadcast() {
@@ -51,7 +51,7 @@ impl Network {
         [self.range.network(), next]
     }
 
-    /// All addresses, of both kinds.
+    /// The two ranges that cover all IPv4 and all IPv6 addresses.
     pub fn everywhere() -> Vec<Network> {
         let all = |range| Network { range, is_for_peers: false };
         vec![all(Ipv4Net::default().into()), all(Ipv6Net::default().into())]
@@ -70,6 +70,7 @@ impl NetworkSet {
                 IpNet::V6(it) => set.v6.push((it.network().to_bits(), it.broadcast().to_bits())),
             }
         }
+
         for ranges in [&mut set.v4, &mut set.v6] {
             // Networks that overlap are nested, so the outer one is enough.
             ranges.sort_by_key(|&(first, last)| (first, Reverse(last)));
@@ -78,17 +79,18 @@ impl NetworkSet {
         set
     }
 
-    /// Whether it contains no address.
+    /// Whether the set contains no address.
     pub fn is_empty(&self) -> bool {
         self.v4.is_empty() && self.v6.is_empty()
     }
 
-    /// Whether `Network::contains` holds for one of the networks.
+    /// Whether any network of the set contains `address`, as in `Network::contains`.
     pub fn contains(&self, address: IpAddr) -> bool {
         let (ranges, address) = match address.to_canonical() {
             IpAddr::V4(address) => (&self.v4, address.to_bits().into()),
             IpAddr::V6(address) => (&self.v6, address.to_bits()),
         };
+
         let next = ranges.partition_point(|(_, last)| *last < address);
         ranges.get(next).is_some_and(|(first, _)| *first <= address)
     }
@@ -104,8 +106,7 @@ impl fmt::Display for Network {
     }
 }
 
-/// Whether an address is none of the Internet's: private (RFC 1918, RFC 4193), of a link, or of
-/// this machine.
+/// Whether an address is private (RFC 1918, RFC 4193), link-local or loopback.
 pub fn is_private(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(it) => it.is_private() || it.is_loopback() || it.is_link_local(),

@@ -3,10 +3,10 @@
 use super::ids::RuleId;
 use crate::words;
 
-/// What the ids of drain rules begin with; the region follows.
+/// The prefix of the ids of drain rules, which is followed by the region.
 pub const DRAIN_PREFIX: &str = "tradewind.drain.";
 
-/// The first rule format whose nodes know `ready` and `drain`.
+/// The first rule format that supports `ready` and `drain`.
 pub const READINESS_FORMAT: u32 = 5;
 
 /// The most rules that one `ready` rule may name.
@@ -15,16 +15,16 @@ pub const MAX_REQUIRED_RULES: usize = 16;
 /// Takes a region out of service: the `ready` rules of its nodes answer 503.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drain {
-    /// The region. Upper and lower case are the same.
+    /// The region to drain, compared case-insensitively.
     pub region: String,
     /// The operator's reason; may be empty.
     pub message: String,
 }
 
 words! {
-    /// Why a `ready` rule answers 503. The word is the body of the response.
+    /// Why a `ready` rule answers 503. The variant's string is the response body.
     pub enum NotReadyCause {
-        /// One of the rules that it names has no usable target.
+        /// A rule that the `ready` rule requires has no usable target.
         NoTarget = "no_target",
         /// The engine of the node does not process its inputs.
         Stalled = "stalled",
@@ -42,13 +42,14 @@ words! {
 pub struct NotReady {
     /// The `ready` rule.
     pub rule: RuleId,
-    /// Why it answers 503.
+    /// Why the rule answers 503.
     pub cause: NotReadyCause,
     /// The rule without a usable target, if that is the cause.
     pub failed_rule: Option<RuleId>,
 }
 
-/// The id of the rule that drains a region; `None` if rules cannot name the region.
+/// The id of the rule that drains a region. Returns `None` if the region's name does not yield a
+/// valid id.
 ///
 /// A drain has no effect under any other id, so the right to drain is a right to write these ids.
 pub fn drain_rule_id(region: &str) -> Option<RuleId> {

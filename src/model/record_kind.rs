@@ -1,26 +1,26 @@
 //! The kinds of records in a ledger.
 //!
-//! A kind is neither stored nor signed. It follows from the id, and no other file tests for
-//! prefixes.
+//! A record's kind is derived from the prefix of its id, and is neither stored nor signed. Only
+//! this module interprets these prefixes.
 
-/// What the ids of revocations begin with.
+/// The id prefix of revocations.
 pub const REVOKED: &str = "tradewind.revoked.";
-/// What the ids of the records of joined nodes begin with.
+/// The id prefix of the records of joined nodes.
 pub const JOINED: &str = "tradewind.joined.";
-/// What the ids of records about certificates begin with; 32 hexadecimal digits follow.
+/// The id prefix of certificate records, which is followed by 32 hexadecimal digits.
 pub const CERTIFICATE: &str = "tradewind.certificate.";
-/// What the ids of the records of tokens begin with; 16 hexadecimal digits follow. They are among those
-/// of certificates, because earlier releases take every other record with contents for a rule.
+/// The id prefix of token records, which is followed by 16 hexadecimal digits. It extends the
+/// prefix of certificates, because earlier releases treat every other live record as a rule.
 pub const TOKEN: &str = "tradewind.certificate.0000000000000000";
-/// What the ids of the records of retired cluster keys begin with.
+/// The id prefix of the records of retired cluster keys.
 pub(super) const RETIRED_KEY: &str = "tradewind.revoked.key.";
 
-/// What a record of the ledger stands for.
+/// The kind of a ledger record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
     /// A rule. Only orchestrators write the other kinds.
     Rule,
-    /// Revokes the credentials that a person, a program or a node got before it was written.
+    /// Revokes all earlier credentials of a person, a program or a node.
     Revocation,
     /// Revokes the credentials that a former cluster key signed.
     RetiredKey,
@@ -35,6 +35,7 @@ impl RecordKind {
     pub fn of(id: &str) -> RecordKind {
         let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         let is_hash = |hash: &str| hash.len() == 32 && hash.bytes().all(is_digit);
+
         if id.starts_with(RETIRED_KEY) {
             RecordKind::RetiredKey
         } else if id.starts_with(REVOKED) {

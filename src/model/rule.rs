@@ -1,7 +1,7 @@
-//! A rule as decided on: parsed, complete, with every default filled in.
+//! A parsed and validated rule, with every default filled in.
 //!
-//! Not its text and not its bytes: `wire` turns YAML, JSON and protobuf into these types and back,
-//! and nothing past `wire` checks them again. Invariants are stated beside the fields.
+//! The `wire` module converts between these types and YAML, JSON and protobuf. It establishes the
+//! invariants that are stated on the fields, so later code does not check them again.
 
 pub mod balance;
 pub mod condition;
@@ -38,39 +38,40 @@ use crate::words;
 /// rules; `rules/wire/format.rs` has the format of each field.
 pub const RULE_FORMAT: u32 = 19;
 
-/// What a rule decides: which requests it takes, what it changes about them, and what answers them.
+/// A routing rule: which requests it matches, how it modifies them, and how they are answered.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {
-    /// Lower-case patterns without port; empty means any host.
+    /// The hosts that the rule matches. Empty means any host.
     pub hosts: Vec<HostPattern>,
-    /// Any one is enough. Invariant: never empty; "everything" is one empty alternative.
+    /// The match conditions, of which a request must meet at least one. Invariant: never empty. A
+    /// rule for all requests has one empty alternative.
     pub alternatives: Vec<Alternative>,
-    /// Invariant: no kind twice without conditions. One entry may hold the rule's settings that have no
-    /// field here.
+    /// The rule's filters. One entry may instead hold the `RuleExtensions`. Invariant: at most one
+    /// unconditional filter of each kind.
     pub filters: Vec<Filter>,
-    /// What answers.
+    /// How matching requests are answered.
     pub action: Action,
     /// How a target is chosen.
     pub balance: Balance,
-    /// Regions and the sticky cookie; none where `balance` has only a policy.
+    /// Region preferences and the sticky cookie. `None` if the rule sets only a balancing policy.
     pub balance_options: Option<Box<BalanceOptions>>,
     /// Deadlines of a request under this rule.
     pub timeouts: Timeouts,
-    /// When a failed attempt is made again.
+    /// When a failed attempt is retried.
     pub retry: Retry,
-    /// How targets are judged.
+    /// Health checks and outlier ejection for the targets.
     pub health: Health,
-    /// What is refused before it costs anything.
+    /// Limits on concurrent requests and on the request body.
     pub limits: Limits,
-    /// How much of messages is received before it is needed.
+    /// How much of a request or response body is buffered.
     pub buffering: Buffering,
-    /// Where the rule is in force.
+    /// The nodes at which the rule applies.
     pub nodes: NodeSelector,
-    /// The region whose nodes prefer it to rules with another `home`.
+    /// The region whose nodes prefer this rule to rules with another `home`.
     pub home: Option<Home>,
-    /// The pools that it uses. Invariant: only with `Action::Forward`.
+    /// The pools that the rule uses. Invariant: set only with `Action::Forward`.
     pub pools: Option<Box<UsedPools>>,
-    /// What it says itself of `timeouts` and `retry`; none where it says nothing.
+    /// The values of `timeouts` and `retry` that the rule sets explicitly, if any.
     pub given: Option<Box<Given>>,
 }
 
@@ -79,7 +80,8 @@ pub struct Rule {
 pub enum HostPattern {
     /// This name only. Invariant: lower case, no trailing dot, no port; IPv6 keeps its brackets.
     Exact(String),
-    /// One or more labels before this suffix. Invariant: as above, without the leading `*.`.
+    /// Any name with one or more labels before this suffix. Invariant: normalised like `Exact`, and
+    /// without the leading `*.`.
     Suffix(String),
 }
 
@@ -94,7 +96,7 @@ impl HostPattern {
     }
 }
 
-/// One way to match: everything given must hold.
+/// One way for a request to match: all conditions that are set must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alternative {
     /// Condition on the path; none means any.
@@ -103,20 +105,21 @@ pub struct Alternative {
     pub methods: Vec<String>,
     /// Lower-case name and exact value of headers that must be present.
     pub headers: Vec<(String, String)>,
-    /// Name and exact value of query parameters that must be present (first occurrence counts).
+    /// Name and exact value of query parameters that must be present. Only the first occurrence of
+    /// a name is compared.
     pub query: Vec<(String, String)>,
-    /// How the client reached the fleet; none means either way.
+    /// The scheme that the client must have used. `None` allows both.
     pub scheme: Option<ClientScheme>,
-    /// What else must hold. Invariant: never without a condition.
+    /// Less common conditions that must also hold. Invariant: `None` rather than empty.
     pub further: Option<Box<FurtherConditions>>,
 }
 
 words! {
     /// How a client sent its request.
     pub enum ClientScheme {
-        /// In clear text.
+        /// Unencrypted HTTP.
         Http = "http",
-        /// Over TLS.
+        /// HTTP over TLS.
         Https = "https",
     }
 }
@@ -124,11 +127,12 @@ words! {
 /// A condition on the path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PathMatch {
-    /// The whole path.
+    /// Matches exactly this path.
     Exact(String),
-    /// Whole segments. Invariant: starts with `/`; ends with `/` only when it is `/`.
+    /// Matches a prefix of whole segments. Invariant: starts with `/`, and has no trailing `/`
+    /// unless it is `/`.
     Prefix(String),
-    /// Matches the whole path; compiled where the route table is built.
+    /// A regex that must match the whole path. It is compiled when the route table is built.
     Regex(String),
 }
 
@@ -139,46 +143,47 @@ pub enum Filter {
     RequestHeaders(HeaderEdits),
     /// Edits to the headers that the client sees.
     ResponseHeaders(HeaderEdits),
-    /// Another host or path for the target.
+    /// Rewrites the host or path that the target sees.
     Rewrite(Rewrite),
-    /// Any other filter: only its file in `rules/filters/` knows its settings.
+    /// Any other filter. Its module in `rules/filters/` defines the type of its settings.
     Other(Arc<dyn FilterSettings>),
-    /// One of the above for some requests only.
+    /// A filter that applies only to some requests.
     Conditional(Box<ConditionalFilter>),
 }
 
 /// A filter for the requests that meet one of its conditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConditionalFilter {
-    /// Invariant: never empty.
+    /// The conditions, of which a request must meet at least one. Invariant: never empty.
     pub when: Vec<Alternative>,
-    /// Invariant: not conditional itself.
+    /// The filter to apply. Invariant: not `Filter::Conditional`.
     pub filter: Filter,
 }
 
-/// Settings of a filter, which can be compared and shown, and read by who knows their type.
+/// The type-erased settings of a filter. `Filter::settings` downcasts them.
 pub trait FilterSettings: Any + Debug + Send + Sync {
-    /// Whether the other ones are of the same type and equal: `same` compares them.
+    /// Whether `other` has the same type and value. Implementations call `same`.
     fn equals(&self, other: &dyn FilterSettings) -> bool;
 
-    /// The conditions among them: their expressions take memory.
+    /// The match conditions within the settings, so that the memory of their regexes can be
+    /// counted.
     fn conditions(&self) -> Vec<&Alternative> {
         Vec::new()
     }
 
-    /// The parts of its templates.
+    /// The parts of all templates within the settings.
     #[cfg_attr(not(doc), doc(hidden))]
     fn template_parts(&self) -> &[TemplatePart] {
         &[]
     }
 
-    /// Whether requests that it refuses must not reach a target: a node that does not know the filter
-    /// would let them pass.
+    /// Whether the filter protects targets by refusing requests. A node that does not know the
+    /// filter would let those requests through.
     fn protects(&self) -> bool {
         false
     }
 
-    /// Whether each rule needs its own, although others have equal settings: it remembers something.
+    /// Whether the filter keeps state, so that rules with equal settings cannot share one instance.
     fn remembers(&self) -> bool {
         false
     }
@@ -204,13 +209,14 @@ impl PartialEq for dyn FilterSettings {
 impl Eq for dyn FilterSettings {}
 
 impl Filter {
-    /// The settings of another filter, if they are of this type.
+    /// Returns the settings of a `Filter::Other`, if they have the type `T`.
     pub fn settings<T: Any>(&self) -> Option<&T> {
         let Filter::Other(settings) = self else { return None };
         (&**settings as &dyn Any).downcast_ref()
     }
 
-    /// The filter itself, and the conditions of which one has to be met; none means all requests.
+    /// Unwraps a conditional filter into the inner filter and its conditions. Any other filter is
+    /// returned with no conditions.
     pub fn parts(&self) -> (&Filter, &[Alternative]) {
         match self {
             Filter::Conditional(conditional) => (&conditional.filter, &conditional.when),
@@ -218,17 +224,17 @@ impl Filter {
         }
     }
 
-    /// Whether requests that it refuses must not reach a target.
+    /// Whether the filter protects targets by refusing requests.
     pub fn protects(&self) -> bool {
         matches!(self, Filter::Other(settings) if settings.protects())
     }
 
-    /// Whether each rule needs its own, although others have equal settings.
+    /// Whether the filter keeps state, so that rules with equal settings cannot share one instance.
     pub fn remembers(&self) -> bool {
         matches!(self.parts().0, Filter::Other(settings) if settings.remembers())
     }
 
-    /// Every condition in it.
+    /// The conditions in the filter's `when` and in its settings.
     fn conditions(&self) -> impl Iterator<Item = &Alternative> {
         let (filter, when) = self.parts();
         let own = match filter {
@@ -242,22 +248,22 @@ impl Filter {
 /// Header edits: removed first, then set, then added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeaderEdits {
-    /// Replaces every value of the name.
+    /// Headers to set, replacing any existing values.
     pub set: Vec<(String, HeaderText)>,
-    /// Adds a value beside those there are.
+    /// Headers to append to any existing values.
     pub add: Vec<(String, HeaderText)>,
-    /// Takes every value of the name away.
+    /// The names of headers to remove.
     pub remove: Vec<String>,
-    /// Adds the usual headers for safety that a response does not have.
+    /// Whether to add the usual security headers to a response that lacks them.
     pub security: bool,
 }
 
 /// What an edit writes into a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeaderText {
-    /// The same for every request.
+    /// A constant value.
     Fixed(String),
-    /// These parts, one after another, for each request anew.
+    /// A template that is expanded for each request.
     Template(Vec<TemplatePart>),
 }
 
@@ -270,89 +276,93 @@ pub struct Rewrite {
     pub path: Option<PathRewrite>,
     /// Whether relative paths in responses, and the paths of cookies, get the old prefix back.
     pub map_paths: bool,
-    /// Host and path that are made for each request. Invariant: neither is given above, too.
+    /// Templates for the host and path. Invariant: a part with a template is not also set in `host`
+    /// or `path`.
     pub templates: Option<Box<UrlTemplates>>,
 }
 
 /// A new path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PathRewrite {
-    /// In place of the whole path.
+    /// Replaces the whole path.
     Whole(String),
-    /// In place of the matched prefix. Invariant: every alternative has a prefix path.
+    /// Replaces the matched prefix. Invariant: every alternative has a prefix path.
     Prefix(String),
 }
 
-/// What answers a request.
+/// What a rule does with the requests that it matches.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// One of these targets. Invariant: no address twice; empty only in a rule with pools.
+    /// Forwards the request to one of these targets. Invariant: addresses are unique, and the list
+    /// is empty only in a rule with pools.
     Forward(Vec<Target>),
-    /// The client is sent elsewhere.
+    /// Responds with a redirect.
     Redirect(Redirect),
-    /// The proxy answers by itself.
+    /// Sends a fixed response.
     Respond(Respond),
-    /// The same, before all rules of the hosts that do something else.
+    /// Sends a fixed response, taking precedence over the other rules of the same hosts.
     Maintenance(Respond),
-    /// Nothing: what it says besides applies to every request of its hosts, whichever rule takes it.
+    /// Answers no requests. The rule's other settings apply to every request for its hosts,
+    /// whichever rule matches.
     Site,
-    /// The readiness of the node, which needs a usable target for each of these rules.
+    /// Reports the node's readiness, which requires a usable target for each of these rules.
     Ready(Vec<RuleId>),
-    /// Nothing: the `ready` rules in a region answer 503.
+    /// Answers no requests, but makes the `ready` rules in a region answer 503.
     Drain(Drain),
-    /// Nothing: other rules use these targets.
+    /// Answers no requests, but adds targets to a pool that other rules use.
     Pool(Pool),
 }
 
-/// Sends the client elsewhere.
+/// The settings of a redirect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
-    /// `http` or `https`; none keeps the request's.
+    /// The new scheme, `http` or `https`. `None` keeps the request's scheme.
     pub scheme: Option<String>,
-    /// With optional port; none keeps the request's.
+    /// The new host, with an optional port. `None` keeps the request's host.
     pub host: Option<String>,
-    /// In place of any other port.
+    /// The new port, which takes precedence over any port in the host.
     pub port: Option<u16>,
-    /// None keeps the request's path and query. Invariant: `Prefix` only where every alternative
-    /// has a prefix path.
+    /// The new path. `None` keeps the request's path and query. Invariant: `Prefix` only if every
+    /// alternative has a prefix path.
     pub path: Option<PathRewrite>,
-    /// 301, 302, 303, 307 or 308.
+    /// The status: 301, 302, 303, 307 or 308.
     pub status: u16,
-    /// Host and path that are made for each request. Invariant: neither is given above, too.
+    /// Templates for the host and path. Invariant: a part with a template is not also set in `host`
+    /// or `path`.
     pub templates: Option<Box<UrlTemplates>>,
 }
 
-/// A fixed answer.
+/// A fixed response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Respond {
-    /// 200 to 599.
+    /// The status, from 200 to 599.
     pub status: u16,
-    /// Headers of the answer.
+    /// The response headers.
     pub headers: Vec<(String, String)>,
-    /// Its body, text.
+    /// The response body.
     pub body: String,
 }
 
-/// Deadlines of one request; `Timeouts::NO_LIMIT` stands for none.
+/// The timeouts of one request. `Timeouts::NO_LIMIT` disables a timeout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// Opening a connection to a target.
+    /// The time allowed for connecting to a target.
     pub connect: Duration,
-    /// One attempt, to its response head.
+    /// The time allowed for one attempt, up to its response head.
     pub per_try: Duration,
-    /// All attempts, to the response head.
+    /// The time allowed for all attempts together, up to the response head.
     pub request: Duration,
-    /// The same for a gRPC call, which only its caller limits where the rule gives no `request`:
-    /// a stream may have nothing to say for a long time.
+    /// Replaces `request` for gRPC calls. It is unlimited unless the rule sets `request`, because a
+    /// stream may be silent for a long time.
     pub grpc: Duration,
-    /// Between two reads or writes afterwards.
+    /// The time allowed between two reads or writes of a body or tunnel.
     pub idle: Duration,
-    /// The whole exchange, when given.
+    /// The time allowed for the whole exchange, up to the last byte.
     pub total: Option<Duration>,
 }
 
 impl Timeouts {
-    /// As good as never, and still small enough to be added to any time.
+    /// A timeout that never expires in practice, but can be added to any time without overflow.
     pub const NO_LIMIT: Duration = Duration::from_secs(30 * 365 * 86_400);
 }
 
@@ -361,7 +371,7 @@ impl Default for Timeouts {
         Timeouts {
             connect: Duration::from_secs(3),
             per_try: Timeouts::NO_LIMIT,
-            // As nginx has it (proxy_read_timeout).
+            // This equals nginx's default for `proxy_read_timeout`.
             request: Duration::from_secs(60),
             grpc: Timeouts::NO_LIMIT,
             idle: Duration::from_secs(300),
@@ -370,14 +380,14 @@ impl Default for Timeouts {
     }
 }
 
-/// When a failed attempt is made again.
+/// The retry policy of a rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Retry {
-    /// Attempts in all; 1 means none is repeated.
+    /// The maximum number of attempts, including the first. 1 disables retries.
     pub attempts: u32,
-    /// Which failures count.
+    /// The failures that are retried.
     pub on: Vec<RetryOn>,
-    /// How much of the load may be repeats.
+    /// The limit on the extra load from retries.
     pub budget: RetryBudget,
 }
 
@@ -387,25 +397,25 @@ impl Default for Retry {
     }
 }
 
-/// A failure that may be answered by another attempt.
+/// A kind of failure that can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryOn {
-    /// No connection, so nothing was sent.
+    /// Connecting failed, so nothing was sent.
     ConnectFailure,
     /// HTTP/2 REFUSED_STREAM: nothing was processed.
     RefusedStream,
-    /// This status code.
+    /// The target responded with this status.
     Status(u16),
 }
 
-/// Bounds the repeats.
+/// Limits the retries of a rule to a share of its requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RetryBudget {
-    /// Of the requests in the window, 0.0 to 1.0.
+    /// The allowed retries as a share of the requests in `window`, from 0.0 to 1.0.
     pub ratio: f64,
-    /// Always allowed.
+    /// The retries per second that are allowed regardless of `ratio`.
     pub min_per_second: u32,
-    /// Over which the share is counted.
+    /// The period over which requests and retries are counted.
     pub window: Duration,
 }
 
@@ -415,37 +425,37 @@ impl Default for RetryBudget {
     }
 }
 
-/// How targets are judged.
+/// How a node detects unhealthy targets.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Health {
-    /// Probes of our own.
+    /// The active health check, if any.
     pub active: Option<ActiveHealth>,
-    /// Failures of real requests.
+    /// The ejection of targets whose real requests fail.
     pub outlier: Outlier,
 }
 
-/// Probes of a target.
+/// The settings of an active health check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ActiveHealth {
-    /// How it is asked.
+    /// The kind of probe to send.
     pub probe: Probe,
-    /// From one probe to the next.
+    /// The time between two probes.
     pub interval: Duration,
-    /// After which a probe has failed.
+    /// The time after which an unanswered probe fails.
     pub timeout: Duration,
-    /// The Host that is asked for; none means the one that requests of the rule have.
+    /// The `Host` of the probes. `None` uses the host of the rule's requests.
     pub host: Option<String>,
 }
 
-/// How a target is asked whether it is well.
+/// The kind of probe that an active health check sends.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Probe {
-    /// A GET of this path, answered with a status from 200 to 399.
+    /// A GET of this path, which by default passes with a status from 200 to 399.
     Http(String),
-    /// Check of grpc.health.v1 for this service (empty: the server as a whole), answered with
-    /// SERVING.
+    /// A `grpc.health.v1` check of this service, which passes with `SERVING`. An empty name checks
+    /// the whole server.
     Grpc(String),
-    /// A connection, accepted.
+    /// A TCP connection, which the target must accept.
     Tcp,
 }
 
@@ -459,14 +469,14 @@ impl std::fmt::Display for Probe {
     }
 }
 
-/// Ejection by failures of real requests.
+/// The settings for ejecting targets whose real requests fail.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outlier {
-    /// This many failures in a row eject.
+    /// The number of consecutive failures that eject a target.
     pub consecutive: u32,
-    /// Cap of the back-off; the first ejection is a second long.
+    /// The longest ejection. The back-off starts at one second.
     pub eject_for: Duration,
-    /// Of the targets, 0.0 to 1.0, that may be ejected at once.
+    /// The share of targets that may be ejected at once, from 0.0 to 1.0.
     pub max_ejected: f64,
 }
 
@@ -476,46 +486,47 @@ impl Default for Outlier {
     }
 }
 
-/// What is refused before it costs anything.
+/// Limits beyond which a rule refuses requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests of this rule at once, per node.
+    /// The maximum number of concurrent requests of this rule at each node.
     pub max_in_flight: Option<u32>,
-    /// Bytes of a request body.
+    /// The maximum size of a request body, in bytes.
     pub max_request_body: Option<u64>,
 }
 
-/// How much of messages is received before it is needed.
+/// How much of a request or response body is buffered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buffering {
-    /// Bytes of a request body, before a target is chosen.
+    /// The bytes of a request body to receive before a target is chosen.
     pub request: Option<u64>,
-    /// Bytes of a response, ahead of its client.
+    /// The bytes of a response to receive ahead of a slow client.
     pub response: Option<u64>,
 }
 
-/// Where a rule is in force.
+/// Selects the nodes at which a rule applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeSelector {
-    /// Any of these; empty means every region.
+    /// The node must be in one of these regions. Empty means every region.
     pub regions: Vec<String>,
-    /// All of these must be the node's.
+    /// The node must have all of these labels.
     pub labels: BTreeMap<String, String>,
 }
 
 impl NodeSelector {
-    /// Whether a node of this region with these labels is meant; upper and lower case are the same.
+    /// Whether a node with this region and these labels is selected. The comparison ignores case.
     pub fn selects(&self, region: &str, labels: &BTreeMap<String, String>) -> bool {
         let has = |(name, value): (&String, &String)| {
             labels.iter().any(|(own_name, own_value)| {
                 own_name.eq_ignore_ascii_case(name) && own_value.eq_ignore_ascii_case(value)
             })
         };
+
         (self.regions.is_empty() || self.regions.iter().any(|it| it.eq_ignore_ascii_case(region)))
             && self.labels.iter().all(has)
     }
 
-    /// Whether a node can exist that both select.
+    /// Whether some node could match both selectors.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn overlaps(&self, other: &NodeSelector) -> bool {
         let is_other_region =
@@ -524,6 +535,7 @@ impl NodeSelector {
             let mut labels = other.labels.iter();
             labels.any(|it| it.0.eq_ignore_ascii_case(name) && !it.1.eq_ignore_ascii_case(value))
         };
+
         (self.regions.is_empty()
             || other.regions.is_empty()
             || self.regions.iter().any(is_other_region))
@@ -532,12 +544,12 @@ impl NodeSelector {
 }
 
 impl Rule {
-    /// Every condition that it has, also in its filters.
+    /// All conditions of the rule, including those in its filters.
     pub fn conditions(&self) -> impl Iterator<Item = &Alternative> {
         self.alternatives.iter().chain(self.filters.iter().flat_map(Filter::conditions))
     }
 
-    /// The targets, or none for a rule that answers by itself.
+    /// The targets to which the rule forwards. Empty for any other action.
     pub fn targets(&self) -> &[Target] {
         match &self.action {
             Action::Forward(targets) => targets,
@@ -546,7 +558,7 @@ impl Rule {
         }
     }
 
-    /// The entries of `balance.regions`; without any, all regions are alike.
+    /// The entries of `balance.regions`. If there are none, no region is preferred.
     pub fn region_preferences(&self) -> &[RegionPreference] {
         self.balance_options.as_ref().map_or(&[], |options| &options.regions)
     }
@@ -561,7 +573,7 @@ impl Rule {
         self.balance_options.as_ref()?.sticky.as_ref()
     }
 
-    /// Whether one of its filters refuses requests that must not reach a target.
+    /// Whether any of the rule's filters protects targets by refusing requests.
     pub fn protects(&self) -> bool {
         self.filters.iter().any(|filter| filter.parts().0.protects())
     }

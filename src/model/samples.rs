@@ -156,7 +156,7 @@ pub fn s(seconds: u64) -> Moment {
     Moment::START + Duration::from_secs(seconds)
 }
 
-/// The address of a target of `forwarding`.
+/// The address of the target with this port in a rule built by `forwarding`.
 pub fn address(port: u16) -> TargetAddress {
     let (scheme, host) = (Scheme::Http, "10.1.0.10".to_owned());
     TargetAddress { scheme, host, port, via: None }
@@ -176,6 +176,7 @@ pub fn forwarding(weights: &[u32]) -> Rule {
         priority: 0,
         leaving: false,
     });
+
     Rule {
         hosts: Vec::new(),
         alternatives: Vec::new(),

@@ -1,6 +1,8 @@
-//! Enums whose values have a word each: on the wire, in documents and in metrics.
+//! Enums with a fixed string for each variant, which is used on the wire, in documents and in
+//! metrics.
 
-/// Defines such enums, with the word of each value beside it.
+/// Defines enums whose variants are written `Variant = "word"`, and generates `ALL`, `as_str` and
+/// `parse` for them.
 #[macro_export]
 macro_rules! words {
     ($($(#[$about:meta])* $access:vis enum $name:ident {
@@ -11,15 +13,15 @@ macro_rules! words {
         $access enum $name { $($(#[$doc])* $value,)+ }
 
         impl $name {
-            /// All of them, in their order.
+            /// All variants, in the order of declaration.
             $access const ALL: [$name; [$($word),+].len()] = [$($name::$value),+];
 
-            /// Its word.
+            /// The string for this variant.
             $access fn as_str(self) -> &'static str {
                 match self { $($name::$value => $word),+ }
             }
 
-            /// The one with this word.
+            /// Returns the variant whose string is `word`.
             $access fn parse(word: &str) -> Option<$name> {
                 $name::ALL.into_iter().find(|one| one.as_str() == word)
             }

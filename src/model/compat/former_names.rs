@@ -3,7 +3,7 @@
 use crate::limits::UNVERIFIED_ADDRESSES;
 use crate::record_kind::RecordKind;
 
-/// Addresses, and the peers that named them, that are remembered.
+/// The maximum number of unverified peer addresses that a node remembers.
 #[deprecated(note = "use `UNVERIFIED_ADDRESSES`")]
 pub const COURTESY: usize = UNVERIFIED_ADDRESSES;
 

@@ -5,15 +5,16 @@ use crate::ledger::overrides::{OverrideMark, OverrideSet};
 use crate::network::Network;
 
 impl Network {
-    /// Whether it reaches this machine's own addresses.
+    /// Whether the range includes loopback addresses.
     pub fn covers_loopback(self) -> bool {
-        // Only 127.0.0.0/8 and ::1 are decided on; other ranges are allowed anyway.
+        // Callers restrict only 127.0.0.0/8 and ::1, and allow all other ranges anyway.
         self.range.addr().is_loopback() || self.range.prefix_len() == 0
     }
 }
 
 impl OverrideSet {
-    /// The names of at most `most` of them, from the first id not below `from` on, going round.
+    /// Returns the marks of up to `most` overrides in id order, starting at `from` and wrapping
+    /// around.
     pub fn marks(&self, from: &RuleId, most: usize) -> Vec<OverrideMark> {
         let (before, after): (Vec<_>, Vec<_>) = self.iter().partition(|held| held.id < *from);
         after.into_iter().chain(before).take(most).map(|held| held.mark()).collect()

@@ -1,9 +1,9 @@
 //! The certificates of the whole fleet, as records of the ledger.
 //!
-//! Uploaded certificates have a record for each source and name. For ordered ones there are three
-//! kinds: the account at the certificate authority, the state of each name, and the certificate of each
-//! name. State and certificate are apart, so that an attempt to renew does not send the certificate to
-//! all nodes again. Private keys are here only in sealed form.
+//! Uploaded certificates have one record for each source and name. ACME uses three kinds of record:
+//! the account at the CA, the state of each name, and the certificate of each name. State and
+//! certificate are separate records, so that a renewal attempt does not send the certificate to all
+//! nodes again. Private keys are stored only in sealed (encrypted) form.
 
 use std::time::Duration;
 
@@ -14,22 +14,23 @@ use crate::ids::RuleId;
 use crate::moment::{WallTime, millis};
 use crate::words;
 
-/// How `ManagedName::failure` begins if the cause is the CA or the way to it, and not the name.
+/// The prefix of `ManagedName::failure` when the fault lies with the CA or the connection to it,
+/// and not with the name.
 pub const CA_UNAVAILABLE: &str = "the certificate authority cannot be used";
 
 /// The source of the certificates that operators upload with `certificate put`.
 pub const MANUAL_SOURCE: &str = "upload";
-/// What follows the prefix of a `sync` in the source of its `--default-certificate`. No name of a
-/// Secret has an underscore.
+/// The upload source of a `sync --default-certificate`, after the prefix of that `sync`. It cannot
+/// collide with a Secret, because their names have no underscore.
 pub const DEFAULT_SOURCE: &str = "secret/_default";
-/// The name under which a certificate without DNS names is uploaded for all hosts. The token of every `sync`
-/// allows it.
+/// The placeholder name under which a certificate without DNS names is uploaded as the default for
+/// all hosts. The token of every `sync` allows this name.
 pub const LAST_DEFAULT_NAME: &str = "default.owner.invalid";
 
 /// A record about certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateRecord {
-    /// The account that orders; there is one.
+    /// The fleet's only ACME account.
     Account(AcmeAccount),
     /// A name that certificates are ordered for.
     Name(ManagedName),
@@ -44,43 +45,45 @@ pub enum CertificateRecord {
 /// A certificate that was issued elsewhere, for one of its names. The fleet cannot renew it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
-    /// Nodes select it only for its `name`, whatever other names it has.
+    /// The certificate and its key. Nodes select it only for its `name`, even if it covers other
+    /// names too.
     pub certificate: FleetCertificate,
-    /// Who keeps it up to date: `MANUAL_SOURCE`, or the prefix of a `sync` and one of its Secrets.
+    /// The source that keeps the upload current: `MANUAL_SOURCE`, or the prefix of a `sync`
+    /// followed by one of its Secrets.
     pub source: String,
-    /// The generation of the key that seals its private key.
+    /// The generation of the key that seals the certificate's private key.
     pub generation: u64,
-    /// Whether its issuer is its subject. Every other valid certificate then takes precedence.
+    /// Whether the certificate is self-signed. Any other valid certificate then takes precedence.
     pub is_self_signed: bool,
 }
 
 /// An account at a certificate authority (RFC 8555).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcmeAccount {
-    /// The hash of its public key: every node answers challenges with it.
+    /// The hash of the account's public key, which nodes need to answer challenges.
     pub thumbprint: String,
-    /// The URL of the authority's directory.
+    /// The URL of the CA's ACME directory.
     pub directory: String,
-    /// How often the key for private keys was replaced, because a node that had it was revoked.
+    /// How many times the sealing key was replaced because a node that held it was revoked.
     pub generation: u64,
-    /// The key that seals the next private keys: nodes get it ahead.
+    /// The key that seals the next private keys. Nodes fetch it in advance.
     pub next_key: SealingKeyId,
-    /// Whether nodes ask for certificates that clients want.
+    /// Whether nodes request certificates on demand, for the names that clients connect with.
     pub on_demand: bool,
     /// The account's URL and private key, for orchestrators.
     pub credentials: Sealed,
 }
 
-/// A secret, encrypted.
+/// An encrypted secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
-    /// The key that opens it.
+    /// The id of the key that decrypts `content`.
     pub key: SealingKeyId,
     /// The nonce, the encrypted secret and its tag.
     pub content: Bytes,
 }
 
-/// Names a key without revealing it.
+/// Identifies a sealing key without revealing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SealingKeyId(pub [u8; 8]);
 
@@ -89,48 +92,50 @@ pub struct SealingKeyId(pub [u8; 8]);
 pub struct ManagedName {
     /// A host name in lower case; `*.` before it makes it a wildcard.
     pub name: String,
-    /// Why it is here.
+    /// Why the fleet manages this name.
     pub origin: NameOrigin,
     /// How the CA verifies the name, in the first order and in renewals.
     pub challenge: Challenge,
-    /// The order under way. It counts until its time is over, whatever became of its orchestrator.
+    /// The order in progress. It stays valid until it times out, even if its orchestrator has
+    /// stopped.
     pub order: Option<OrderUnderWay>,
     /// Attempts that failed since the last certificate.
     pub failures: u32,
-    /// Why the last one did, for people; empty after a success.
+    /// The error message of the last failed attempt. Empty after a success.
     pub failure: String,
     /// No attempt is made before this time.
     pub retry: WallTime,
-    /// When a new certificate is due; 0 for at once.
+    /// When a new certificate is due. 0 means immediately.
     pub renew: WallTime,
-    /// The certificate is to be revoked once it is replaced: its key may be known to others.
+    /// Whether to revoke the certificate once it is replaced, because its key may be compromised.
     pub revoke: bool,
-    /// The directory of the CA that issued the certificate. Empty without a certificate, and in records
-    /// of earlier releases, where it stands for the directory of the account.
+    /// The directory URL of the CA that issued the certificate, or empty without a certificate. In
+    /// records of earlier releases, an empty value means the account's directory.
     pub issued_by: String,
     /// Replaced certificates that the CA has not revoked yet, in DER.
     pub to_revoke: Vec<Bytes>,
 }
 
-/// Who orders a certificate.
+/// An orchestrator's claim on ordering the certificate of a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderUnderWay {
-    /// The orchestrator, as others reach it.
+    /// The orchestrator that orders, identified by the address at which others reach it.
     pub by: String,
-    /// When the others may order in its place.
+    /// When other orchestrators may take over the order.
     pub until: WallTime,
-    /// The order at the authority, which another orchestrator can continue; empty before there is one.
+    /// The URL of the ACME order, with which another orchestrator can continue. Empty until the CA
+    /// has created the order.
     pub url: String,
 }
 
 words! {
     /// Why certificates are ordered for a name.
     pub enum NameOrigin {
-        /// Somebody asked for it.
+        /// An operator requested a certificate for the name.
         Operator = "operator",
-        /// A rule has it as its host.
+        /// The name is a host of a rule.
         Rule = "rule",
-        /// A client connected with it, and the application agreed.
+        /// A client connected with the name, and the application approved it.
         Demand = "demand",
     }
 
@@ -146,20 +151,20 @@ words! {
 /// A certificate with its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetCertificate {
-    /// The name it was ordered or uploaded for.
+    /// The name for which the certificate was ordered or uploaded.
     pub name: String,
     /// The certificate and its issuers, in DER.
     pub chain: Vec<Bytes>,
-    /// Its private key, in DER.
+    /// The sealed private key, in DER.
     pub key: Sealed,
-    /// From when on it is valid.
+    /// When the certificate becomes valid.
     pub begins: WallTime,
-    /// When it expires.
+    /// When the certificate expires.
     pub ends: WallTime,
 }
 
 impl CertificateRecord {
-    /// The id of its record.
+    /// The id under which the ledger stores this record.
     pub fn id(&self) -> RuleId {
         match self {
             CertificateRecord::Account(_) => account_id(),
@@ -172,24 +177,24 @@ impl CertificateRecord {
 }
 
 impl Upload {
-    /// The host name or wildcard for which nodes select it.
+    /// The host name or wildcard for which nodes select this certificate.
     pub fn name(&self) -> &str {
         &self.certificate.name
     }
 
-    /// Whether an operator has uploaded it, and no `sync`.
+    /// Whether an operator uploaded the certificate, rather than a `sync`.
     pub fn is_manual(&self) -> bool {
         self.source == MANUAL_SOURCE
     }
 }
 
 impl Challenge {
-    /// The challenge of a name for which none was chosen. CAs verify wildcards only by DNS.
+    /// The default challenge for a name. CAs verify wildcards only by DNS.
     pub fn default_for(name: &str) -> Challenge {
         if name.starts_with("*.") { Challenge::Dns } else { Challenge::Http }
     }
 
-    /// The challenge with this word, or the name's default if the word is empty or unknown.
+    /// Parses a challenge type. Returns the default for `name` if `word` is empty or unknown.
     pub fn parse_or_default(word: &str, name: &str) -> Challenge {
         Challenge::parse(word).unwrap_or_else(|| Challenge::default_for(name))
     }
@@ -213,27 +218,29 @@ impl ManagedName {
         }
     }
 
-    /// Whether it has a certificate of a CA other than the one with this directory.
+    /// Whether the name's certificate was issued by a different CA than the one at `directory`.
     pub fn is_of_other_ca(&self, directory: &str) -> bool {
         !self.issued_by.is_empty() && self.issued_by != directory
     }
 
-    /// Whether it stands for all names below another one.
+    /// Whether the name is a wildcard, such as `*.example.com`.
     pub fn is_wildcard(&self) -> bool {
         self.name.starts_with("*.")
     }
 }
 
 impl FleetCertificate {
-    /// When it is replaced, unless the authority says otherwise: after two thirds of its life, or half
-    /// of a short one, so that there is time for several attempts.
+    /// When to renew the certificate, unless the CA suggests another time.
+    ///
+    /// Renewal is due after two thirds of the lifetime, or half of a short lifetime, which leaves
+    /// time for several attempts.
     pub fn renewal(&self) -> WallTime {
         let life = self.ends.0.saturating_sub(self.begins.0);
         let used = if life < millis(SHORT) { life / 2 } else { life / 3 * 2 };
         WallTime(self.begins.0 + used)
     }
 
-    /// Whether half of the time for its renewal has passed.
+    /// Whether renewal is overdue: half of the time between `renewal` and expiry has passed.
     pub fn is_late(&self, now: WallTime) -> bool {
         let due = self.renewal().0;
         now.0 > due + self.ends.0.saturating_sub(due) / 2
@@ -276,14 +283,16 @@ pub fn chain_digest(chain: &[Bytes]) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// Names may be longer than ids, and have other characters.
+/// Builds a record id from a hash, because a name may be too long for an id or contain characters
+/// that ids do not allow.
 fn id(kind: &str, name: &str) -> RuleId {
     let hash = blake3::hash(format!("{kind}/{name}").as_bytes()).to_hex();
     let text = format!("{}{}", marks::CERTIFICATE, &hash[..32]);
     RuleId::parse(&text).expect("the prefix and hexadecimal digits are an id")
 }
 
-/// The life of certificates for which a third would be too short to notice that something is wrong.
+/// Certificates with a shorter lifetime are renewed halfway through. A third of their lifetime
+/// would be too little time to notice a failing renewal.
 const SHORT: Duration = Duration::from_secs(10 * 86_400);
 
 #[cfg(test)]

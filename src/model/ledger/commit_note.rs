@@ -1,7 +1,7 @@
-//! Who made a commit, and why: for people who read a rule's history.
+//! The author and message of a commit, as shown in a rule's history.
 //!
-//! The texts are whatever writers say about themselves: nothing is decided by them. Invariant: both
-//! have a limit, so that a commit of many rules stays small in every one of their histories.
+//! Writers supply both texts, so no decision depends on them. Their length is limited, because the
+//! history of every rule in the commit stores a copy.
 
 use crate::limits;
 use crate::moment::WallTime;
@@ -11,22 +11,23 @@ use crate::moment::WallTime;
 pub struct CommitNote {
     author: String,
     message: String,
-    // It travels with the texts, and is not stored.
+    // This flag is sent with the note, but is not stored.
     is_forced: bool,
     origin: Option<EditOrigin>,
 }
 
-/// What an edit that was adopted from a node was based on, and when the node accepted it.
+/// The base version and time of an edit that the orchestrator has adopted from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EditOrigin {
     /// The version in the node's ledger; 0 for a new rule.
     pub base: u64,
-    /// By the node's clock.
+    /// When the node accepted the edit, by the node's clock.
     pub written: WallTime,
 }
 
 impl CommitNote {
-    /// Texts that are too long are cut, and end in `…`: no write fails because of its message.
+    /// Creates a note. Overlong texts are truncated with `…`, so that no write fails because of its
+    /// message.
     pub fn new(author: &str, message: &str) -> CommitNote {
         CommitNote {
             author: cut(author, limits::COMMIT_AUTHOR_BYTES),
@@ -36,36 +37,37 @@ impl CommitNote {
         }
     }
 
-    /// The same note for a write with or without `--force`.
+    /// Sets whether the write uses `--force`.
     #[must_use]
     pub fn forced(self, is_forced: bool) -> CommitNote {
         CommitNote { is_forced, ..self }
     }
 
-    /// Whether the writer wants protection written although some nodes are too old for it.
+    /// Whether to write protecting rules even though some nodes are too old to enforce them.
     pub fn is_forced(&self) -> bool {
         self.is_forced
     }
 
-    /// The same note for an edit that was adopted from a node.
+    /// Sets the origin of an edit that was adopted from a node.
     #[cfg_attr(not(doc), doc(hidden))]
     #[must_use]
     pub fn with_origin(self, origin: Option<EditOrigin>) -> CommitNote {
         CommitNote { origin, ..self }
     }
 
-    /// None for other commits, and for those that a release before 0.3.0 has adopted.
+    /// The origin of an adopted edit. Returns `None` for other commits, and for edits that a
+    /// release before 0.3.0 adopted.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn origin(&self) -> Option<EditOrigin> {
         self.origin
     }
 
-    /// Such as `anna@laptop`.
+    /// The author of the commit, such as `anna@laptop`.
     pub fn author(&self) -> &str {
         &self.author
     }
 
-    /// May have several lines.
+    /// The commit message, which may have several lines.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -76,6 +78,7 @@ fn cut(text: &str, most: usize) -> String {
     if text.len() <= most {
         return text.to_owned();
     }
+
     let room = most - ELLIPSIS.len();
     let end = (0..=room).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     format!("{}{ELLIPSIS}", &text[..end])

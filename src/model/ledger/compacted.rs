@@ -1,9 +1,15 @@
-//! The orchestrator's rules at one revision: the compacted history.
+//! The ledger: the newest version of every rule at one revision.
 //!
-//! One structure for the orchestrator, every node and the disk. Two operations carry the whole
-//! protocol: `changes_since` and `apply`. Both cost O(changes): the maps are persistent, the
-//! lattice moves by what an insert or a removal returns, and a staged copy shares all the rest.
-//! No network, no disk; bodies are opaque bytes.
+//! The orchestrator, every node and the disk all hold this structure. Replication needs only two
+//! operations: the sender calls `changes_since` to build a delta, and the receiver calls `apply`.
+//! Both cost O(changes), because the maps are persistent and the fingerprint is updated
+//! incrementally.
+//!
+//! A deleted rule leaves a *retired* record, which is a tombstone. The ledger forgets retired
+//! records at or below a revision called the *floor*. *Top* is the highest version among the
+//! forgotten records. A new rule starts above top, so that no version is ever reused.
+//!
+//! This module does no IO, and treats the bodies of rules as opaque bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +27,7 @@ use crate::limits;
 use crate::moment::WallTime;
 use crate::record_kind::RecordKind;
 
-/// The rules at one revision, with the head that vouches for them.
+/// All rules at one revision, with the signed head that authenticates them.
 #[derive(Clone, Debug)]
 pub struct Ledger {
     content: Content,
@@ -33,11 +39,12 @@ pub struct Ledger {
 /// One change in a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Which rule.
+    /// The rule to change.
     pub id: RuleId,
-    /// Its new version; must be above the held one, and above `top` for an unknown id.
+    /// The new version. It must be above the rule's current version, or above `top` for an unknown
+    /// id.
     pub version: Version,
-    /// What it says from now on.
+    /// The rule's new data, or `Retired` to delete the rule.
     pub body: Body,
 }
 
@@ -47,16 +54,17 @@ struct Content {
     rules: OrdMap<RuleId, Arc<Record>>,
     // Invariant: exactly one entry per rule.
     by_revision: OrdSet<(Revision, RuleId)>,
-    // Invariant: exactly the retired ones.
+    // Invariant: exactly one entry per retired rule.
     retired: OrdSet<(Revision, RuleId)>,
     lattice: Arc<Lattice>,
+    /// The highest version among the forgotten records.
     top: u64,
-    // Invariant: at least every time in `rules`. Not signed: only whoever commits needs it.
+    // Invariant: no timestamp in `rules` is later. It is not signed, because only commits need it.
     newest: WallTime,
 }
 
 impl Ledger {
-    /// The beginning of a fleet's history: nothing in it, at revision 0 of the first epoch.
+    /// Creates the empty ledger of a new fleet, at revision 0 of the first epoch.
     pub fn genesis(cluster: ClusterId, sign: impl FnOnce(Head) -> SignedHead) -> Ledger {
         let content = Content::empty();
         let head = Head {
@@ -70,7 +78,8 @@ impl Ledger {
         Ledger { content, signed: sign(head), branches: Vec::new() }
     }
 
-    /// Takes a whole ledger from a replacement, without a ledger to compare with.
+    /// Verifies a replacement, which is a delta with the whole ledger, and builds a ledger from it.
+    /// Unlike `apply`, this needs no earlier ledger.
     pub fn from_replace(delta: &Delta, trust: &Trust) -> Result<Ledger, Refusal> {
         if !delta.is_replace() {
             return Err(Refusal::NeedsReplace);
@@ -78,9 +87,11 @@ impl Ledger {
         if !trust.accepts_head(&delta.to) {
             return Err(Refusal::BadSignature);
         }
+
         let head = &delta.to.head;
         check_branches(&delta.branches, head, trust)?;
-        // Every history begins in the first epoch; only the oldest of too many are forgotten.
+        // The branch points must reach back to the first epoch, unless the list is full and the
+        // oldest were dropped.
         let begins = match delta.branches.first() {
             Some(first) => first.parent == FIRST_EPOCH || delta.branches.len() == limits::BRANCHES,
             None => head.epoch == FIRST_EPOCH,
@@ -88,6 +99,7 @@ impl Ledger {
         if !begins {
             return Err(Refusal::Malformed);
         }
+
         check_records(&delta.records, Revision(0), head.revision)?;
         let mut content = Content::empty();
         content.top = head.top;
@@ -99,20 +111,24 @@ impl Ledger {
                 return Err(Refusal::Malformed);
             }
         }
+
         if content.fingerprint() != head.fingerprint {
             return Err(Refusal::WrongFingerprint);
         }
+
         Ok(Ledger { content, signed: delta.to, branches: delta.branches.clone() })
     }
 
-    /// What somebody at `position` lacks. `None` asks for everything.
+    /// Returns the changes that a ledger at `position` lacks, in O(changes).
     ///
-    /// Costs O(changes). A replacement where the asker's history cannot be continued.
+    /// The result is a replacement if `position` is `None`, is not part of this history, or lies
+    /// below the floor.
     pub fn changes_since(&self, position: Option<Position>) -> Changes {
         let head = &self.signed.head;
         if position.is_some_and(|at| at >= head.position()) {
             return Changes::Current;
         }
+
         let floor = head.floor;
         match position.filter(|at| self.passes_through(*at) && at.revision >= floor) {
             Some(at) => Changes::Delta(Delta {
@@ -135,7 +151,8 @@ impl Ledger {
         }
     }
 
-    /// Whether this history may pass through a head: no branch point says otherwise.
+    /// Whether `head` may be part of this ledger's history: its position is, and no branch point
+    /// contradicts its fingerprint.
     pub fn may_pass_through(&self, head: &Head) -> bool {
         let left = self.branches.iter().find(|branch| branch.parent == head.epoch);
         let differs = |branch: &Branch| {
@@ -144,8 +161,8 @@ impl Ledger {
         self.passes_through(head.position()) && !left.is_some_and(differs)
     }
 
-    /// Whether every rule of `other` stands here at its version or a higher one, or was retired
-    /// and forgotten here.
+    /// Whether replacing `other` by this ledger loses no write. Each rule of `other` must be
+    /// unchanged here, have a higher version, or have been retired and forgotten.
     pub fn keeps_versions_of(&self, other: &Ledger) -> bool {
         other.records().all(|theirs| match self.record(&theirs.id) {
             Some(mine) => {
@@ -156,7 +173,7 @@ impl Ledger {
         })
     }
 
-    /// Whether this history passes through `position`, as far as positions tell.
+    /// Whether `position` is part of this ledger's history. Fingerprints are not compared.
     fn passes_through(&self, position: Position) -> bool {
         let opened = self.branches.iter().find(|branch| branch.epoch == position.epoch);
         let begun = opened.is_none_or(|branch| position.revision > branch.revision);
@@ -169,10 +186,11 @@ impl Ledger {
         begun && position.revision <= end
     }
 
-    /// The ledger after `delta`; this one stays as it is.
+    /// Verifies `delta` and returns the resulting ledger. `self` is unchanged.
     ///
-    /// Checks everything: cluster, that it leads forward, that it builds on this history, order
-    /// and range of the records, that versions rise, signatures, and the resulting fingerprint.
+    /// The delta must belong to this fleet, be signed by a trusted key, and continue this history
+    /// to a later position. Its records must be sorted and in range, and must raise versions. The
+    /// result must match the signed fingerprint.
     pub fn apply(&self, delta: &Delta, trust: &Trust) -> Result<Ledger, Refusal> {
         let mine = self.signed.head;
         let to = delta.to.head;
@@ -182,6 +200,7 @@ impl Ledger {
         if to.position() <= mine.position() {
             return Err(Refusal::NotNewer);
         }
+
         match delta.basis {
             Basis::Nothing => self.apply_replace(delta, trust),
             Basis::After(from) => self.apply_changes(from, delta, trust),
@@ -190,30 +209,36 @@ impl Ledger {
 
     fn apply_replace(&self, delta: &Delta, trust: &Trust) -> Result<Ledger, Refusal> {
         let next = Ledger::from_replace(delta, trust)?;
-        // A new epoch may leave out what lay beyond its branch point, and it is what ends a fork.
+
+        // A new epoch is exempt from this check. It resolves a fork, so it may drop commits that
+        // came after its branch point.
         if next.signed.head.epoch == self.signed.head.epoch {
             self.check_continued(&next)?;
         }
         Ok(next)
     }
 
-    /// Within one epoch history is one line: no version falls, nothing retired returns, no
-    /// version has two bodies.
+    /// Checks that `next` continues this ledger within the same epoch: no version decreases, no
+    /// deletion is undone, and no version has two bodies.
     fn check_continued(&self, next: &Ledger) -> Result<(), Refusal> {
         let mine = &self.signed.head;
         let to = &next.signed.head;
         if to.floor < mine.floor || to.top < mine.top {
             return Err(Refusal::Malformed);
         }
+
         for record in next.content.rules.values() {
             self.content.admits(record, mine.revision)?;
         }
+
+        // A rule may be missing only if it was retired and forgotten, which raises `top`.
         for record in self.content.rules.values() {
             let kept = next.content.rules.contains_key(&record.id);
             if !kept && record.version.get() > to.top {
                 return Err(Refusal::Contradiction(record.id.clone(), record.version));
             }
         }
+
         Ok(())
     }
 
@@ -225,13 +250,16 @@ impl Ledger {
     ) -> Result<Ledger, Refusal> {
         let mine = self.signed.head;
         let to = delta.to.head;
-        // Signatures first: who forges is blamed, and cannot make anybody ask for a replacement.
+
+        // Signatures are checked first, so that a forged delta is blamed on its sender and cannot
+        // trigger a request for a replacement.
         if !trust.accepts_head(&delta.to) {
             return Err(Refusal::BadSignature);
         }
         let (known, fresh): (Vec<Branch>, Vec<Branch>) =
             delta.branches.iter().partition(|branch| branch.epoch <= mine.epoch);
         check_branches(&fresh, &to, trust)?;
+
         let same = known.iter().all(|branch| self.branches.contains(branch));
         let covered = match fresh.first() {
             Some(branch) => self.stands_before(branch),
@@ -242,37 +270,42 @@ impl Ledger {
         if !reaches || !same || !covered {
             return Err(Refusal::NeedsReplace);
         }
+
         if to.floor < mine.floor || to.top < mine.top || to.revision < mine.revision {
             return Err(Refusal::Malformed);
         }
         check_records(&delta.records, from.revision, to.revision)?;
+
         let mut content = self.content.clone();
         for record in &delta.records {
             content.take(record, mine.revision)?;
         }
         content.drop_retired(to.floor);
-        // A retired rule may have been dropped and written anew between two heads: what was
-        // dropped is not seen here then, so the signed `top` may be above what was counted.
+
+        // The signed `top` may exceed the computed one: if a rule was retired, forgotten and
+        // created again between the two heads, the delta does not show the forgotten version.
         if content.top > to.top || content.fingerprint() != to.fingerprint {
             return Err(Refusal::WrongFingerprint);
         }
         content.top = to.top;
+
         let branches = self.branches.iter().copied().chain(fresh).collect();
         Ok(Ledger { content, signed: delta.to, branches: newest(branches) })
     }
 
-    /// Whether the history that leaves at this branch point goes on from here.
+    /// Whether this ledger is at or before the branch point, so that the new epoch continues it.
     fn stands_before(&self, branch: &Branch) -> bool {
         let mine = &self.signed.head;
         let differs = mine.revision == branch.revision && mine.fingerprint != branch.fingerprint;
         branch.parent == mine.epoch && mine.revision <= branch.revision && !differs
     }
 
-    /// The ledger after a commit of these changes; for the one who holds the key.
+    /// Commits `changes` as the next revision and returns the new ledger. The caller signs the new
+    /// head with the cluster key.
     ///
     /// # Errors
-    /// `Contradiction` names the first rule whose version would not rise; `Malformed` says that an
-    /// id stands twice or that there are too many.
+    /// Returns `Contradiction` for the first rule whose version would not increase, and `Malformed`
+    /// if an id occurs twice or there are too many rules.
     pub fn commit(
         &self,
         changes: &[Change],
@@ -282,13 +315,14 @@ impl Ledger {
         self.commit_keeping(limits::RETIRED, changes, &BTreeMap::new(), now, sign)
     }
 
-    /// A commit of rules that began to live elsewhere: `created` says when.
+    /// Like `commit`, but new rules keep the creation times in `created`.
     ///
-    /// Between two rules that match equally the older one serves, so that a rule keeps its place
-    /// when it moves into this ledger. A time that lies after this commit counts as this commit's.
+    /// Of two rules that match equally well, the older one takes precedence. A rule that moves into
+    /// this ledger therefore has to keep its age. Times after this commit are clamped to the time
+    /// of the commit.
     ///
     /// # Errors
-    /// As `commit`.
+    /// Returns the same errors as `commit`.
     pub fn commit_created(
         &self,
         changes: &[Change],
@@ -299,7 +333,8 @@ impl Ledger {
         self.commit_keeping(limits::RETIRED, changes, created, now, sign)
     }
 
-    /// A commit that lets about so many retired rules be remembered.
+    /// Commits `changes`, and raises the floor if the ledger then has more than `retired` retired
+    /// records.
     fn commit_keeping(
         &self,
         retired: usize,
@@ -311,15 +346,18 @@ impl Ledger {
         if changes.len() > limits::COMMIT_RULES + limits::KEPT_MARKS {
             return Err(Refusal::Malformed);
         }
+
         let mine = self.signed.head;
         let revision = mine.revision.next();
         let mut content = self.content.clone();
         let changed = content.next_time(now);
+
         let mut seen = std::collections::BTreeSet::new();
         for change in changes {
             if !seen.insert(&change.id) {
                 return Err(Refusal::Malformed);
             }
+
             let held = content.rules.get(&change.id);
             let lived = held.filter(|record| !record.body.is_retired());
             let record = Record {
@@ -338,15 +376,19 @@ impl Ledger {
         if content.rules.len() > limits::RULES {
             return Err(Refusal::Malformed);
         }
-        // Never above the revision before: who is one commit behind needs no replacement.
+
+        // The floor never passes the previous revision, so that a node that is one commit behind
+        // needs no replacement.
         let floor = content.next_floor(mine.floor, retired).min(mine.revision);
         content.drop_retired(floor);
+
         let head =
             Head { revision, floor, top: content.top, fingerprint: content.fingerprint(), ..mine };
         Ok(Ledger { content, signed: sign(head), branches: self.branches.clone() })
     }
 
-    /// The ledger in a new epoch: same content, one revision on, with the branch point.
+    /// Opens a new epoch. The returned ledger has the same rules, the next revision and a new
+    /// branch point.
     pub fn open_epoch(
         &self,
         epoch: Epoch,
@@ -356,7 +398,8 @@ impl Ledger {
         self.open_epoch_after(&self.signed.head, epoch, branch, sign)
     }
 
-    /// The same, above the revision and the top of another history that ends here.
+    /// Opens a new epoch that also supersedes the history whose head is `other`. The new revision
+    /// is above those of both histories, and `top` is the higher of the two.
     pub fn open_epoch_after(
         &self,
         other: &Head,
@@ -366,8 +409,10 @@ impl Ledger {
     ) -> Ledger {
         let mine = self.signed.head;
         assert!(epoch > mine.epoch, "an epoch opens after the one it leaves");
+
         let mut branches = self.branches.clone();
         branches.push(branch(&mine));
+
         let revision = mine.revision.max(other.revision).next();
         let mut content = self.content.clone();
         content.top = mine.top.max(other.top);
@@ -375,13 +420,13 @@ impl Ledger {
         Ledger { content, signed: sign(head), branches: newest(branches) }
     }
 
-    /// Signs the same content anew (a commit that is not the last of its group goes unsigned
-    /// until then, and key rotation re-signs).
+    /// Returns this ledger with a new signature on its head. The orchestrator leaves a group of
+    /// commits unsigned until the last one, and also signs again after a key rotation.
     pub fn signed_again(&self, sign: impl FnOnce(Head) -> SignedHead) -> Ledger {
         Ledger { signed: sign(self.signed.head), ..self.clone() }
     }
 
-    /// Whether the content is still what the head says; O(rules).
+    /// Whether the rules still match the head's fingerprint. Costs O(rules).
     pub fn is_intact(&self) -> bool {
         let mut lattice = Lattice::empty();
         for record in self.content.rules.values() {
@@ -390,22 +435,22 @@ impl Ledger {
         lattice.fingerprint() == self.signed.head.fingerprint
     }
 
-    /// Its head, signed.
+    /// The ledger's head with its signature.
     pub fn signed(&self) -> &SignedHead {
         &self.signed
     }
 
-    /// Its head.
+    /// The ledger's head.
     pub fn head(&self) -> &Head {
         &self.signed.head
     }
 
-    /// Where it stands.
+    /// The ledger's epoch and revision.
     pub fn position(&self) -> Position {
         self.signed.head.position()
     }
 
-    /// The branch points that led here, oldest first.
+    /// The branch points of this ledger's history, oldest first.
     pub fn branches(&self) -> &[Branch] {
         &self.branches
     }
@@ -415,27 +460,31 @@ impl Ledger {
         self.content.rules.get(id)
     }
 
-    /// All rules by id, retired ones included.
+    /// All records in id order, including retired ones.
     pub fn records(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.content.rules.values()
     }
 
-    /// Those after an id (from the first where it is empty) that begin with a prefix, by id.
+    /// The records whose ids start with `prefix` and sort after `after`, in id order. An empty
+    /// `after` starts at the first record.
     pub fn records_from(&self, after: &str, prefix: &str) -> impl Iterator<Item = &Arc<Record>> {
         use std::ops::Bound::{Excluded, Unbounded};
+
         let after = RuleId::parse(after).map_or(Unbounded, Excluded);
         let prefix = prefix.to_owned();
         let rest = self.content.rules.range((after, Unbounded)).map(|(_, record)| record);
         rest.filter(move |record| record.id.as_str().starts_with(&prefix))
     }
 
-    /// What changed after a revision, oldest first; O(changes).
+    /// The records that changed after `revision`, oldest first. Costs O(changes).
     pub fn changed_after(&self, revision: Revision) -> Vec<Arc<Record>> {
         self.content.changed_after(revision)
     }
 
-    /// What an index that has read this position lacks. `None` if it has to read all records again, because
-    /// the epoch has changed or deletions since then are forgotten.
+    /// The records that changed since an index was last updated, at position `seen`.
+    ///
+    /// Returns `None` if the index must be rebuilt, because the epoch has changed or the ledger has
+    /// forgotten deletions since then.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn changes_for_index(&self, seen: Option<Position>) -> Option<Vec<Arc<Record>>> {
         let head = self.head();
@@ -443,15 +492,16 @@ impl Ledger {
         Some(self.changed_after(seen.revision))
     }
 
-    /// At least every time that a rule here was created or changed.
+    /// An upper bound on the `created` and `changed` times of all records.
     pub fn newest_time(&self) -> WallTime {
         self.content.newest
     }
 
-    /// The records about certificates, by id.
+    /// The records about certificates, in id order.
     pub fn certificates(&self) -> impl Iterator<Item = &Arc<Record>> {
         let first = RuleId::parse(&format!("{}0", marks::CERTIFICATE));
         let first = first.expect("the prefix and a digit are an id");
+
         let from = self.content.rules.range(first..).map(|(_, record)| record);
         let all = from.take_while(|record| record.id.as_str().starts_with(marks::CERTIFICATE));
         all.filter(|record| record.id.kind() == RecordKind::Certificate)
@@ -473,7 +523,8 @@ impl Ledger {
         Version::new(self.last_version(id) + 1)
     }
 
-    /// The highest version that the rule may have had, also where it is retired and forgotten.
+    /// The highest version that a rule may have had. For an unknown id this is `top`, because the
+    /// rule may have been retired and forgotten.
     pub fn last_version(&self, id: &RuleId) -> u64 {
         self.record(id).map_or(self.content.top, |record| record.version.get())
     }
@@ -503,7 +554,8 @@ impl Content {
             .collect()
     }
 
-    /// Takes a record of a delta into a staged copy. `known` is the revision of the copied ledger.
+    /// Checks a record, and inserts it if it is newer than `known`, the revision from which this
+    /// content was copied.
     fn take(&mut self, record: &Arc<Record>, known: Revision) -> Result<(), Refusal> {
         self.admits(record, known)?;
         if record.revision > known {
@@ -512,7 +564,8 @@ impl Content {
         Ok(())
     }
 
-    /// Whether a record of a later ledger fits this content at revision `known`.
+    /// Checks a record of a later ledger against this content, which is at revision `known`. A
+    /// record up to that revision must be identical here. A newer record must raise the version.
     fn admits(&self, record: &Arc<Record>, known: Revision) -> Result<(), Refusal> {
         let held = self.rules.get(&record.id);
         let fits = if record.revision <= known {
@@ -524,17 +577,21 @@ impl Content {
         if fits { Ok(()) } else { Err(contradiction()) }
     }
 
-    /// The time of the next commit: rises from commit to commit whatever the clock does.
+    /// The timestamp of the next commit. It increases with every commit, even if the clock goes
+    /// back.
     fn next_time(&self, now: WallTime) -> WallTime {
         now.max(WallTime(self.newest.0.saturating_add(1)))
     }
 
+    /// Inserts a record, and updates the indexes and the lattice. Returns the replaced record.
     fn insert(&mut self, record: Arc<Record>) -> Option<Arc<Record>> {
         self.newest = self.newest.max(record.created).max(record.changed);
+
         let key = (record.revision, record.id.clone());
         let lattice = Arc::make_mut(&mut self.lattice);
         lattice.add(&record.element());
         let retired = record.body.is_retired();
+
         let old = self.rules.insert(record.id.clone(), record);
         if let Some(old) = &old {
             lattice.remove(&old.element());
@@ -542,6 +599,7 @@ impl Content {
             self.by_revision.remove(&old_key);
             self.retired.remove(&old_key);
         }
+
         if retired {
             self.retired.insert(key.clone());
         }
@@ -549,7 +607,7 @@ impl Content {
         old
     }
 
-    /// Drops retired rules last changed at or below `floor`; O(dropped).
+    /// Forgets the retired records at or below `floor`, and raises `top`. Costs O(dropped).
     fn drop_retired(&mut self, floor: Revision) {
         while let Some(key) = self.retired.get_min().filter(|(at, _)| *at <= floor).cloned() {
             self.retired.remove(&key);
@@ -561,29 +619,35 @@ impl Content {
         }
     }
 
-    /// Where the floor goes: up over the older half once too many retired rules are remembered.
+    /// The floor after a commit. With more than `most` retired records, the floor rises so that the
+    /// older half is forgotten.
     fn next_floor(&self, floor: Revision, most: usize) -> Revision {
         if self.retired.len() <= most {
             return floor;
         }
+
         let middle = self.retired.iter().nth(most / 2);
         middle.map_or(floor, |(revision, _)| (*revision).max(floor))
     }
 }
 
-/// Strictly rising by (revision, id), within (after, upto].
+/// Checks that the records are sorted by revision and id, lie in `(after, upto]`, have distinct ids
+/// and are not too many.
 fn check_records(records: &[Arc<Record>], after: Revision, upto: Revision) -> Result<(), Refusal> {
     let in_range = records.iter().all(|r| r.revision > after && r.revision <= upto);
     let in_order =
         records.windows(2).all(|w| (w[0].revision, &w[0].id) < (w[1].revision, &w[1].id));
     let bounded = records.len() <= limits::RULES + limits::RETIRED;
+
     let mut ids: Vec<&RuleId> = records.iter().map(|r| &r.id).collect();
     ids.sort_unstable();
     let distinct = ids.windows(2).all(|w| w[0] != w[1]);
+
     if in_range && in_order && bounded && distinct { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
-/// Branch points that follow from each other, signed, of the head's cluster, up to its epoch.
+/// Checks that the branch points form a chain up to the epoch of `head`, belong to its fleet, and
+/// have acceptable signatures.
 fn check_branches(branches: &[Branch], head: &Head, trust: &Trust) -> Result<(), Refusal> {
     let rising = branches.iter().all(|branch| branch.parent < branch.epoch);
     let linked = branches
@@ -595,19 +659,19 @@ fn check_branches(branches: &[Branch], head: &Head, trust: &Trust) -> Result<(),
     if branches.len() > limits::BRANCHES || !rising || !linked || !arrives {
         return Err(Refusal::Malformed);
     }
+
     let signed =
         branches.iter().all(|b| b.cluster == head.cluster) && trust.accepts_branches(branches);
     if signed { Ok(()) } else { Err(Refusal::BadSignature) }
 }
 
-/// The newest branch points, as many as are kept.
+/// Drops the oldest branch points beyond `limits::BRANCHES`.
 fn newest(mut branches: Vec<Branch>) -> Vec<Branch> {
     let beyond = branches.len().saturating_sub(limits::BRANCHES);
     branches.drain(..beyond);
     branches
 }
 
-/// Where every fleet's history begins.
 const FIRST_EPOCH: Epoch = Epoch(1);
 
 #[cfg(test)]

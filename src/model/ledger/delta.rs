@@ -6,85 +6,87 @@ use super::head::{Branch, Position, SignedHead};
 use super::record::Record;
 use crate::ids::{RuleId, Version};
 
-/// The newest version of every rule that changed, with the head that it leads to.
+/// The newest version of every rule that changed, with the head of the resulting ledger.
 ///
-/// The same value travels from the orchestrator, between peers and to the disk.
+/// The orchestrator's stream, pulls between peers and the disk all use this type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
-    /// What it builds on.
+    /// The state that a ledger must have reached to apply this delta.
     pub basis: Basis,
-    /// The head of the ledger that results.
+    /// The head of the resulting ledger.
     pub to: SignedHead,
-    /// The branch points since the basis, oldest first; all of them with a replacement.
+    /// The branch points since the basis, oldest first. A replacement has all branch points.
     pub branches: Vec<Branch>,
-    /// Invariant, checked on apply: strictly rising by (revision, id), no id twice.
+    /// The changed records, sorted by revision and id, with each id at most once. `Ledger::apply`
+    /// checks this.
     pub records: Vec<Arc<Record>>,
 }
 
-/// What a delta builds on.
+/// The state that a ledger must have reached to apply a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {
     /// A ledger at this position or later, up to the delta's head.
     After(Position),
-    /// Nothing: the records are the whole ledger, and what is absent is retired.
+    /// The delta is a replacement. Its records are the whole ledger, and any absent rule is
+    /// deleted.
     Nothing,
 }
 
-/// What a ledger answers to somebody who stands at some position.
+/// The result of `Ledger::changes_since`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "made once per answer and moved once")]
 pub enum Changes {
-    /// The asker is where this ledger is, or beyond.
+    /// The requester is at this ledger's position or beyond it.
     Current,
-    /// What the asker lacks.
+    /// The changes that the requester lacks.
     Delta(Delta),
 }
 
-/// Why a ledger refused a delta. None of these touches the ledger.
+/// Why a ledger refused a delta. The ledger is unchanged in every case.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It leads to where the ledger is already, or before.
+    /// The delta's head is not ahead of the ledger.
     #[error("leads nowhere new")]
     NotNewer,
-    /// It builds on something that this ledger has not reached, or not on this history.
+    /// The delta builds on a position that the ledger has not reached, or on another history.
     #[error("does not build on this ledger's history")]
     NeedsReplace,
-    /// It belongs to another fleet.
+    /// The delta belongs to another fleet.
     #[error("belongs to another fleet")]
     OtherCluster,
-    /// Its head or a branch point is not signed by a key that counts.
+    /// The head or a branch point is not signed by a trusted key.
     #[error("is not signed by a trusted key")]
     BadSignature,
-    /// Its records are not in order, out of range, or too many.
+    /// The records are unsorted, out of range, or too many.
     #[error("is malformed")]
     Malformed,
-    /// A record that should be known differs, or a version falls.
+    /// A record differs from the ledger's copy, or does not raise the rule's version.
     #[error("contradicts what is known of rule {0} at {1}")]
     Contradiction(RuleId, Version),
-    /// It would replace versions that are held here by lower ones: an orchestrator has to merge the
-    /// two first.
+    /// The delta would lower versions that the ledger holds. An orchestrator has to merge the two
+    /// histories first.
     #[error("lacks versions that are held here")]
     Unmerged,
-    /// The result is not what the head says. The ledger's own content may be damaged, or this is
-    /// a fork, or a Replace that does not match its own head.
+    /// The result does not match the signed fingerprint. Either the local ledger is damaged, the
+    /// history has forked, or a replacement does not match its own head.
     #[error("does not lead to the content it promises")]
     WrongFingerprint,
 }
 
 impl Delta {
-    /// Whether it brings a whole ledger.
+    /// Whether the delta is a replacement, which contains a whole ledger.
     pub fn is_replace(&self) -> bool {
         self.basis == Basis::Nothing
     }
 
-    /// Bytes it takes, about.
+    /// The approximate size of the delta in bytes.
     pub fn size(&self) -> usize {
         256 + self.branches.len() * 200 + self.records.iter().map(|r| r.size()).sum::<usize>()
     }
 }
 
 impl Refusal {
-    /// A stable word for metrics and reports.
+    /// A stable label for metrics and reports.
     pub fn reason(&self) -> &'static str {
         match self {
             Refusal::NotNewer => "not_newer",

@@ -1,39 +1,39 @@
 //! A hash of a set that can be kept up to date one element at a time.
 //!
-//! LtHash (Bellare and Micciancio 1997, instantiated as in Lewi et al., "Securing Update
-//! Propagation with Homomorphic Hashing", 2019): each element is stretched to 1,024 lanes of 16
-//! bits, and a set is the lane-wise sum of its elements. Adding or removing one costs the same
-//! whatever the size of the set. Not a list hash: order and repetition are the caller's business.
+//! This is LtHash (Bellare and Micciancio 1997, instantiated as in Lewi et al., "Securing Update
+//! Propagation with Homomorphic Hashing", 2019). Each element is expanded to 1,024 lanes of 16
+//! bits, and a set is the lane-wise sum of its elements. Adding or removing an element takes
+//! constant time. The hash ignores order, and the caller must avoid duplicates.
 
 use std::fmt;
 
 use crate::text::hex::hex;
 
-/// The sum of a set's elements: 2 KiB, kept locally, never sent.
+/// The LtHash state of a set: the sum of its elements. It takes 2 KiB and is never sent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Lattice(Box<[u16; LANES]>);
 
-/// BLAKE3 of a lattice: names the content of a ledger.
+/// The BLAKE3 hash of a lattice, which identifies the content of a ledger.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(pub [u8; 32]);
 
 impl Lattice {
-    /// The sum of no elements.
+    /// The lattice of the empty set.
     pub fn empty() -> Lattice {
         Lattice(Box::new([0; LANES]))
     }
 
-    /// Takes an element in. The caller keeps the set a set.
+    /// Adds an element, which must not be in the set yet.
     pub fn add(&mut self, element: &blake3::Hasher) {
         self.mix(element, u16::wrapping_add);
     }
 
-    /// Takes an element out that is in.
+    /// Removes an element, which must be in the set.
     pub fn remove(&mut self, element: &blake3::Hasher) {
         self.mix(element, u16::wrapping_sub);
     }
 
-    /// The name of this sum.
+    /// Hashes the lattice down to 32 bytes.
     pub fn fingerprint(&self) -> Fingerprint {
         let mut hasher = blake3::Hasher::new();
         let mut chunk = [0u8; 256];
@@ -43,12 +43,14 @@ impl Lattice {
             }
             hasher.update(&chunk);
         }
+
         Fingerprint(*hasher.finalize().as_bytes())
     }
 
     fn mix(&mut self, element: &blake3::Hasher, join: fn(u16, u16) -> u16) {
         #[cfg(test)]
         mixed::count();
+
         let mut stretched = [0u8; LANES * 2];
         element.finalize_xof().fill(&mut stretched);
         for (lane, bytes) in self.0.iter_mut().zip(stretched.chunks_exact(2)) {
@@ -78,7 +80,8 @@ impl fmt::Debug for Fingerprint {
 /// 1,024 lanes of 16 bits give at least 128 bits of security (Lewi et al., section 4).
 const LANES: usize = 1024;
 
-/// Counts the elements that went in or out on this thread, for claims about cost.
+/// Counts the elements added or removed on this thread, so that tests can check the cost of an
+/// operation.
 #[cfg(test)]
 pub(crate) mod mixed {
     use std::cell::Cell;

@@ -1,87 +1,89 @@
 //! Signed statements about a ledger: heads, beacons and branch points.
 //!
-//! Only the statements and their signatures; whose key counts is `trust`'s business.
+//! This module creates and verifies the signatures. The module `trust` decides which keys are
+//! trusted.
 
 use super::fingerprint::Fingerprint;
 use super::key::{Domain, PrivateKey, PublicKey, Signature};
 use crate::ids::{ClusterId, Epoch, Revision};
 
-/// Where a ledger stands in the fleet's history; the higher one is the later one.
+/// A point in the fleet's history. Positions are ordered by epoch, and then by revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// The life of the history.
+    /// The epoch to which the revision belongs.
     pub epoch: Epoch,
-    /// The commit.
+    /// The number of the commit.
     pub revision: Revision,
 }
 
-/// "This is the whole ledger at this revision."
+/// A summary of a ledger that identifies its position and its whole content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The fleet.
+    /// The fleet that owns the ledger.
     pub cluster: ClusterId,
-    /// The life of the history.
+    /// The ledger's current epoch.
     pub epoch: Epoch,
-    /// The last commit in it.
+    /// The ledger's last commit.
     pub revision: Revision,
-    /// Retired rules last changed at or below it are dropped.
+    /// The revision at or below which the ledger has forgotten retired rules.
     pub floor: Revision,
-    /// The highest version ever dropped; 0 when none was.
+    /// The highest version among the forgotten rules, or 0 if there are none.
     pub top: u64,
-    /// The content.
+    /// The hash of all records.
     pub fingerprint: Fingerprint,
 }
 
 /// A head with its signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignedHead {
-    /// The statement.
+    /// The head that was signed.
     pub head: Head,
-    /// Whose signature it is.
+    /// The cluster key that signed the head.
     pub key: PublicKey,
-    /// Over the statement.
+    /// The signature over `head`.
     pub signature: Signature,
 }
 
-/// A head with a tick: proof that the orchestrator was alive this late.
+/// A signed heartbeat, which proves that the orchestrator was alive at `tick`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Beacon {
-    /// The orchestrator's head then.
+    /// The orchestrator's head when it signed the beacon.
     pub head: Head,
-    /// Strictly rises with every beacon of a fleet.
+    /// A counter that increases with every beacon of a fleet.
     pub tick: u64,
-    /// Whose signature it is.
+    /// The cluster key that signed the beacon.
     pub key: PublicKey,
-    /// Over head and tick.
+    /// The signature over `head` and `tick`.
     pub signature: Signature,
 }
 
-/// Where a new epoch left its parent: histories agree up to here.
+/// A branch point: the position at which a new epoch leaves its parent. Both share the history up
+/// to that position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Branch {
-    /// The fleet.
+    /// The fleet that owns the ledger.
     pub cluster: ClusterId,
-    /// The epoch that was left.
+    /// The epoch from which the new epoch branches off.
     pub parent: Epoch,
-    /// The last revision that both share.
+    /// The last revision that both epochs share.
     pub revision: Revision,
-    /// The content at that revision.
+    /// The ledger's fingerprint at `revision`.
     pub fingerprint: Fingerprint,
-    /// The epoch that begins after it.
+    /// The new epoch.
     pub epoch: Epoch,
-    /// Whose signature it is.
+    /// The cluster key that signed the branch point.
     pub key: PublicKey,
-    /// Over all of the above.
+    /// The signature over all other fields except `key`.
     pub signature: Signature,
 }
 
 impl Head {
-    /// Where it stands.
+    /// The head's epoch and revision.
     pub fn position(&self) -> Position {
         Position { epoch: self.epoch, revision: self.revision }
     }
 
-    /// Signs it.
+    /// Signs the head with a cluster key.
     pub fn sign(self, key: &PrivateKey) -> SignedHead {
         let signature = key.sign(Domain::Head, &self.statement());
         SignedHead { head: self, key: key.public(), signature }
@@ -99,12 +101,12 @@ impl Head {
 }
 
 impl SignedHead {
-    /// Where it stands.
+    /// The head's epoch and revision.
     pub fn position(&self) -> Position {
         self.head.position()
     }
 
-    /// Whether its key really signed it; whether that key counts is another question.
+    /// Whether the signature is valid. This does not check that `key` is trusted.
     pub fn holds(&self) -> bool {
         self.key.verifies(Domain::Head, &self.head.statement(), &self.signature)
     }
@@ -117,12 +119,12 @@ impl Beacon {
         Beacon { head, tick, key: key.public(), signature }
     }
 
-    /// Whether its key really signed it.
+    /// Whether the signature is valid. This does not check that `key` is trusted.
     pub fn holds(&self) -> bool {
         self.key.verifies(Domain::Beacon, &beacon_statement(&self.head, self.tick), &self.signature)
     }
 
-    /// Whether it proves more freshness than `other`.
+    /// Whether this beacon has a later epoch than `other`, or a higher tick in the same epoch.
     pub fn is_newer_than(&self, other: &Beacon) -> bool {
         (self.head.epoch, self.tick) > (other.head.epoch, other.tick)
     }
@@ -143,7 +145,7 @@ impl Branch {
         Branch { signature: key.sign(Domain::Branch, &branch.statement()), ..branch }
     }
 
-    /// Whether its key really signed it.
+    /// Whether the signature is valid. This does not check that `key` is trusted.
     pub fn holds(&self) -> bool {
         self.key.verifies(Domain::Branch, &self.statement(), &self.signature)
     }

@@ -1,7 +1,7 @@
 //! Ed25519 keys and signatures over domain-tagged bytes, and the chain from one key to the next.
 //!
-//! Knows nothing of where a key is kept. Invariant: no two kinds of statement share a domain tag,
-//! so a signature over one can never be taken for another.
+//! This module does not store keys. Invariant: each kind of statement has its own domain tag, so a
+//! signature is never valid for a statement of another kind.
 
 use std::fmt;
 
@@ -10,19 +10,19 @@ use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use crate::ids::{ClusterId, Epoch};
 use crate::text::hex::hex;
 
-/// A public key.
+/// An Ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// A signature by some key.
+/// An Ed25519 signature.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Signature(pub [u8; 64]);
 
-/// A private key; never shown.
+/// An Ed25519 private key. Its `Debug` output shows only the public key.
 #[derive(Clone)]
 pub struct PrivateKey(SigningKey);
 
-/// What a signature is about; its tag opens the signed bytes.
+/// The kind of statement that is signed. Each kind has a tag that prefixes the signed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Domain {
     /// A ledger's head.
@@ -35,7 +35,7 @@ pub enum Domain {
     Link,
     /// An author certificate.
     Author,
-    /// An override.
+    /// An override, signed by its node.
     Override,
     /// The public key of a certificate authority.
     Authority,
@@ -43,7 +43,7 @@ pub enum Domain {
     Grant,
     /// The certificate of a person who writes rules at nodes.
     Writer,
-    /// An override, by the person who wrote it.
+    /// An override, signed by the person who wrote it.
     Written,
     /// A batch of purges.
     Purge,
@@ -68,17 +68,17 @@ impl Domain {
 }
 
 impl PrivateKey {
-    /// The key with this seed; the seed must come from a cryptographic source of randomness.
+    /// Derives a key from a seed, which must come from a cryptographic source of randomness.
     pub fn from_seed(seed: [u8; 32]) -> PrivateKey {
         PrivateKey(SigningKey::from_bytes(&seed))
     }
 
-    /// The seed, for the file it is kept in.
+    /// The secret seed, for storing the key in a file.
     pub fn seed(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
-    /// Its public half.
+    /// The corresponding public key.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
@@ -88,14 +88,15 @@ impl PrivateKey {
         self.sign_tagged(&tagged(domain, statement))
     }
 
-    /// Signs bytes that begin with a tag which the released `Domain` does not have.
+    /// Signs bytes that already begin with a domain tag. This is for tags that cannot be added to
+    /// the released enum `Domain`.
     pub(crate) fn sign_tagged(&self, bytes: &[u8]) -> Signature {
         Signature(self.0.sign(bytes).to_bytes())
     }
 }
 
 impl PublicKey {
-    /// Whether `signature` is this key's over this statement of this domain.
+    /// Whether `signature` is a valid signature of this key over `statement` in `domain`.
     pub fn verifies(&self, domain: Domain, statement: &[u8], signature: &Signature) -> bool {
         self.verifies_tagged(&tagged(domain, statement), signature)
     }
@@ -106,7 +107,7 @@ impl PublicKey {
         key.verify_strict(bytes, &signature).is_ok()
     }
 
-    /// The cluster whose first key this is.
+    /// Derives the id of the fleet that has this key as its first cluster key.
     pub fn cluster(&self) -> ClusterId {
         ClusterId(blake3::derive_key("tradewind cluster id v1", &self.0))
     }
@@ -117,6 +118,7 @@ impl PublicKey {
         if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
             return None;
         }
+
         let mut key = [0u8; 32];
         for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
             let digits = std::str::from_utf8(digits).ok()?;
@@ -129,22 +131,23 @@ impl PublicKey {
 /// One step of key rotation: the old key signs the new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyLink {
-    /// The fleet.
+    /// The fleet whose key is rotated.
     pub cluster: ClusterId,
-    /// 1 for the first rotation, then one more each time.
+    /// The number of the rotation, starting at 1.
     pub serial: u64,
     /// The key that signs this link.
     pub old: PublicKey,
     /// The key that takes over.
     pub new: PublicKey,
-    /// The first epoch that the new key signs; the old one signs none from here on.
+    /// The first epoch that the new key signs. The old key is invalid from this epoch on.
     pub first_epoch: Epoch,
-    /// By the old key.
+    /// The old key's signature over the link.
     pub signature: Signature,
 }
 
 impl KeyLink {
-    /// Signs a link from `old` to `new`.
+    /// Signs a link from `old` to `new`. `at` holds the link's `cluster`, `serial` and
+    /// `first_epoch`.
     pub fn sign(old: &PrivateKey, new: PublicKey, at: (ClusterId, u64, Epoch)) -> KeyLink {
         let (cluster, serial, first_epoch) = at;
         let signature = Signature([0; 64]);
@@ -152,7 +155,7 @@ impl KeyLink {
         KeyLink { signature: old.sign(Domain::Link, &link.statement()), ..link }
     }
 
-    /// Whether the old key really said so.
+    /// Whether the old key's signature is valid.
     pub fn holds(&self) -> bool {
         self.old.verifies(Domain::Link, &self.statement(), &self.signature)
     }

@@ -1,8 +1,9 @@
-//! Records of the ledger that are no rules: revocations, nodes that joined, and certificates.
+//! Ledger records that are not rules: revocations, joins of nodes, and certificates.
 //!
-//! Revocations and the like are retired from the start, so that every release passes them on. Unlike
-//! deleted rules they must not be forgotten while a credential that they refuse may still be used.
-//! Certificates have contents (`certificate`), which no release takes for those of a rule.
+//! Revocations and joins are written as retired records, so that every release replicates them.
+//! Unlike deleted rules, they must not be forgotten while a credential that they invalidate may
+//! still be used. Certificate records have a body (see `certificate`), which no release mistakes
+//! for a rule.
 
 use std::time::Duration;
 
@@ -14,25 +15,26 @@ pub use crate::record_kind::{CERTIFICATE, JOINED, REVOKED};
 use crate::record_kind::{RETIRED_KEY, RecordKind, TOKEN};
 use crate::text::hex::hex;
 
-/// The longest lifetime of a credential, and some days more.
+/// The longest lifetime of a credential, plus a margin of some days.
 const MAX_CREDENTIAL_AGE: Duration = Duration::from_secs(400 * 86_400);
 
-/// The id of the record that revokes what was issued to a person or a program before it was written.
+/// The id of the record that revokes all earlier credentials of a person or a program.
 pub fn revocation_of_person(name: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}person.{name}"))
 }
 
-/// The id of the record that revokes what was issued to a node before it was written.
+/// The id of the record that revokes all earlier credentials of a node.
 pub fn revocation_of_node(name: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}node.{name}"))
 }
 
-/// The id of the record that voids the rules which one token has signed at nodes with this key.
+/// The id of the record that voids the overrides signed with a token's writer key.
 pub fn revocation_of_writer(key: &PublicKey) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}writer.{}", hex(&key.0[..16])))
 }
 
-/// The id of the record that makes the nodes which a revocation refuses report that they are not ready.
+/// The id of the record that adds a drain to `revocation`: the revoked nodes then report that they
+/// are not ready.
 pub fn drain_with(revocation: &RuleId) -> Option<RuleId> {
     RuleId::parse(&format!("{revocation}.drain"))
 }
@@ -42,13 +44,14 @@ pub fn record_of_token(serial: u64) -> RuleId {
     RuleId::parse(&format!("{TOKEN}{serial:016x}")).expect("the prefix and digits are an id")
 }
 
-/// The id of the record that refuses what a former cluster key signed.
+/// The id of the record that invalidates the credentials signed by a former cluster key.
 pub fn retirement_of_key(key: &PublicKey) -> Option<RuleId> {
     let short = hex(&key.0[..16]);
     RuleId::parse(&format!("{RETIRED_KEY}{short}"))
 }
 
-/// Whether a credential that is older than this record may still be valid.
+/// Whether the ledger must keep this record, because a credential that it invalidates may not have
+/// expired yet.
 pub fn is_needed(record: &Record, now: WallTime) -> bool {
     match record.id.kind() {
         RecordKind::Rule | RecordKind::Certificate => false,

@@ -1,7 +1,8 @@
-//! The fleet's rules as signed history, and what is in force at a node.
+//! The signed history of the fleet's rules, and the rule set that a node derives from it.
 //!
-//! Begin with [`Ledger`], whose operations `changes_since` and `apply` carry the whole protocol. A
-//! [`rule_set`] is a ledger together with the [`overrides`] that nodes wrote during an outage.
+//! Begin with [`Ledger`], whose operations `changes_since` and `apply` are the core of the
+//! protocol. A [`rule_set`] is a ledger together with the [`overrides`] that nodes wrote during an
+//! outage.
 
 mod compacted;
 pub mod delta;

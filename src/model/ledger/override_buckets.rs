@@ -4,7 +4,7 @@ use super::overrides::{Override, OverrideMark, OverrideSet};
 use crate::ids::RuleId;
 use crate::limits;
 
-/// One hash for each bucket of a set. The id of a rule decides its bucket.
+/// One hash for each bucket of an `OverrideSet`. The rule id determines an override's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OverrideBuckets(pub Vec<u64>);
 
@@ -14,7 +14,7 @@ impl OverrideBuckets {
         (overrides / PER_BUCKET).clamp(1, limits::OVERRIDE_BUCKETS as u64) as usize
     }
 
-    /// Divides a set into so many buckets.
+    /// Divides `set` into `count` buckets and hashes each.
     pub fn of(set: &OverrideSet, count: usize) -> OverrideBuckets {
         let mut hashes = vec![0; count];
         for one in set.iter() {
@@ -25,7 +25,8 @@ impl OverrideBuckets {
         OverrideBuckets(hashes)
     }
 
-    /// The overrides of a set in the buckets that differ from these. Without buckets, that is all.
+    /// Returns the marks of the overrides in `set` whose bucket has a different hash in `self`. If
+    /// `self` has no buckets, returns all marks.
     pub fn differing<'a>(&'a self, set: &'a OverrideSet) -> impl Iterator<Item = OverrideMark> {
         let own = OverrideBuckets::of(set, self.0.len());
         let differs = move |at: usize| own.0[at] != self.0[at];
@@ -35,18 +36,23 @@ impl OverrideBuckets {
     }
 }
 
-/// FNV-1a, because every comparison hashes all ids. A crowded bucket only makes a list longer.
+/// The bucket of a rule, or `None` if `count` is 0.
+///
+/// FNV-1a is used for speed, because every comparison hashes all ids. Collisions only make the list
+/// of marks longer.
 fn bucket(id: &RuleId, count: usize) -> Option<usize> {
     let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     (id.as_str().bytes().fold(0x811c_9dc5, step) as usize).checked_rem(count)
 }
 
-/// An Ed25519 signature begins with a hash of the signed content.
+/// Uses the first bytes of the Ed25519 signature as a hash, since they derive from the signed
+/// content.
 fn content_hash(one: &Override) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| one.signature.0[at]))
 }
 
-/// The marks of this many overrides are about as long as the hashes of 500 overrides.
+/// The intended number of overrides in a bucket. The marks of one bucket then take about as many
+/// bytes as the bucket hashes for 500 overrides.
 const PER_BUCKET: u64 = 8;
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Overrides: rule versions written at a node while no orchestrator could be reached.
 //!
-//! Each is self-contained: signed by its author, with the author's certificate. The set of them
-//! is a join semilattice per rule, so nodes agree whatever arrives in whatever order. Overlays,
-//! which never leave a node, live in `rule_set`.
+//! An override can be verified on its own: it carries the signature and the certificate of its
+//! *author*, the node that accepted the write. Merging overrides is a join semilattice for each
+//! rule, so nodes converge regardless of the order of arrival. Overlays, which never leave a node,
+//! are in `rule_set`.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -20,65 +21,69 @@ use crate::moment::WallTime;
 /// A rule version written at a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Override {
-    /// The fleet; zeros in open mode, where there is none yet.
+    /// The fleet's id. All zeros in open mode, in which a node knows no fleet yet.
     pub cluster: ClusterId,
-    /// Which rule.
+    /// The rule that is overridden.
     pub id: RuleId,
-    /// One above what was in force at the author, or what the writer named.
+    /// The rule's new version: one above its effective version at the node, unless the writer chose
+    /// a version.
     pub version: Version,
-    /// The version of the ledger that the author stood on; 0 when the ledger lacked the rule.
+    /// The rule's version in the node's ledger at the time of the write, or 0 if the ledger lacked
+    /// the rule.
     pub base: u64,
-    /// What the version says.
+    /// The rule's new data, or `Retired` for a deletion.
     pub body: Body,
-    /// The author.
+    /// The author: the node that accepted the write.
     pub node: NodeId,
-    /// The author's wall clock.
+    /// When the override was written, by the node's clock.
     pub written: WallTime,
-    /// The author's key.
+    /// The node's public key.
     pub key: PublicKey,
-    /// By the author's key over all of the above.
+    /// The node's signature over `Override::hash`.
     pub signature: Signature,
-    /// Why the author may write; none in open mode.
+    /// The certificate that permits the node to write overrides. `None` in open mode.
     pub certificate: Option<AuthorCertificate>,
-    /// The person or the program that wrote it; none where the node wrote it in its own name.
+    /// The signature of the person or program that requested the write. `None` if the node wrote in
+    /// its own name.
     pub writer: Option<WriterSignature>,
     /// Overrides that must be in force before this one, such as the site that protects its hosts. The
     /// list is not signed, because earlier releases pass an override on without it.
     pub requires: Vec<OverrideMark>,
 }
 
-/// The orchestrator's word that a node with this key may write overrides.
+/// A certificate from the orchestrator that permits a node to write overrides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthorCertificate {
-    /// The fleet.
+    /// The fleet in which the certificate is valid.
     pub cluster: ClusterId,
-    /// The node.
+    /// The node that may write overrides.
     pub node: NodeId,
     /// The node's own key.
     pub key: PublicKey,
-    /// The cluster key that signed.
+    /// The cluster key that signed the certificate.
     pub issuer: PublicKey,
-    /// By the issuer.
+    /// The issuer's signature over `cluster`, `key` and `node`.
     pub signature: Signature,
 }
 
-/// The name of one override: enough to see who lacks what.
+/// Identifies an override without its data. Peers exchange marks to find the overrides that they
+/// lack.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OverrideMark {
-    /// Which rule.
+    /// The rule that is overridden.
     pub id: RuleId,
-    /// Its version.
+    /// The version of the override.
     pub version: Version,
-    /// Its author.
+    /// The node that wrote the override.
     pub node: NodeId,
 }
 
-/// Equal summaries mean equal sets.
+/// A checksum of an `OverrideSet`. Two sets with equal summaries are equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverrideSummary {
-    /// How many there are.
+    /// The number of overrides.
     pub count: u64,
-    /// Exclusive or of their hashes.
+    /// The XOR of the hashes of all overrides.
     pub hash: [u8; 32],
 }
 
@@ -86,43 +91,43 @@ pub struct OverrideSummary {
 #[derive(Clone, Debug, Default)]
 pub struct OverrideSet {
     held: OrdMap<RuleId, Arc<Override>>,
-    // Invariant: of exactly what is held.
+    // Invariant: summarises exactly the overrides in `held`.
     summary: OverrideSummary,
 }
 
-/// What became of an override that was merged in.
+/// The result of `OverrideSet::merge`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Merged {
-    /// It is in force now; the one that it beat, if any.
+    /// The override was inserted. Contains the override that it replaced, if any.
     Won(Option<Arc<Override>>),
-    /// It was held already.
+    /// The set already contains the override.
     Known,
-    /// The one held beats it.
+    /// The set has an override of the same rule that takes precedence.
     Lost,
     /// The set is full.
     Full,
 }
 
-/// Why an override counts for nothing beside a ledger.
+/// Why a ledger makes an override invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Void {
-    /// The ledger's version is at least its own.
+    /// The ledger has the rule at the same or a higher version.
     Overtaken,
-    /// It is further above the ledger than any honest author goes.
+    /// The override's version is more than `OVERRIDE_JUMP` ahead of the ledger.
     TooFar,
 }
 
 impl Override {
-    /// Signs what is in the fields; `signature` is filled in.
+    /// Signs the override, filling in `key` and `signature`.
     pub fn sign(self, key: &PrivateKey) -> Override {
         let unsigned = Override { key: key.public(), ..self };
         let signature = key.sign(Domain::Override, &unsigned.hash());
         Override { signature, ..unsigned }
     }
 
-    /// Whether its key really signed it, and the certificate, if any, is for this author.
+    /// Whether the signature is valid, and any certificate names the same node, key and fleet.
     ///
-    /// Whether the certificate's issuer counts is `trust`'s business.
+    /// `Trust::accepts_certificate` verifies the certificate itself.
     pub fn holds(&self) -> bool {
         let named = self.certificate.as_ref().is_none_or(|certificate| {
             certificate.node == self.node
@@ -132,7 +137,8 @@ impl Override {
         named && self.key.verifies(Domain::Override, &self.hash(), &self.signature)
     }
 
-    /// What is signed: a hash over every field but the signatures, the certificates and `requires`.
+    /// The hash that is signed. It covers every field except the signatures, the certificates and
+    /// `requires`.
     pub fn hash(&self) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.cluster.0);
@@ -146,22 +152,23 @@ impl Override {
         *hasher.finalize().as_bytes()
     }
 
-    /// Its name.
+    /// The mark that identifies this override.
     pub fn mark(&self) -> OverrideMark {
         OverrideMark { id: self.id.clone(), version: self.version, node: self.node.clone() }
     }
 
-    /// Whether it is the override with this name, or one of the same rule that beats it.
+    /// Whether this override is the one that `mark` identifies, or takes precedence over it.
     pub fn is_at_least(&self, mark: &OverrideMark) -> bool {
         self.id == mark.id
             && (self.version, Reverse(&self.node)) >= (mark.version, Reverse(&mark.node))
     }
 
-    /// Why it counts for nothing beside this ledger, if so.
+    /// Returns why `ledger` makes this override invalid, or `None` if it does not.
     pub fn void_beside(&self, ledger: Option<&Ledger>) -> Option<Void> {
         let ledger = ledger?;
         let known = ledger.last_version(&self.id);
         let version = self.version.get();
+
         if version <= known {
             Some(Void::Overtaken)
         } else if version > known.max(ledger.head().top) + OVERRIDE_JUMP {
@@ -171,26 +178,27 @@ impl Override {
         }
     }
 
-    /// The greater one is in force: version, then the lesser node id, then the lesser hash.
+    /// The precedence among overrides of one rule. The higher version wins, then the lower node id,
+    /// and then the lower hash.
     fn rank(&self) -> (Version, Reverse<&NodeId>, Reverse<[u8; 32]>) {
         (self.version, Reverse(&self.node), Reverse(self.hash()))
     }
 }
 
 impl OverrideMark {
-    /// Whether the ledger has its rule at this version or a later one.
+    /// Whether the ledger has the rule at the mark's version or a higher one.
     pub fn is_void_beside(&self, ledger: &Ledger) -> bool {
         self.version.get() <= ledger.last_version(&self.id)
     }
 
-    /// The most bytes that it takes in a message.
+    /// An upper bound on the encoded size of the mark, in bytes.
     pub fn size(&self) -> usize {
         20 + self.id.as_str().len() + self.node.as_str().len()
     }
 }
 
 impl AuthorCertificate {
-    /// Signs that `node` with `key` may write overrides in this fleet.
+    /// Issues a certificate that permits `node` to sign overrides with `key`.
     pub fn sign(
         cluster: ClusterId,
         node: NodeId,
@@ -203,7 +211,7 @@ impl AuthorCertificate {
         AuthorCertificate { signature, ..unsigned }
     }
 
-    /// Whether its issuer really signed it.
+    /// Whether the signature is valid. This does not check that `issuer` is trusted.
     pub fn holds(&self) -> bool {
         self.issuer.verifies(Domain::Author, &self.statement(), &self.signature)
     }
@@ -218,7 +226,8 @@ impl AuthorCertificate {
 }
 
 impl OverrideSet {
-    /// Takes an override in if it beats what is held. The caller has verified it.
+    /// Inserts an override, unless the rule's current override takes precedence. The caller must
+    /// have verified `offered`.
     pub fn merge(&mut self, offered: Arc<Override>) -> Merged {
         match self.held.get(&offered.id) {
             Some(held) if held.hash() == offered.hash() => return Merged::Known,
@@ -226,6 +235,7 @@ impl OverrideSet {
             None if self.held.len() >= limits::OVERRIDES => return Merged::Full,
             _ => {}
         }
+
         self.summary.mix(&offered);
         self.summary.count += 1;
         let beaten = self.held.insert(offered.id.clone(), offered);
@@ -233,10 +243,11 @@ impl OverrideSet {
             self.summary.mix(beaten);
             self.summary.count -= 1;
         }
+
         Merged::Won(beaten)
     }
 
-    /// Takes out the override of a rule.
+    /// Removes and returns the override of a rule.
     pub fn remove(&mut self, id: &RuleId) -> Option<Arc<Override>> {
         let removed = self.held.remove(id)?;
         self.summary.mix(&removed);
@@ -249,28 +260,29 @@ impl OverrideSet {
         self.held.get(id)
     }
 
-    /// All of them, by rule id.
+    /// All overrides, in the order of their rule ids.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Override>> {
         self.held.values()
     }
 
-    /// What to compare with a peer's.
+    /// The checksum of the set, for comparison with a peer.
     pub fn summary(&self) -> OverrideSummary {
         self.summary
     }
 
-    /// How many there are.
+    /// The number of overrides.
     pub fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// Whether there are none.
+    /// Whether the set has no overrides.
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 }
 
 impl OverrideSummary {
+    /// Adds an override to the hash, or removes it: XOR is its own inverse.
     fn mix(&mut self, one: &Override) {
         for (byte, other) in self.hash.iter_mut().zip(one.hash()) {
             *byte ^= other;
@@ -278,9 +290,10 @@ impl OverrideSummary {
     }
 }
 
-/// An override further above the ledger's version is refused, so that no author can use up the
-/// versions of a rule. As many edits of one rule, one each second, take twelve days without an
-/// orchestrator.
+/// How far an override's version may be ahead of the ledger's.
+///
+/// The limit keeps a node from using up the versions of a rule. At one edit per second, reaching it
+/// takes twelve days without an orchestrator.
 pub const OVERRIDE_JUMP: u64 = 1 << 20;
 
 #[cfg(test)]

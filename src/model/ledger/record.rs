@@ -1,4 +1,4 @@
-//! One rule in a ledger: its newest version and what is known about it.
+//! A ledger's entry for one rule: its newest version, data and timestamps.
 
 use bytes::Bytes;
 
@@ -9,26 +9,26 @@ use crate::record_kind::RecordKind;
 /// The newest version of one rule, live or retired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// Its newest version.
+    /// The rule's newest version.
     pub version: Version,
     /// The commit that made this version.
     pub revision: Revision,
-    /// When the rule began to live.
+    /// When the rule was created.
     pub created: WallTime,
     /// When this version was written.
     pub changed: WallTime,
-    /// What the version says.
+    /// The rule's data, or `Retired` if the rule was deleted.
     pub body: Body,
 }
 
-/// What a version says.
+/// The content of one version of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// The rule's data, as it was signed: opaque here.
+    /// The rule's encoded data, exactly as signed. The ledger does not interpret it.
     Live(Bytes),
-    /// The rule is gone.
+    /// A tombstone: the rule was deleted.
     Retired,
 }
 
@@ -41,7 +41,7 @@ impl Body {
         }
     }
 
-    /// Whether the rule is gone.
+    /// Whether the rule was deleted.
     pub fn is_retired(&self) -> bool {
         matches!(self, Body::Retired)
     }
@@ -67,7 +67,7 @@ impl Record {
         !self.body.is_retired() && self.id.kind() == RecordKind::Rule
     }
 
-    /// What stands for this record in a ledger's lattice.
+    /// Hashes the record into the element that represents it in the ledger's `Lattice`.
     pub fn element(&self) -> blake3::Hasher {
         let mut hasher = blake3::Hasher::new();
         hash_bytes(&mut hasher, b"rule");
@@ -79,7 +79,8 @@ impl Record {
         hasher
     }
 
-    /// Bytes it takes, about; for caps, not for accounting.
+    /// The approximate size of the record in bytes. It is precise enough for limits, but not for
+    /// accounting.
     pub fn size(&self) -> usize {
         96 + self.id.as_str().len() + self.body.data().map_or(0, Bytes::len)
     }

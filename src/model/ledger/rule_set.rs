@@ -1,7 +1,7 @@
-//! What is in force at a node: ledger, overrides, overlays and the rules file, merged.
+//! The rules that a node uses: the ledger, overrides, overlays and the rules file together.
 //!
-//! Persistent maps all through, so a copy for readers costs a few pointers. Whether a node can
-//! *activate* a rule is not known here.
+//! All maps are persistent, so a snapshot for readers copies only a few pointers. This module does
+//! not check whether the node can *activate* a rule.
 
 use std::sync::Arc;
 
@@ -15,21 +15,22 @@ use crate::ids::{NodeId, RuleId, Version};
 use crate::moment::{Moment, WallTime};
 use crate::record_kind::RecordKind;
 
-/// Everything a node holds about rules.
+/// A node's rules from all sources.
 #[derive(Clone, Debug, Default)]
 pub struct RuleSet {
-    /// The fleet's rules, once a valid head was seen.
+    /// The fleet's rules. `None` until the node has received a valid head.
     pub ledger: Option<Ledger>,
-    /// Rules of the cluster that the node followed before. They serve until this cluster has rules.
-    /// Invariant: none once `ledger` has a commit.
+    /// The ledger of the fleet that the node followed before, which stays in use until the new
+    /// fleet has rules. Invariant: `None` once `ledger` has a commit.
     pub former: Option<Ledger>,
-    /// What nodes wrote without an orchestrator. Invariant: none is void beside `ledger`.
+    /// The rule versions that nodes wrote without an orchestrator. Invariant: `ledger` makes none
+    /// of them void.
     pub overrides: OverrideSet,
-    /// What was set for this node only.
+    /// Temporary rules for this node only, which have the highest precedence.
     pub overlays: OrdMap<RuleId, Overlay>,
-    /// What the rules file says; below everything else.
+    /// The rules from the rules file, which have the lowest precedence.
     pub file: OrdMap<RuleId, FileRule>,
-    /// Counts changes of overlays and file, which no fingerprint covers.
+    /// The number of changes to `overlays` and `file`, which no fingerprint covers.
     pub local_changes: u64,
 }
 
@@ -38,33 +39,34 @@ pub struct RuleSet {
 pub struct Overlay {
     /// The rule's data.
     pub data: Bytes,
-    /// When it ends.
+    /// When the overlay expires.
     pub until: Moment,
 }
 
 /// A rule from the rules file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileRule {
-    /// Counts the changes of this rule in the file, from 1, in one life of the process.
+    /// A version that starts at 1 in each process, and increases whenever the rule changes in the
+    /// file.
     pub version: Version,
     /// The rule's data.
     pub data: Bytes,
-    /// When this process first read it.
+    /// When this process first read the rule.
     pub created: WallTime,
 }
 
 /// The version of a rule that is in force, apart from overlays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// Its version.
+    /// The version that is in force.
     pub version: Version,
-    /// Its author.
+    /// The source of this version.
     pub origin: Origin,
-    /// What it says.
+    /// The rule's data, or `Retired` if the rule was deleted.
     pub body: Body,
-    /// When the rule began to live.
+    /// When the rule was created.
     pub created: WallTime,
     /// When this version was written.
     pub changed: WallTime,
@@ -75,14 +77,14 @@ pub struct Effective {
 pub enum Origin {
     /// The orchestrator's ledger.
     Ledger,
-    /// An override by this node.
+    /// An override that the given node wrote.
     Override(NodeId),
     /// The rules file.
     File,
 }
 
 impl RuleSet {
-    /// Whether there are rules of a cluster, of this one or of the former one.
+    /// Whether the node has a ledger, of either its current or its former fleet.
     pub fn has_ledger(&self) -> bool {
         self.serving_ledger().is_some()
     }
@@ -91,7 +93,8 @@ impl RuleSet {
         self.former.as_ref().or(self.ledger.as_ref())
     }
 
-    /// The version of a rule that is in force, apart from overlays; retired ones included.
+    /// Returns the version of a rule that is in force, ignoring overlays. The version may be
+    /// retired.
     pub fn effective(&self, id: &RuleId) -> Option<Effective> {
         let record = self.serving_ledger().and_then(|ledger| ledger.record(id));
         let beats = |held: &&Arc<Override>| record.is_none_or(|it| held.version > it.version);
@@ -118,29 +121,33 @@ impl RuleSet {
         }
     }
 
-    /// Whether the override with this name is held, or a version of its rule that beats it.
+    /// Whether the set has the override that `mark` identifies, or a version that supersedes it.
     pub fn has(&self, mark: &OverrideMark) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| mark.is_void_beside(ledger))
             || self.overrides.of(&mark.id).is_some_and(|held| held.is_at_least(mark))
     }
 
-    /// What requests should be served by: the overlay, else the effective version, if it lives.
+    /// Returns the data with which a rule serves requests: its overlay, or else its effective
+    /// version unless that is retired.
     pub fn serving(&self, id: &RuleId) -> Option<Serving> {
         if id.kind() == RecordKind::Certificate {
             return None;
         }
+
         let effective = self.effective(id);
         let version = effective.as_ref().map(|effective| effective.version);
         let created = effective.as_ref().map_or(WallTime(0), |effective| effective.created);
+
         if let Some(overlay) = self.overlays.get(id) {
             let data = overlay.data.clone();
             return Some(Serving { id: id.clone(), version, data, created, overlay: true });
         }
+
         let data = effective?.body.data()?.clone();
         Some(Serving { id: id.clone(), version, data, created, overlay: false })
     }
 
-    /// The id of every rule that anything is known about, in order.
+    /// The sorted ids of the rules from all sources, including retired rules.
     pub fn ids(&self) -> Vec<RuleId> {
         let ledger = self.serving_ledger().into_iter().flat_map(Ledger::records);
         let mut ids: Vec<RuleId> = ledger
@@ -150,12 +157,13 @@ impl RuleSet {
             .chain(self.file.keys().cloned())
             .filter(|id| id.kind() != RecordKind::Certificate)
             .collect();
+
         ids.sort_unstable();
         ids.dedup();
         ids
     }
 
-    /// Changes with whatever is in force.
+    /// A short hash that changes whenever the rules in force change.
     pub fn tag(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         if let Some(ledger) = self.serving_ledger() {
@@ -168,18 +176,18 @@ impl RuleSet {
     }
 }
 
-/// What requests are served by.
+/// A rule as it serves requests, with any overlay applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Serving {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// The version in force; none where an overlay stands alone.
+    /// The effective version, or `None` if the rule exists only as an overlay.
     pub version: Option<Version>,
     /// The rule's data.
     pub data: Bytes,
-    /// When the rule began to live.
+    /// When the rule was created.
     pub created: WallTime,
-    /// Whether an overlay is in force.
+    /// Whether `data` comes from an overlay.
     pub overlay: bool,
 }
 

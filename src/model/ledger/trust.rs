@@ -1,8 +1,9 @@
-//! Whose signature counts at a node.
+//! Decides which cluster keys a node trusts.
 //!
-//! Keys come from configuration, from the first orchestrator at a configured URL, or, for want of
-//! both, from a peer (provisional). A chain of links leads from those to later keys. Nothing is
-//! trusted because of who relayed it: every check here is over signed bytes.
+//! The initial keys, called *anchors*, come from the configuration, or else from the first
+//! orchestrator at a configured URL, or else provisionally from a peer. A chain of links leads from
+//! an anchor to later keys. Every check is based on signatures, and never on which peer delivered a
+//! message.
 
 use super::head::{Beacon, Branch, SignedHead};
 use super::key::{KeyLink, PublicKey};
@@ -10,43 +11,46 @@ use super::overrides::AuthorCertificate;
 use crate::ids::{ClusterId, Epoch};
 use crate::{limits, words};
 
-/// Whose signature counts.
+/// The cluster keys that a node trusts, and the rotations between them.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
     anchors: Vec<PublicKey>,
     source: TrustSource,
-    // Invariant: each link holds, and its old key is an anchor or the new key of an earlier one.
+    // Invariant: each link is validly signed, and its old key is an anchor or the new key of an
+    // earlier link.
     links: Vec<KeyLink>,
 }
 
 words! {
-    /// Where the anchors came from.
+    /// The source of a node's trust anchors, from the weakest to the strongest.
     #[derive(Default)]
     pub enum TrustSource {
-        /// Nowhere: no key is trusted yet.
+        /// No key is trusted yet.
         #[default]
         Nobody = "nobody",
-        /// From peers only: served with, warned about, replaced by the first orchestrator.
+        /// A peer supplied the key. The node serves with a warning, until the first orchestrator's
+        /// key replaces it.
         Provisional = "provisional",
-        /// From the first orchestrator at a configured URL.
+        /// The first orchestrator at a configured URL supplied the key.
         Pinned = "pinned",
-        /// From configuration.
+        /// The node's configuration lists the keys.
         Configured = "configured",
     }
 }
 
 impl Trust {
-    /// Trusts these keys because configuration says so; none means nobody is trusted yet.
+    /// Trusts the keys from the node's configuration. With an empty list, no key is trusted yet.
     pub fn configured(keys: Vec<PublicKey>) -> Trust {
         let source = if keys.is_empty() { TrustSource::Nobody } else { TrustSource::Configured };
         Trust { anchors: keys, source, links: Vec::new() }
     }
 
-    /// Trusts the keys that were stored, with the rotations that were followed from them.
+    /// Restores stored anchors, and verifies the stored rotations again.
     pub fn stored(anchors: Vec<PublicKey>, source: TrustSource, links: &[KeyLink]) -> Trust {
         if anchors.is_empty() || source == TrustSource::Nobody {
             return Trust::default();
         }
+
         let mut trust = Trust { anchors, source, links: Vec::new() };
         for link in links {
             trust.follow(link);
@@ -54,17 +58,20 @@ impl Trust {
         trust
     }
 
-    /// The trust of a node that stored this one and starts again with these configured keys.
+    /// Combines the stored trust in `self` with the keys that are configured at a restart.
     ///
     /// A key that was removed from the configuration is no longer trusted. The stored rotations are
-    /// kept if they lead to or from a configured key: without them, a replaced key could sign again,
-    /// and what the other keys of the cluster have signed could not be verified.
+    /// kept if they lead to or from a configured key. Without them, a replaced key could sign
+    /// again, and signatures of the fleet's other keys could not be verified.
     pub fn with_configured(self, keys: Vec<PublicKey>) -> Trust {
         if self.source != TrustSource::Configured && keys.iter().all(|key| self.knows(key)) {
             return self;
         }
+
         let is_configured = |link: &KeyLink| keys.contains(&link.old) || keys.contains(&link.new);
         let links = if self.links.iter().any(is_configured) { self.links } else { Vec::new() };
+
+        // The chain of links has to start at an anchor.
         let first = links.first().map(|link| link.old).filter(|first| !keys.contains(first));
         Trust { links, ..Trust::configured(first.into_iter().chain(keys).collect()) }
     }
@@ -74,7 +81,7 @@ impl Trust {
         self.source
     }
 
-    /// The keys that everything else follows from.
+    /// The directly trusted keys, at which the chain of rotations starts.
     pub fn anchors(&self) -> &[PublicKey] {
         &self.anchors
     }
@@ -84,20 +91,23 @@ impl Trust {
         &self.links
     }
 
-    /// Takes the key of the first orchestrator at a configured URL, or of a peer.
+    /// Makes the key of an orchestrator or a peer the only anchor, if `source` is stronger than the
+    /// current source.
     ///
-    /// Returns whether anything changed: a stronger source replaces a weaker one only.
+    /// Returns whether the key was accepted.
     pub fn learn(&mut self, key: PublicKey, source: TrustSource) -> bool {
         if (source as u8) <= (self.source as u8) {
             return false;
         }
+
         self.anchors = vec![key];
         self.source = source;
         self.links.clear();
         true
     }
 
-    /// Follows a rotation; `false` when it does not hold or does not follow from what is trusted.
+    /// Adds a key rotation to the chain. Returns `false` if the link is invalid or does not
+    /// continue the chain, or if the chain is full.
     pub fn follow(&mut self, link: &KeyLink) -> bool {
         let known = self.links.iter().any(|held| held == link);
         if known {
@@ -117,16 +127,17 @@ impl Trust {
         {
             return false;
         }
+
         self.links.push(*link);
         true
     }
 
-    /// The key that signs now, as far as is known.
+    /// The newest known cluster key.
     pub fn newest(&self) -> Option<PublicKey> {
         self.links.last().map(|link| link.new).or_else(|| self.anchors.first().copied())
     }
 
-    /// Every key that counts or has counted, the newest last.
+    /// All current and former trusted keys, the newest last.
     pub fn keys(&self) -> Vec<PublicKey> {
         self.anchors.iter().copied().chain(self.links.iter().map(|link| link.new)).collect()
     }
@@ -144,37 +155,38 @@ impl Trust {
         reached && !self.is_replaced(key, epoch)
     }
 
-    /// The first epoch that a key signs; none for the first key of a cluster.
+    /// The first epoch that `key` may sign. Returns `None` if no known link leads to the key, as
+    /// for a fleet's first key.
     pub fn first_epoch(&self, key: &PublicKey) -> Option<Epoch> {
         self.links.iter().find(|link| link.new == *key).map(|link| link.first_epoch)
     }
 
-    /// Whether another key has taken over from this one by this epoch.
+    /// Whether a rotation replaced `key` in `epoch` or earlier.
     pub fn is_replaced(&self, key: &PublicKey, epoch: Epoch) -> bool {
         self.links.iter().any(|link| link.old == *key && epoch >= link.first_epoch)
     }
 
-    /// Whether a head is signed by a key that counts.
+    /// Whether a head is validly signed by a key that is trusted for its epoch.
     pub fn accepts_head(&self, signed: &SignedHead) -> bool {
         self.allows(&signed.key, signed.head.epoch) && signed.holds()
     }
 
-    /// Whether a beacon is signed by a key that counts.
+    /// Whether a beacon is validly signed by a key that is trusted for its epoch.
     pub fn accepts_beacon(&self, beacon: &Beacon) -> bool {
         self.allows(&beacon.key, beacon.head.epoch) && beacon.holds()
     }
 
-    /// Whether a branch point is signed by a key that counts in the epoch it opens.
+    /// Whether a branch point is validly signed by a key that is trusted for the new epoch.
     pub fn accepts_branch(&self, branch: &Branch) -> bool {
         self.allows(&branch.key, branch.epoch) && branch.holds()
     }
 
-    /// Whether these consecutive branch points of one history, oldest first, are accepted.
+    /// Verifies the signatures of a chain of branch points, given oldest first.
     ///
-    /// A node that began to trust the cluster after a rotation does not know the earlier keys. The
-    /// branch points before one that its first key signed are accepted with any valid signature.
-    /// They only say which earlier positions lead to this history: the rules are verified against
-    /// the head, which a trusted key has to sign.
+    /// A node that joined after a key rotation does not know the earlier keys. Once its anchor has
+    /// signed a branch point, it therefore accepts older branch points from any unknown key. This
+    /// is safe because branch points only locate old positions in the history. The rules are
+    /// verified against the head, which a trusted key has to sign.
     pub fn accepts_branches(&self, branches: &[Branch]) -> bool {
         let mut precedes_anchor = false;
         for branch in branches.iter().rev() {
@@ -193,19 +205,20 @@ impl Trust {
         key.cluster() != cluster && self.first_epoch(key).is_none()
     }
 
-    /// Whether an author certificate was given by a key that counts, now or before a rotation.
+    /// Whether an author certificate is for `cluster`, and is validly signed by a current or former
+    /// trusted key.
     pub fn accepts_certificate(&self, certificate: &AuthorCertificate, cluster: ClusterId) -> bool {
         certificate.cluster == cluster && self.knows(&certificate.issuer) && certificate.holds()
     }
 
-    /// Whether a key counts, now or before a rotation.
+    /// Whether `key` is trusted, or was trusted before a rotation.
     pub fn knows(&self, key: &PublicKey) -> bool {
         self.anchors.contains(key)
             || self.links.iter().any(|link| link.new == *key || link.old == *key)
     }
 }
 
-/// A key and those that replaced it, the newest last.
+/// Returns `first` and the keys that succeeded it, the newest last.
 pub fn keys_since(first: PublicKey, links: &[KeyLink]) -> Vec<PublicKey> {
     let mut keys = vec![first];
     for link in links {

@@ -1,7 +1,8 @@
-//! Who wrote an override: a person or a program, by a key of their own that the cluster key certified.
+//! Signatures of *writers*: the people and programs that request overrides.
 //!
-//! The node that was asked to write signs every override. This says in addition for whom it did so, and
-//! every node can check it. Only rights on rule ids are checked here: what a rule says is not known.
+//! The node that accepts a write signs the override. The writer adds a second signature, with a key
+//! that the cluster key has certified, so every node can verify who made the change. This module
+//! checks only permissions on rule ids, because it cannot read a rule's data.
 
 use super::Ledger;
 use super::key::{Domain, PrivateKey, PublicKey, Signature};
@@ -12,33 +13,34 @@ use super::trust::Trust;
 use crate::ids::{ClusterId, RuleId};
 use crate::moment::WallTime;
 
-/// The cluster key's word that somebody may write rules at nodes.
+/// A certificate from the orchestrator that permits a person or a program to write rules at nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriterCertificate {
-    /// The fleet.
+    /// The fleet in which the certificate is valid.
     pub cluster: ClusterId,
-    /// The person or the program.
+    /// The name of the person or program.
     pub name: String,
-    /// Beginnings of the ids of rules that they may write; none means any.
+    /// The prefixes of the rule ids that the holder may write. Empty allows all ids.
     pub writes: Vec<String>,
-    /// Hosts that their rules may be for; none means any.
+    /// The hosts for which the holder may write rules. Empty allows all hosts.
     pub hosts: Vec<String>,
-    /// After which record of the ledger this was signed. A revocation is such a record.
+    /// The time of issue, on the ledger's timeline. A revocation at or after this time invalidates
+    /// the certificate.
     pub issued: WallTime,
-    /// Until when they may write.
+    /// When the certificate expires.
     pub expires: WallTime,
-    /// Their key.
+    /// The holder's public key.
     pub key: PublicKey,
-    /// The cluster key that signed.
+    /// The cluster key that signed the certificate.
     pub issuer: PublicKey,
-    /// By the issuer.
+    /// The issuer's signature over the certificate.
     pub signature: Signature,
 }
 
 /// Signs overrides for a person or a program.
 #[derive(Clone, Debug)]
 pub struct WriterKey {
-    /// What the cluster key says of the holder.
+    /// The holder's identity and permissions.
     pub certificate: WriterCertificate,
     /// The private half of the certificate's key.
     pub key: PrivateKey,
@@ -47,30 +49,30 @@ pub struct WriterKey {
 /// The signature of a person or a program on an override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriterSignature {
-    /// Who it is.
+    /// The writer's identity and permissions.
     pub certificate: WriterCertificate,
-    /// By the certificate's key, over what the node signed.
+    /// The writer's signature over `Override::hash`, which the node also signs.
     pub signature: Signature,
 }
 
-/// Why somebody may not have written an override.
+/// Why the writer of an override is not authorised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriterFault {
-    /// One of the two signatures does not hold.
+    /// The signature on the override or on the writer's certificate is invalid.
     Signature,
-    /// The certificate does not allow it, or had expired.
+    /// The certificate does not cover the rule's id, or had expired before the write.
     Right,
-    /// The person was revoked since.
+    /// The writer's certificate has been revoked.
     Revoked,
 }
 
-/// Whether an id begins as one of these prefixes; without any, all do.
+/// Whether `id` starts with one of `prefixes`. An empty list allows every id.
 pub fn may_write(prefixes: &[String], id: &str) -> bool {
     prefixes.is_empty() || prefixes.iter().any(|start| id.starts_with(start))
 }
 
 impl WriterFault {
-    /// A stable word for metrics.
+    /// A stable label for metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             WriterFault::Signature => "bad_writer_signature",
@@ -79,7 +81,7 @@ impl WriterFault {
         }
     }
 
-    /// For people.
+    /// A human-readable description of the fault.
     pub fn text(self) -> &'static str {
         match self {
             WriterFault::Signature => "the signature of the person who wrote it does not hold",
@@ -92,14 +94,14 @@ impl WriterFault {
 }
 
 impl WriterCertificate {
-    /// Signs what is in the fields; `issuer` and `signature` are filled in.
+    /// Signs the certificate, filling in `issuer` and `signature`.
     pub fn sign(self, issuer: &PrivateKey) -> WriterCertificate {
         let unsigned = WriterCertificate { issuer: issuer.public(), ..self };
         let signature = issuer.sign(Domain::Writer, &unsigned.hash());
         WriterCertificate { signature, ..unsigned }
     }
 
-    /// Whether its issuer really signed it.
+    /// Whether the signature is valid. This does not check that `issuer` is trusted.
     pub fn holds(&self) -> bool {
         self.issuer.verifies(Domain::Writer, &self.hash(), &self.signature)
     }
@@ -108,10 +110,12 @@ impl WriterCertificate {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.cluster.0);
         hash_bytes(&mut hasher, self.name.as_bytes());
+
         for list in [&self.writes, &self.hosts] {
             hasher.update(&(list.len() as u64).to_le_bytes());
             list.iter().for_each(|one| hash_bytes(&mut hasher, one.as_bytes()));
         }
+
         for time in [self.issued, self.expires] {
             hasher.update(&time.0.to_le_bytes());
         }
@@ -124,12 +128,13 @@ impl WriterCertificate {
         let revoked = revocation_of_person(&self.name).and_then(record);
         let retired = retirement_of_key(&self.issuer).and_then(record);
         let with_issuer = revocation_of_writer(&self.key).and_then(record);
+
         retired.is_some() || with_issuer.is_some() || revoked.is_some_and(|at| at >= self.issued)
     }
 }
 
 impl WriterKey {
-    /// Signs an override, once its node has.
+    /// Adds the writer's signature to an override that the node has already signed.
     pub fn sign(&self, unsigned: Override) -> Override {
         let signature = self.key.sign(Domain::Written, &unsigned.hash());
         let writer = WriterSignature { certificate: self.certificate.clone(), signature };
@@ -138,13 +143,15 @@ impl WriterKey {
 }
 
 impl Override {
-    /// Why the person who wrote it may not have, if so. What a node wrote in its own name has none.
+    /// Checks the writer's signature and permissions. Returns `None` if they are valid, or if the
+    /// node wrote the override in its own name.
     pub fn writer_fault(&self, trust: &Trust, ledger: Option<&Ledger>) -> Option<WriterFault> {
         let WriterSignature { certificate, signature } = self.writer.as_ref()?;
         let is_signed = certificate.cluster == self.cluster
             && trust.knows(&certificate.issuer)
             && certificate.holds()
             && certificate.key.verifies(Domain::Written, &self.hash(), signature);
+
         if !is_signed {
             Some(WriterFault::Signature)
         } else if !may_write(&certificate.writes, self.id.as_str())
@@ -156,7 +163,7 @@ impl Override {
         }
     }
 
-    /// Who wrote it: a person or a program, else the node.
+    /// The name of the person or program that wrote the override, or else the name of the node.
     pub fn author(&self) -> &str {
         self.writer.as_ref().map_or(self.node.as_str(), |writer| &writer.certificate.name)
     }

@@ -1,7 +1,8 @@
-//! The names in HTTP-01 challenges on which nodes and orchestrators agree (RFC 8555, section 8.3).
+//! Constants for HTTP-01 challenges that nodes and orchestrators share (RFC 8555, section 8.3).
 
-/// Where challenges are.
+/// The path prefix of HTTP-01 challenge requests.
 pub const PATH: &str = "/.well-known/acme-challenge/";
-/// What tokens of orchestrators begin with. They find out whether a name leads to the fleet before they
-/// order a certificate for it, so nodes answer them for every name.
+/// The prefix of the challenge tokens with which an orchestrator tests whether a name reaches the
+/// fleet. The test precedes the order of a certificate, so nodes answer these tokens for every
+/// name.
 pub const REHEARSAL: &str = "tradewind-rehearsal-";

@@ -1,4 +1,6 @@
-//! What nodes report to each other about what they hold: never rule data.
+//! Digests: the gossip messages with which neighbours compare their state.
+//!
+//! A digest never contains rule data. A node that finds itself behind pulls the data separately.
 
 use super::peer::PeerCard;
 use super::report_details::Sighting;
@@ -7,60 +9,66 @@ use crate::ledger::head::{Beacon, SignedHead};
 use crate::ledger::override_buckets::OverrideBuckets;
 use crate::ledger::overrides::{OverrideMark, OverrideSummary};
 
-/// An announcement: what the sender holds and what just changed there.
+/// A node's announcement to a neighbour of its current state and its latest changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Digest {
-    /// Where the receiver may pull from; who says so.
+    /// The sender, from whose address the receiver can pull.
     pub from: PeerCard,
     /// The sender's fleet, if it knows one.
     pub cluster: Option<ClusterId>,
-    /// The sender's ledger.
+    /// The head of the sender's ledger.
     pub head: Option<SignedHead>,
     /// The newest beacon the sender holds.
     pub beacon: Option<Beacon>,
-    /// The sender's overrides; a plain peer has no word for them.
+    /// The checksum of the sender's overrides. `None` from a minimal peer, which sends only `from`
+    /// and `versions`.
     pub overrides: Option<OverrideSummary>,
-    /// The effective versions of what just changed; at most `limits::DIGEST_VERSIONS`.
+    /// The effective versions of the rules that just changed, up to `limits::DIGEST_VERSIONS`.
     pub versions: Vec<(RuleId, Version)>,
-    /// Names of overrides, sent when the last exchange showed a difference.
+    /// The marks of the sender's overrides, sent when the last exchange showed a difference.
     pub marks: Vec<OverrideMark>,
-    /// The URL of the orchestrator that the sender follows, for people; empty when there is none.
+    /// The URL of the orchestrator that the sender follows, for display. Empty if there is none.
     pub orchestrator: String,
-    /// The hash of the positions in the purge logs; none from releases without a cache.
+    /// The hash of the sender's positions in the purge logs. `None` from releases without a cache.
     pub purges: Option<u64>,
 }
 
-/// What the receiver of a digest answers in the same round trip.
+/// The response to a digest, which describes the state of the digest's receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DigestReply {
-    /// The receiver's ledger.
+    /// The head of the receiver's ledger.
     pub head: Option<SignedHead>,
     /// The newest beacon the receiver holds.
     pub beacon: Option<Beacon>,
-    /// The receiver's overrides.
+    /// The checksum of the receiver's overrides.
     pub overrides: Option<OverrideSummary>,
-    /// What the receiver is going to pull.
+    /// The rules that the receiver is going to pull.
     pub want: Vec<RuleId>,
-    /// What the sender lacks.
+    /// The newer rule versions that the sender of the digest can pull.
     pub newer: Vec<(RuleId, Version)>,
-    /// Names of the receiver's overrides, where the summaries differ.
+    /// The marks of the receiver's overrides, sent if the checksums differ.
     pub marks: Vec<OverrideMark>,
-    /// The URL of the orchestrator that the receiver follows, for people; empty when there is none.
+    /// The URL of the orchestrator that the receiver follows, for display. Empty if there is none.
     pub orchestrator: String,
-    /// The hash of the positions in the purge logs; none from releases without a cache.
+    /// The hash of the receiver's positions in the purge logs. `None` from releases without a
+    /// cache.
     pub purges: Option<u64>,
 }
 
-/// The further fields of a digest or a reply, whose own shapes are released.
+/// Additional fields of a `Digest` or `DigestReply`. Those structs are released API, so they cannot
+/// gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DigestDetails {
-    /// Whether the sender's stream brings it every change in time. A peer that says either also
-    /// reads `buckets` and short messages.
+    /// Whether the sender's stream delivers every change on time. A peer that sets this field also
+    /// understands `buckets` and short messages.
     pub is_live: Option<bool>,
-    /// Nodes whose own reports may not arrive. None from releases that do not pass them on.
+    /// The state of nodes whose own reports may not reach the orchestrator. `None` from releases
+    /// that do not forward sightings.
     pub sightings: Option<Vec<Sighting>>,
-    /// The sender's overrides, if it wants the marks of those that differ.
+    /// The bucket hashes of the sender's overrides. They ask for the receiver's marks in the
+    /// buckets that differ.
     pub buckets: Option<OverrideBuckets>,
-    /// Whether the message may leave out what the receiver can derive. This is not sent.
+    /// Whether the encoder may omit fields that the receiver can derive. This flag itself is not
+    /// sent.
     pub is_short: bool,
 }

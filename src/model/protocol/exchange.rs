@@ -1,7 +1,8 @@
-//! Whole things that are said: over a node's stream, and in a peer's answer to a pull.
+//! The top-level messages of a node's stream, and of a peer's response to a pull.
 //!
-//! How they are cut into messages is `wire`'s business; what they are about is in `follow`,
-//! `delta`, `head` and `manual`. Every list is bounded where it enters and where it leaves.
+//! Their payloads are defined in `follow`, `delta`, `head` and `overrides`. The `wire` module
+//! encodes them and splits them into frames. Every list is bounded both when it is sent and when it
+//! is received.
 
 use super::follow::{Hello, RelayList, RelayNode, Report, Settled, Welcome};
 use super::purge_batch::PurgeUpdate;
@@ -13,70 +14,73 @@ use crate::ledger::overrides::Override;
 use crate::reports::outcome_counts::TrafficReport;
 use crate::rule::rate_limit::{OthersUsage, UsageReport};
 
-/// What a node says.
+/// A message from a node to its orchestrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "made once per message and moved once")]
 pub enum FromNode {
     /// The first message of a stream.
     Hello(Box<Hello>),
-    /// The state of the node's rules, and that of its process and neighbours.
+    /// The state of the node's rules, process and neighbours.
     Report(Box<Report>, ReportDetails),
     /// Overrides for the orchestrator to adopt.
     HandIn(Vec<Override>),
-    /// The node's whole ledger, asked for by `LedgerRequest`.
+    /// The node's whole ledger, in response to `LedgerRequest`.
     Ledger(Delta),
-    /// The node ends, and another process does not take over from it. Only for an orchestrator that
-    /// takes it.
+    /// The node is shutting down, and no other process takes over. Sent only if
+    /// `Welcome::takes_goodbye` is set.
     Goodbye,
-    /// What its requests were like.
+    /// A summary of the node's recent requests.
     Traffic(Box<TrafficReport>),
-    /// What clients have used of shared rate limits, here and at neighbours without an orchestrator.
+    /// The usage of shared rate limits at this node, and at neighbours that have no orchestrator.
     Usage(Vec<UsageReport>),
     /// Batches of purges that the orchestrator has asked for.
     Purges(PurgeUpdate),
 }
 
-/// What the orchestrator says.
+/// A message from an orchestrator to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FromOrchestrator {
-    /// The answer to hello.
+    /// The response to `Hello`.
     Welcome(Box<Welcome>),
-    /// What the node lacks.
+    /// The ledger changes that the node lacks.
     Delta(Delta),
-    /// Proof of freshness.
+    /// A signed heartbeat with the orchestrator's current head.
     Beacon(Beacon),
     /// A rotation of the cluster key.
     Link(KeyLink),
-    /// What became of overrides that were handed in.
+    /// The outcomes of the overrides that the node sent in `HandIn`.
     Settled(Vec<Settled>),
     /// Asks for the node's whole ledger.
     LedgerRequest,
-    /// Takes the node out of service, or back in. Only for a node that takes it.
+    /// Takes the node out of service (`true`) or returns it to service. Sent only if
+    /// `Hello::takes_drain_order` is set.
     Drain(bool),
-    /// gRPC URLs of all orchestrators of the cluster, because some came or went.
+    /// The gRPC URLs of all running orchestrators, sent when the list changes.
     Orchestrators(Vec<String>),
-    /// What clients have used of shared rate limits at other nodes. Only for a node that knows sites.
+    /// The usage of shared rate limits at the other nodes. Sent only to nodes whose release
+    /// supports sites.
     Usage(OthersUsage),
-    /// Batches of purges, or a request for them. Only for a node whose reports have positions.
+    /// Batches of purges, or a request for them. Sent only to nodes that report purge positions.
     Purges(PurgeUpdate),
-    /// Other relays, in place of those before. Only for a node that knows relays.
+    /// Replaces the node's list of relays. Sent only to nodes whose release supports relays.
     Relays(RelayList),
-    /// The parents of the cache in all regions, in place of those before. Only for a node that caches.
+    /// Replaces the node's list of cache parents for all regions. Sent only if `Hello::caches` is
+    /// set.
     Parents(Vec<RelayNode>),
 }
 
-/// One thing in a peer's answer to a pull.
+/// One frame of a peer's response to a pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "frames are used one after another, none is kept")]
 pub enum PullFrame {
-    /// A rotation of the cluster key; before what needs it.
+    /// A rotation of the cluster key. It precedes the frames that the new key has signed.
     Link(KeyLink),
-    /// What the asker lacks of the ledger.
+    /// The ledger changes that the requester lacks.
     Delta(Delta),
-    /// The newest beacon the answerer holds.
+    /// The newest beacon that the responding peer holds.
     Beacon(Beacon),
-    /// An override that the asker asked for.
+    /// A requested override.
     Override(Override),
-    /// The answerer's ledger is not ahead of the asker's.
+    /// The responding peer's ledger is not ahead of the requester's.
     Current,
 }

@@ -1,6 +1,7 @@
-//! What a node and an orchestrator say to each other on the stream, apart from deltas.
+//! The messages on the stream between a node and its orchestrator, apart from deltas.
 //!
-//! Nouns only; their bytes are `wire`'s business.
+//! The node opens the stream with `Hello`, and the orchestrator responds with `Welcome`. From then
+//! on, the node sends a `Report` regularly. The `wire` module encodes these types.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,189 +14,201 @@ use crate::ledger::key::PublicKey;
 use crate::ledger::overrides::{AuthorCertificate, OverrideMark};
 use crate::words;
 
-/// The first message of a stream: who the node is and what it holds.
+/// The first message of a stream, with the node's identity, capabilities and ledger head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The node's name.
     pub node: NodeId,
-    /// Where it stands; empty when not said.
+    /// The node's region, or empty if it has none.
     pub region: String,
-    /// What rules may select it by.
+    /// The labels by which rules can select the node.
     pub labels: BTreeMap<String, String>,
-    /// Where clients reach it.
+    /// The addresses at which the node serves clients.
     pub traffic_addresses: Vec<String>,
-    /// Where peers reach it.
+    /// The address of the node's peer port.
     pub peer_address: Option<PeerAddr>,
-    /// The address is a guess: peers reach it where they reach the orchestrator, at this port.
+    /// Whether the node runs on the orchestrator's machine, so that `peer_address` is only a guess.
+    /// Peers then use the orchestrator's IP address with the node's port.
     pub beside_orchestrator: bool,
-    /// What it holds; none on an empty disk.
+    /// The head of the node's ledger, or `None` if it has no ledger yet.
     pub head: Option<SignedHead>,
-    /// Its own key, for its author certificate.
+    /// The node's public key, for which the orchestrator issues an author certificate.
     pub key: PublicKey,
-    /// The release of its program.
+    /// The release of Tradewind that the node runs.
     pub program_version: String,
-    /// Serial of the last key link it follows; 0 for none.
+    /// The serial of the last key rotation that the node knows, or 0 for none.
     pub link_serial: u64,
-    /// It can be taken out of service over the stream.
+    /// Whether the node understands `FromOrchestrator::Drain`.
     pub takes_drain_order: bool,
-    /// The highest tick of a beacon that it has accepted; 0 for none.
+    /// The highest beacon tick that the node has accepted, or 0 for none.
     pub beacon_tick: u64,
-    /// Beginnings of the ids of rules that can be written there; none means any. The orchestrator fills
-    /// it in from the node's certificate.
+    /// The prefixes of the rule ids that may be written at the node. Empty allows all ids. The
+    /// orchestrator fills this in from the node's certificate.
     pub writes: Vec<String>,
-    /// The newest cluster key that it trusts; none where it trusts nobody yet, and from earlier releases.
+    /// The newest cluster key that the node trusts. `None` if it trusts no key yet, or runs an
+    /// earlier release.
     pub trusted_key: Option<PublicKey>,
-    /// The cluster key that certified the authority of its certificate, where it has one. The
-    /// orchestrator fills it in.
+    /// The cluster key that certified the CA of the node's certificate, if the node has a
+    /// certificate. The orchestrator fills this in.
     pub certified_by: Option<PublicKey>,
-    /// Which fields of rules it knows: `rule::RULE_FORMAT` of its release.
+    /// The `rule::RULE_FORMAT` of the node's release, which determines the rule fields that it
+    /// understands.
     pub rule_format: u32,
-    /// `compatible` or `signed`: how it proves to peers that it has the cluster token. `none` without one,
-    /// `compatible-by-choice` if a flag states the default, and empty from earlier releases.
+    /// How the node proves to peers that it has the cluster token:
+    ///
+    /// - `compatible` or `signed`, as in `--peer-auth`
+    /// - `compatible-by-choice` if that flag explicitly states the default
+    /// - `none` if the node has no token
+    /// - empty from earlier releases
     pub peer_auth: String,
-    /// Where it takes requests of other regions, `ADDRESS:PORT`; an unspecified address stands for that of
-    /// the peer port. `none` where it does not, and empty from releases that know no relays.
+    /// The `ADDRESS:PORT` at which the node relays requests of other regions.
+    ///
+    /// An unspecified IP address means that of the peer port. The value is `none` if the node is
+    /// not a relay, and empty from releases without relays.
     pub relay_address: String,
-    /// Whether it has a response cache. Such a node uses parents, and may be one if it is a relay.
+    /// Whether the node has a response cache. If so, it uses cache parents, and can be a parent if
+    /// it is a relay.
     pub caches: bool,
 }
 
 impl Hello {
-    /// Whether the node takes requests of other regions.
+    /// Whether the node relays requests of other regions.
     pub fn is_relay(&self) -> bool {
         self.relay_address.parse::<SocketAddr>().is_ok()
     }
 }
 
-/// A node that passes requests on to targets which only its region reaches.
+/// A relay: a node that forwards requests to targets that are reachable only from its region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayNode {
-    /// Where it stands, and its targets.
+    /// The region of the relay and its targets.
     pub region: String,
-    /// Its name.
+    /// The relay's node name.
     pub node: NodeId,
-    /// Where other nodes send requests.
+    /// The address to which other nodes send requests.
     pub address: SocketAddr,
 }
 
-/// What an orchestrator says to one node about the other relays.
+/// The list of relays that an orchestrator sends to a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RelayList {
-    /// Some relays of each region. One that is missing here may still work.
+    /// A selection of the relays of each region. An unlisted relay may still work.
     pub relays: Vec<RelayNode>,
-    /// Those of `relays` that are taken out of service.
+    /// The entries of `relays` that are being taken out of service.
     pub draining: Vec<NodeId>,
     /// Nodes that must not be used as relays any more, for example after `forget`.
     pub removed: Vec<NodeId>,
 }
 
-/// The orchestrator's answer to hello.
+/// The orchestrator's response to `Hello`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// The fleet.
+    /// The id of the orchestrator's fleet.
     pub cluster: ClusterId,
-    /// The key that signs now.
+    /// The current cluster key.
     pub key: PublicKey,
-    /// The orchestrator's word that this node may write overrides.
+    /// The certificate that permits the node to write overrides.
     pub certificate: Option<AuthorCertificate>,
-    /// The orchestrator knows less than its followers and takes no writes.
+    /// Whether the orchestrator refuses writes, because nodes hold rules that it lacks.
     pub fenced: bool,
-    /// From one beacon to the next.
+    /// The time between two beacons.
     pub beacon_interval: Duration,
-    /// Where some connected nodes are, for a node that knows no peer.
+    /// The addresses of some connected nodes, for a node that knows no peer yet.
     pub peers: Vec<PeerAddr>,
-    /// The orchestrator knows what a goodbye is.
+    /// Whether the orchestrator understands `FromNode::Goodbye`.
     pub takes_goodbye: bool,
-    /// Over how long the nodes of the fleet shall spread their attempts to reconnect; zero where the
-    /// orchestrator does not say.
+    /// The period over which nodes should spread their attempts to reconnect. Zero if unspecified.
     pub reconnect_spread: Duration,
-    /// From one traffic summary to the next; zero where none are wanted.
+    /// The time between two traffic summaries. Zero turns summaries off.
     pub summary_interval: Duration,
-    /// gRPC URLs of the cluster's running orchestrators; empty where the orchestrator does not say.
+    /// The gRPC URLs of the fleet's running orchestrators. Empty if unspecified.
     pub orchestrators: Vec<String>,
 }
 
-/// What a node has done; sent when it changes and about once a second.
+/// A node's status, which it sends after each change and about once a second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Stored here.
+    /// The ledger position that the node has stored.
     pub accepted: Option<Position>,
-    /// In use by requests.
+    /// The ledger position that requests use.
     pub active: Option<Position>,
-    /// Which way the accepted position came.
+    /// How the accepted position reached the node.
     pub path: Path,
-    /// Rules that are not in force here at their newest version.
+    /// The rules whose newest version the node could not activate.
     pub rejected: Vec<RejectedRule>,
-    /// How the node sees its stream.
+    /// The state of the stream, as the node sees it.
     pub feed: FeedState,
-    /// How many overrides it holds.
+    /// The number of overrides that the node holds.
     pub overrides: u64,
-    /// Whether it is being taken out of service.
+    /// Whether the node is being taken out of service.
     pub draining: bool,
-    /// Requests since its start.
+    /// The number of requests since the node started.
     pub requests: u64,
-    /// What needs an operator; empty when all is well.
+    /// A problem that needs an operator, such as a forked or damaged ledger. Empty if there is
+    /// none.
     pub alarm: String,
-    /// How many nodes it gossips with; none where it does not say, or shall have no neighbours.
+    /// The number of the node's neighbours. `None` if it is not reported, or the node is configured
+    /// to have none.
     pub neighbours: Option<u32>,
-    /// The purges that its cache has applied; none from releases without a cache.
+    /// The purges that the node's cache has applied. `None` from releases without a cache.
     pub purges: Option<PurgePositions>,
 }
 
-/// A rule that a node could not put in force; the version before it serves.
+/// A rule version that a node could not activate. The previous version keeps serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedRule {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
     /// The version that was rejected.
     pub version: Version,
-    /// Why, for people.
+    /// A human-readable reason for the rejection.
     pub why: String,
 }
 
 words! {
-    /// Which way a revision came to a node.
+    /// How a revision reached a node.
     pub enum Path {
-        /// From the orchestrator.
+        /// The orchestrator streamed the revision.
         Stream = "stream",
-        /// From a peer.
+        /// The node pulled the revision from a peer.
         Peer = "peer",
-        /// From its own disk.
+        /// The node loaded the revision from its own disk.
         Disk = "disk",
     }
 
     /// How a node sees its stream from the orchestrator.
     pub enum FeedState {
-        /// Nothing newer is known than what has arrived.
+        /// The stream has delivered every revision that the node knows of.
         Live = "live",
-        /// Something newer is known, and it should have arrived.
+        /// The node knows of a newer revision, which the stream should have delivered by now.
         Lagging = "lagging",
-        /// No stream, or a silent one.
+        /// The stream is disconnected or silent.
         Lost = "lost",
     }
 }
 
-/// What became of an override that was handed in.
+/// The orchestrator's decision on one override that a node submitted for adoption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settled {
-    /// Which override.
+    /// The override that was submitted.
     pub mark: OverrideMark,
-    /// What became of it.
+    /// Whether the override was adopted.
     pub outcome: SettledOutcome,
-    /// For people; may be empty.
+    /// A human-readable reason, which may be empty.
     pub why: String,
 }
 
 words! {
-    /// What became of an override that was handed in.
+    /// The outcome of submitting an override for adoption.
     pub enum SettledOutcome {
-        /// It is in the ledger now, at its own version.
+        /// The override is now in the ledger, with its version unchanged.
         Adopted = "adopted",
-        /// The ledger was at or past its version.
+        /// The ledger already had the same or a higher version.
         Void = "void",
-        /// The ledger had moved on from its base: filed in the rule's history, not in force.
+        /// The rule had changed in the ledger since the override's base version. The override is
+        /// recorded in the rule's history, but is not in force.
         Conflict = "conflict",
-        /// It does not hold.
+        /// The override failed the orchestrator's checks.
         Refused = "refused",
     }
 }

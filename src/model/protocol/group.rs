@@ -1,8 +1,9 @@
-//! Groups of nodes: machines that join with one token, and come and go by themselves.
+//! Node groups: machines that join with one shared token, and come and go without an operator.
 //!
-//! A certificate names its group among the prefixes of the rules that the node may write, in a form
-//! that no rule id begins with. Releases that know no groups therefore accept the certificate, grant
-//! only the other prefixes, and keep the group when they store, report or renew what it says.
+//! A node's certificate encodes its group as one of its write prefixes, in a form that matches no
+//! rule id. Releases without node groups therefore accept the certificate, and grant only the other
+//! prefixes. They also preserve the group when they store, report or renew the certificate's
+//! contents.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,27 +15,29 @@ use crate::ledger::marks::REVOKED;
 use crate::moment::{WallTime, millis};
 use crate::reports::expiry::is_ending;
 
-/// How long a node that is lost stays known.
+/// How long the orchestrator remembers a lost node of a group.
 pub const LOST_RETENTION: Duration = Duration::from_secs(15 * 60);
-/// The longest name of a group: the names of its nodes have a dash and `KEY_CHARACTERS` more.
+/// The maximum length of a group name. It leaves room for the dash and the key hash that complete a
+/// node name.
 pub const MAX_NAME_LENGTH: usize = 63 - 1 - KEY_CHARACTERS;
-/// Characters of the hash of a key in the name of a node: 50 bits.
+/// The length of the key hash in a node name. Ten characters hold 50 bits.
 const KEY_CHARACTERS: usize = 10;
 /// Crockford's Base32, which has no letters that look like digits.
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-/// What the prefix that names a group begins with. No rule id contains `@`.
+/// The start of the write prefix that encodes a group. No rule id contains `@`.
 pub const GROUP_PREFIX: &str = "@group:";
 
 /// The name of a group: `[a-z0-9-]{1,52}`, which neither begins nor ends with a dash.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupName(String);
 
-/// What the certificate of a node says about its group, and about the token that it was issued for.
+/// A node's group and the token that it joined with, as recorded in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMembership {
-    /// The group.
+    /// The name of the group.
     pub name: GroupName,
-    /// After which record of the ledger the token was made. A revocation is such a record.
+    /// When the token was issued, on the ledger's timeline. A revocation at or after this time
+    /// invalidates the token.
     pub token_issued: WallTime,
     /// When the token expires.
     pub token_expires: WallTime,
@@ -45,7 +48,7 @@ pub struct GroupMembership {
 }
 
 impl GroupName {
-    /// Checks and takes a text; `None` when it is not the name of a group.
+    /// Parses a group name. Returns `None` if the text is invalid.
     pub fn parse(text: &str) -> Option<GroupName> {
         let is_valid = text.len() <= MAX_NAME_LENGTH
             && NodeId::parse(text).is_some()
@@ -54,8 +57,8 @@ impl GroupName {
         is_valid.then(|| GroupName(text.to_owned()))
     }
 
-    /// The group that a node belongs to, if `node_name` made its name. An operator can give such a
-    /// name to any node, so only a certificate proves it.
+    /// Guesses a node's group from a name in the format of `node_name`. Only a certificate proves
+    /// membership, because an operator can give such a name to any node.
     pub fn suggested_by(node: &NodeId) -> Option<GroupName> {
         let (group, hash) = node.as_str().rsplit_once('-')?;
         if hash.len() != KEY_CHARACTERS || !hash.bytes().all(|byte| ALPHABET.contains(&byte)) {
@@ -64,7 +67,7 @@ impl GroupName {
         GroupName::parse(group)
     }
 
-    /// As text.
+    /// The name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -77,13 +80,13 @@ impl GroupName {
         format!("{self}-{hash}")
     }
 
-    /// The id of the record that revokes the tokens that were made before it, and the certificates
-    /// that were issued for them.
+    /// The id of the record that revokes the group's earlier tokens, and the certificates issued
+    /// for them.
     pub fn revocation(&self) -> Option<RuleId> {
         RuleId::parse(&format!("{REVOKED}group.{self}"))
     }
 
-    /// The id of the record that revokes only the tokens that were made before it.
+    /// The id of the record that revokes the group's earlier tokens, but leaves certificates valid.
     pub fn revocation_of_tokens(&self) -> Option<RuleId> {
         RuleId::parse(&format!("{REVOKED}group-tokens.{self}"))
     }
@@ -96,10 +99,12 @@ impl fmt::Display for GroupName {
 }
 
 impl GroupMembership {
-    /// The group that the write prefixes of a certificate name, if any.
+    /// Parses the membership from a certificate's write prefixes. Returns `None` if the first
+    /// prefix encodes no group.
     pub fn among(prefixes: &[String]) -> Option<GroupMembership> {
         let mut parts = prefixes.first()?.strip_prefix(GROUP_PREFIX)?.split(':');
         let name = GroupName::parse(parts.next()?)?;
+
         let mut number = || parts.next()?.parse::<u64>().ok();
         Some(GroupMembership {
             name,
@@ -110,15 +115,15 @@ impl GroupMembership {
         })
     }
 
-    /// The first write prefix of the certificate.
+    /// Encodes the membership as the first write prefix of a certificate.
     pub fn to_prefix(&self) -> String {
         let GroupMembership { name, token_issued, token_expires, token_valid, token_key } = self;
         let valid = millis(*token_valid);
         format!("{GROUP_PREFIX}{name}:{}:{}:{valid}:{token_key}", token_issued.0, token_expires.0)
     }
 
-    /// Whether the group was revoked after the token was made. `written` gives the time of a record
-    /// of the ledger.
+    /// Whether the group was revoked after the token was issued. `written` returns the time of a
+    /// ledger record.
     pub fn is_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
         self.is_older_than(self.name.revocation(), written)
     }
@@ -144,7 +149,7 @@ impl GroupMembership {
 }
 
 impl Hello {
-    /// The group of the node, as its certificate says.
+    /// The node's group, according to its certificate.
     pub fn group(&self) -> Option<GroupMembership> {
         GroupMembership::among(&self.writes)
     }
@@ -154,7 +159,8 @@ impl Hello {
         self.group().is_some_and(|own| own.name == *group)
     }
 
-    /// Whether any rule may be written at the node. In a group, its token has to name a prefix.
+    /// Whether the node may write rules at all. A member of a group may do so only if its token
+    /// grants a prefix.
     pub fn may_write_rules(&self) -> bool {
         self.group().is_none() || self.writes.len() > 1
     }

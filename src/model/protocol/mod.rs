@@ -1,7 +1,7 @@
 //! The messages between nodes and orchestrators, apart from their encoding.
 //!
-//! [`follow`] has the stream of a node, and [`digest`] what nodes send each other. [`exchange`] lists
-//! the complete messages of both.
+//! [`follow`] describes the stream between a node and its orchestrator, and [`digest`] the gossip
+//! between nodes. [`exchange`] lists the top-level messages of streams and pulls.
 
 pub mod digest;
 pub mod exchange;

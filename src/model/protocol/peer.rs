@@ -9,37 +9,37 @@ use crate::words;
 /// A peer's identity and addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerCard {
-    /// Its peer port.
+    /// The address of the peer port.
     pub address: PeerAddr,
-    /// Its name, once known.
+    /// The peer's name, once known.
     pub node: Option<NodeId>,
-    /// Where it stands; empty when not said.
+    /// The peer's region, or empty if unknown.
     pub region: String,
 }
 
 /// A peer that this node gossips with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Neighbour {
-    /// Who it is.
+    /// The neighbour's identity and address.
     pub card: PeerCard,
-    /// Why it was chosen.
+    /// Why the peer was chosen as a neighbour.
     pub kind: NeighbourKind,
-    /// Smoothed round trip, once measured.
+    /// The smoothed round-trip time, once measured.
     pub rtt: Option<Duration>,
-    /// Since when it is a neighbour.
+    /// When the peer became a neighbour.
     pub since: Moment,
 }
 
 words! {
     /// Why a neighbour was chosen.
     pub enum NeighbourKind {
-        /// Closest by measured round trip.
+        /// The peer has one of the shortest measured round trips.
         Near = "near",
-        /// Random, to hold the overlay together.
+        /// The peer was chosen at random, to keep the gossip network connected.
         Far = "far",
-        /// Named by the operator.
+        /// The operator configured the peer.
         Fixed = "fixed",
-        /// It chose this node.
+        /// The peer chose this node as its neighbour.
         Inbound = "inbound",
     }
 }

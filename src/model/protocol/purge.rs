@@ -1,4 +1,4 @@
-//! Purges of the response cache: what one covers, and how far a node has applied them.
+//! Purges of the response cache, and a node's progress in applying them.
 //!
 //! Every issuer numbers its batches in a log of its own, so purges need no common order. The signed
 //! form of a batch is in `purge_batch`, and the logs are in `engine::purges`.
@@ -12,17 +12,17 @@ use crate::rule::HostPattern;
 /// An order to stop using some cached responses, for all schemes, ports and variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Purge {
-    /// The hosts, as clients name them; none means every host. The issuer has already limited them to
-    /// the hosts of the author's token.
+    /// The hosts to purge, as clients name them. Empty means every host. The issuer has already
+    /// restricted the list to the hosts of the author's token.
     pub hosts: Vec<HostPattern>,
-    /// Which responses of these hosts it covers.
+    /// Which responses of `hosts` are purged.
     pub scope: PurgeScope,
     /// Whether the responses become stale instead of being removed.
     pub soft: bool,
-    /// The person or the program that asked for it; may be empty.
+    /// The person or program that requested the purge. May be empty.
     pub author: String,
-    /// The limit of the author's token: only responses of rules whose id begins with one of these are
-    /// covered. None means every rule.
+    /// Restricts the purge to rules whose id starts with one of these prefixes, which come from the
+    /// author's token. Empty means every rule.
     pub rule_prefixes: Vec<String>,
 }
 
@@ -32,9 +32,9 @@ pub struct Purge {
 pub enum PurgeScope {
     /// One path.
     Url {
-        /// Begins with `/`.
+        /// The path, which begins with `/`.
         path: String,
-        /// The query without its `?`; none covers every query.
+        /// The query without its `?`. `None` covers every query.
         query: Option<String>,
     },
     /// A path and everything below it, by whole segments. Invariant: begins with `/` and does not
@@ -46,23 +46,23 @@ pub enum PurgeScope {
     All,
 }
 
-/// What a purge is compared with: one cached response.
+/// The properties of a cached response that purges are matched against.
 #[derive(Clone, Copy, Debug)]
 pub struct PurgeSubject<'a> {
-    /// The id of the rule that stored it.
+    /// The id of the rule that stored the response.
     pub rule: &'a str,
-    /// In lower case, without port and trailing dot.
+    /// The request's host in lower case, without port and trailing dot.
     pub host: &'a str,
-    /// In the form of `routing::matching::matcher::normal`.
+    /// The request's path, normalised by `routing::matching::matcher::normal`.
     pub path: &'a str,
-    /// Without its `?`.
+    /// The request's query, without its `?`.
     pub query: Option<&'a str>,
-    /// Its tags.
+    /// The cache tags of the response.
     pub tags: &'a [String],
 }
 
-/// Names the log of one issuer. It is random, and new at each start of the issuer, so that a restored
-/// disk cannot repeat a number.
+/// Identifies the purge log of one issuer. The issuer draws a random id at each start, so that a
+/// restored disk cannot repeat a batch number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId(pub u64);
 
@@ -80,8 +80,10 @@ pub struct AppliedPurges {
 }
 
 impl Purge {
-    /// Whether it covers this response. The cache's index must cover the same, and adds the other
-    /// spellings of a URL (`routing::cache::spelling`).
+    /// Whether this purge covers a cached response.
+    ///
+    /// The cache's index must cover the same responses. It also covers other spellings of a URL
+    /// (`routing::cache::spelling`).
     pub fn covers(&self, subject: &PurgeSubject<'_>) -> bool {
         let in_scope = match &self.scope {
             PurgeScope::Url { path, query } => {
@@ -94,10 +96,11 @@ impl Purge {
             PurgeScope::Tag(tag) => subject.tags.contains(tag),
             PurgeScope::All => true,
         };
+
         in_scope && self.covers_host(subject.host) && self.covers_rule(subject.rule)
     }
 
-    /// Whether it names this host, which is in lower case and has no port.
+    /// Whether this purge covers `host`, which must be in lower case and have no port.
     pub fn covers_host(&self, host: &str) -> bool {
         let matches = |pattern: &HostPattern| match pattern {
             HostPattern::Exact(name) => name == host,
@@ -108,7 +111,7 @@ impl Purge {
         self.hosts.is_empty() || self.hosts.iter().any(matches)
     }
 
-    /// Whether its author may purge what the rule with this id has stored.
+    /// Whether the purge's author may purge the responses of the rule with this id.
     pub fn covers_rule(&self, rule: &str) -> bool {
         may_write(&self.rule_prefixes, rule)
     }
@@ -162,7 +165,7 @@ impl PurgePositions {
         self.hash_without(&[])
     }
 
-    /// The hash of the positions in all logs but these.
+    /// The hash of the positions in all logs except `excluded`.
     pub fn hash_without(&self, excluded: &[LogId]) -> u64 {
         let included = self.iter().filter(|(log, _)| !excluded.contains(log));
         included.fold(0, |hash, (log, number)| hash ^ position_hash(log, number))
@@ -191,11 +194,12 @@ impl fmt::Debug for LogId {
     }
 }
 
-/// The hash of one position. Those of several logs are combined with exclusive or.
+/// Hashes the position in one log. The hashes of several logs are combined with XOR.
 fn position_hash(log: LogId, number: u64) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&log.0.to_le_bytes());
     hasher.update(&number.to_le_bytes());
+
     let mut first = [0; 8];
     first.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
     u64::from_le_bytes(first)

@@ -1,8 +1,8 @@
 //! Batches of purges: the signed, numbered unit in which purges travel.
 //!
-//! The signature covers a hash of the purges, so a batch whose purges were dropped still proves its
-//! number. Invariant: a node can sign only for logs whose id is derived from its own key. It therefore
-//! cannot suppress the purges of others with a forged number.
+//! The signature covers a hash of the purges, so a batch can still be verified after its purges
+//! were dropped. Invariant: a node can sign only for logs whose id is derived from its own key. It
+//! therefore cannot suppress other issuers' purges with a forged batch number.
 
 use std::sync::Arc;
 
@@ -15,63 +15,64 @@ use crate::ledger::trust::Trust;
 use crate::moment::WallTime;
 use crate::rule::HostPattern;
 
-/// The cluster of nodes that have never seen an orchestrator.
+/// The cluster id of nodes that have never reached an orchestrator.
 pub const NO_CLUSTER: ClusterId = ClusterId([0; 32]);
-/// Purges in one batch, and in one request.
+/// Maximum purges in one batch, and in one request.
 pub const MAX_PURGES: usize = 1_000;
-/// Bytes of the purges of one batch, as `Purge::size` counts them.
+/// Maximum total `Purge::size` of one batch.
 pub const MAX_BATCH_BYTES: usize = 512 << 10;
-/// Logs that are remembered. Their positions fit into the URL of a request.
+/// Maximum purge logs that a process remembers. Their positions have to fit into a URL.
 pub const MAX_LOGS: usize = 512;
-/// Batches in one message: their signatures take about 15 ms to verify.
+/// Maximum batches in one message. Verifying this many signatures takes about 15 ms.
 pub const MAX_PAGE_BATCHES: usize = 256;
 
-/// Purges of one issuer, with their place in its log.
+/// A signed, numbered entry in an issuer's purge log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PurgeBatch {
     /// The fleet, or `NO_CLUSTER`.
     pub cluster: ClusterId,
-    /// The log.
+    /// The log to which the batch belongs.
     pub log: LogId,
     /// The random number from which the issuer derived the id of the log.
     pub salt: u64,
-    /// The number in the log, from 1.
+    /// The batch's sequence number in its log, starting at 1.
     pub number: u64,
-    /// The issuer's wall clock.
+    /// When the batch was issued, by the issuer's clock.
     pub time: WallTime,
-    /// Whether somebody waits for it, so that nodes report their positions at once.
+    /// Whether a caller waits for the batch to be applied. If so, nodes report their positions
+    /// immediately.
     pub is_awaited: bool,
-    /// Empty if they are no longer kept.
+    /// The purges, or an empty list if they are no longer kept.
     pub purges: Vec<Purge>,
     /// The hash of the purges.
     pub content: [u8; 32],
-    /// The key that signed: a cluster key, or the key of a node.
+    /// The key that signed the batch: a cluster key, or the key of a node.
     pub key: PublicKey,
-    /// The certificate of the node that signed; none for a cluster key and without a cluster.
+    /// The certificate of the signing node. `None` if a cluster key signed, or with `NO_CLUSTER`.
     pub certificate: Option<AuthorCertificate>,
-    /// Covers all fields but `purges` and `certificate`.
+    /// The signature over all fields except `purges` and `certificate`.
     pub signature: Signature,
 }
 
-/// What one process sends another about purges.
+/// The message with which two processes synchronise their purge logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeUpdate {
-    /// Batches that the receiver lacks; those of one log in their order.
+    /// The batches that the receiver lacks, in order within each log.
     pub batches: Vec<Arc<PurgeBatch>>,
-    /// The sender's positions. On the follow stream they ask for the batches beyond them.
+    /// The sender's positions. On the follow stream, they are a request for all later batches.
     pub positions: Option<PurgePositions>,
 }
 
 impl PurgeBatch {
-    /// Signs what is in the fields; `key` and `signature` are filled in.
+    /// Signs the batch, filling in `key` and `signature`.
     #[must_use]
     pub fn sign(self, key: &PrivateKey) -> PurgeBatch {
         let unsigned = PurgeBatch { key: key.public(), ..self };
         PurgeBatch { signature: key.sign(Domain::Purge, &unsigned.statement()), ..unsigned }
     }
 
-    /// Whether it is unchanged, and signed by a trusted cluster key or by a node that such a key has
-    /// certified. The caller compares `cluster` with its own.
+    /// Whether the batch is intact, and signed by a trusted cluster key or by a node that such a
+    /// key has certified. The caller must check `cluster`.
     pub fn is_trusted(&self, trust: &Trust) -> bool {
         let may_sign = match &self.certificate {
             None => trust.knows(&self.key),
@@ -81,24 +82,25 @@ impl PurgeBatch {
                     && trust.accepts_certificate(certificate, self.cluster)
             }
         };
+
         may_sign && self.is_intact()
     }
 
-    /// Whether it is unchanged, and signed by the node that owns its log in a fleet without an
-    /// orchestrator.
+    /// Whether the batch is intact, comes from a fleet without an orchestrator, and is signed by
+    /// the node that owns its log.
     pub fn is_self_signed(&self) -> bool {
         self.cluster == NO_CLUSTER
             && self.log == LogId::derive(&self.key, self.salt)
             && self.is_intact()
     }
 
-    /// The same batch without its purges.
+    /// Copies the batch without its purges. The signature stays valid.
     #[must_use]
     pub fn without_purges(&self) -> PurgeBatch {
         PurgeBatch { purges: Vec::new(), certificate: self.certificate.clone(), ..*self }
     }
 
-    /// About how many bytes it takes in memory; a message takes fewer.
+    /// The approximate size of the batch in memory, in bytes. Its encoding is smaller.
     pub fn size(&self) -> usize {
         BATCH_OVERHEAD_BYTES + self.purges.iter().map(Purge::size).sum::<usize>()
     }
@@ -121,7 +123,7 @@ impl PurgeBatch {
 }
 
 impl LogId {
-    /// The id of the log that the holder of this key opens with this random number.
+    /// Derives the id of a log from its issuer's key and a random salt.
     pub fn derive(key: &PublicKey, salt: u64) -> LogId {
         let material = [&key.0[..], &salt.to_be_bytes()[..]].concat();
         let mut first = [0; 8];
@@ -131,7 +133,7 @@ impl LogId {
 }
 
 impl Purge {
-    /// About how many bytes it takes in memory.
+    /// The approximate size of the purge in memory, in bytes.
     pub fn size(&self) -> usize {
         let (_, first, second) = scope_parts(&self.scope);
         let texts = self.hosts.iter().map(|host| host_parts(host).1);
@@ -150,20 +152,23 @@ pub fn content_hash(purges: &[Purge]) -> [u8; 32] {
         for text in [first, second, purge.author.as_str()] {
             hash_bytes(&mut hasher, text.as_bytes());
         }
+
         hasher.update(&(purge.hosts.len() as u64).to_le_bytes());
         for (kind, name) in purge.hosts.iter().map(host_parts) {
             hasher.update(&[kind]);
             hash_bytes(&mut hasher, name.as_bytes());
         }
+
         hasher.update(&(purge.rule_prefixes.len() as u64).to_le_bytes());
         for prefix in &purge.rule_prefixes {
             hash_bytes(&mut hasher, prefix.as_bytes());
         }
     }
+
     *hasher.finalize().as_bytes()
 }
 
-/// A number for the kind of scope, and its texts.
+/// Splits a scope into a numeric tag and up to two strings.
 fn scope_parts(scope: &PurgeScope) -> (u8, &str, &str) {
     match scope {
         PurgeScope::All => (0, "", ""),
@@ -181,7 +186,9 @@ fn host_parts(host: &HostPattern) -> (u8, &str) {
     }
 }
 
-/// A batch without its purges: keys, signatures, the certificate, and its entries in the logs.
+/// The memory that a batch needs apart from its purges: keys, signatures, the certificate and log
+/// entries.
 const BATCH_OVERHEAD_BYTES: usize = 600;
-/// A string without its characters, with its share of the purge that holds it.
+/// The memory that a string needs apart from its characters, including its share of the `Purge`
+/// struct.
 const TEXT_OVERHEAD_BYTES: usize = 40;

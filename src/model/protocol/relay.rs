@@ -5,11 +5,11 @@ use crate::ids::NodeId;
 /// The state of a relay. Requests try relays in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RelayState {
-    /// It has answered its last probe, and no request has failed at it since.
+    /// The relay answered its last probe, and no request to it has failed since.
     Serving,
-    /// Nothing is known about it yet.
+    /// The relay has not been probed yet.
     Unprobed,
-    /// It is taken out of service, and not known to be unreachable.
+    /// The relay is being taken out of service, and is not known to be unreachable.
     Draining,
     /// A probe or a request has failed, and no probe has succeeded since.
     Unreachable,
@@ -20,15 +20,15 @@ pub enum RelayState {
 pub enum ProbeSize {
     /// A few bytes.
     Small,
-    /// Enough for a packet of the full size, which some links drop without notice.
+    /// Enough to fill a packet, because some links silently drop full-size packets.
     Large,
 }
 
-/// What a successful probe has shown.
+/// The result of a successful probe of a relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeAnswer {
-    /// The name in the certificate.
+    /// The node name in the relay's certificate.
     pub node: NodeId,
-    /// None from a release that does not say.
+    /// Whether the relay is draining. `None` if its release does not report this.
     pub is_draining: Option<bool>,
 }

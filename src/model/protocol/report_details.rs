@@ -17,86 +17,87 @@ use crate::rule::ports::NamedPort;
 /// The fields that the node's driver adds to the engine's report. All are empty in reports of earlier releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportDetails {
-    /// Other nodes whose own reports may not arrive.
+    /// The state of other nodes whose own reports may not reach the orchestrator.
     pub sightings: Vec<Sighting>,
     /// Whether the node stays drained after a restart.
     pub keeps_drain: Option<bool>,
-    /// How far its clock was ahead of the newest beacon when that arrived.
+    /// How far the node's clock was ahead of the newest beacon when the beacon arrived.
     pub ahead_of_beacon_ms: Option<i64>,
-    /// Only in one report every few seconds.
+    /// The node's neighbours and targets. They are included only once every few seconds.
     pub links: Option<Arc<NodeLinks>>,
-    /// Which flags for a load balancer the node has.
+    /// How the node learns client addresses from a load balancer.
     pub balancer: Option<BalancerSettings>,
-    /// Its named ports.
+    /// The node's named ports, from `--port`.
     pub ports: Vec<NamedPort>,
 }
 
 /// The ways in which a proxy learns the client's address from a load balancer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BalancerSettings {
-    /// From forwarding headers: `--trusted-proxies`.
+    /// Whether the proxy reads forwarding headers (`--trusted-proxies`).
     pub trusted_proxies: bool,
-    /// `--proxy-protocol`.
+    /// Whether the proxy reads the PROXY protocol (`--proxy-protocol`).
     pub proxy_protocol: bool,
 }
 
 impl BalancerSettings {
-    /// Adds the ways of another one.
+    /// Enables every setting that is enabled in `other`.
     pub fn add(&mut self, other: BalancerSettings) {
         self.trusted_proxies |= other.trusted_proxies;
         self.proxy_protocol |= other.proxy_protocol;
     }
 }
 
-/// The neighbours, targets, detours and process of a node, for people. Nothing is decided by them.
+/// The neighbours, targets, detours and process of a node. They are only displayed, and affect no
+/// decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLinks {
-    /// At most `MAX_LINKS`.
+    /// Up to `MAX_LINKS` of the node's neighbours.
     pub neighbours: Vec<NeighbourLink>,
-    /// At most `MAX_LINKS`, those of the busiest rules first.
+    /// Up to `MAX_LINKS` targets, starting with those of the busiest rules.
     pub targets: Vec<TargetLink>,
     /// Whether targets were left out.
     pub has_more_targets: bool,
-    /// At most `MAX_LINKS`.
+    /// Up to `MAX_LINKS` detours that the node uses.
     pub detours: Vec<DetourLink>,
-    /// None from releases up to 0.3.0.
+    /// The node's resource usage. `None` from releases up to 0.3.0.
     pub process: Option<ProcessFigures>,
 }
 
-/// The process of a node.
+/// The uptime and resource usage of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessFigures {
-    /// The time since it started.
+    /// The time since the process started.
     pub uptime: Duration,
-    /// Its resident memory in bytes, if the system reports it.
+    /// The resident memory in bytes, if the system reports it.
     pub memory: Option<u64>,
-    /// The bytes that it may use.
+    /// The memory limit in bytes, if the system reports one.
     pub memory_limit: Option<u64>,
-    /// The open connections of clients.
+    /// The number of open client connections.
     pub connections: u64,
 }
 
-/// A detour that the requests of a node take.
+/// A detour: the path through a third region on which a node reaches another region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DetourLink {
-    /// The region that it leads to.
+    /// The destination region.
     pub region: String,
     /// The transit region.
     pub through: String,
-    /// The round trip of the whole way.
+    /// The round-trip time of the whole detour.
     pub rtt: Duration,
-    /// That of the direct way, from before it failed if it has.
+    /// The round-trip time of the direct path, as last measured while that path worked.
     pub direct_rtt: Option<Duration>,
-    /// False if the direct way works, but is slower.
+    /// Whether the direct path is broken, rather than merely slower.
     pub is_only_path: bool,
 }
 
 /// One neighbour of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NeighbourLink {
-    /// Its name, or its address as long as it has not answered.
+    /// The neighbour's name, or its address until it has responded.
     pub name: String,
-    /// The word of its `NeighbourKind`.
+    /// The `NeighbourKind`, as a string.
     pub kind: String,
     /// The round trip, once it is measured.
     pub rtt: Option<Duration>,
@@ -105,43 +106,45 @@ pub struct NeighbourLink {
 /// The latency of one target, as a node estimates it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetLink {
-    /// The target.
+    /// The URL of the target.
     pub url: String,
     /// The time to the response head.
     pub latency: Duration,
     /// The time since the last sample.
     pub age: Duration,
-    /// The word of its `LatencySource`.
+    /// The `LatencySource`, as a string.
     pub source: String,
     /// Why the node avoids the target; may be empty.
     pub handicap: String,
 }
 
-/// What a node has said about itself in a digest.
+/// A node's status as announced in a digest. Neighbours forward it to the orchestrator, because the
+/// node's own reports may not arrive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sighting {
-    /// The node.
+    /// The node that the sighting describes.
     pub node: NodeId,
-    /// The time since it said so.
+    /// The time since the node announced this status.
     pub age: Duration,
-    /// The revision that is in force there; only known to be stored if `rejected` is unknown.
+    /// The node's active position. If `rejected` is `None`, the position is only known to be
+    /// stored.
     pub position: Position,
-    /// The rules that it has rejected. A sighting without this list is unconfirmed.
+    /// The rules that the node has rejected. A sighting without this list is unconfirmed.
     pub rejected: Option<Vec<RejectedRule>>,
-    /// Whether it has an alarm.
+    /// Whether the node has raised an alarm.
     pub has_alarm: bool,
-    /// Its last traffic summaries, the oldest first.
+    /// The node's latest traffic summaries, oldest first.
     pub summaries: Vec<SignedSummary>,
 }
 
-/// A traffic summary that neighbours pass on, and cannot change.
+/// A traffic summary that is signed, so that neighbours can forward it but not alter it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedSummary {
-    /// By the node's clock. It tells a new summary from a repeated one.
+    /// When the summary was made, by the node's clock. Receivers detect duplicates by this time.
     pub made: WallTime,
-    /// The protobuf message.
+    /// The summary, encoded as protobuf.
     pub encoded: Bytes,
-    /// By the node's own key.
+    /// The node's signature over its name, `made` and `encoded`.
     pub signature: Signature,
 }
 
@@ -155,7 +158,7 @@ impl SignedSummary {
         }
     }
 
-    /// Whether the node with this key has made it.
+    /// Whether `node` signed this summary with `key`.
     pub fn is_of(&self, node: &NodeId, key: &PublicKey) -> bool {
         key.verifies_tagged(&statement(node, self.made, &self.encoded), &self.signature)
     }
@@ -166,16 +169,19 @@ fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
         .concat()
 }
 
-/// The summaries in one sighting. They overlap with those of the next, because sightings replace each other.
+/// Maximum traffic summaries in one sighting. Consecutive sightings repeat summaries, because a
+/// newer sighting replaces an older one.
 pub const MAX_SIGHTED_SUMMARIES: usize = 3;
-/// The bytes of one such summary.
+/// Maximum bytes of one `SignedSummary`.
 pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
 
-/// The neighbours, and the targets, in the links of one node.
+/// Maximum entries in each list of `NodeLinks`.
 pub const MAX_LINKS: usize = 32;
-/// The sightings in one message.
+/// Maximum sightings in one message.
 pub const MAX_SIGHTINGS: usize = 256;
-/// The rejected rules of all sightings in one message. Sightings beyond that become unconfirmed.
+/// Maximum rejected rules in all sightings of one message. Sightings that exceed the limit become
+/// unconfirmed.
 pub const MAX_SIGHTED_REJECTIONS: usize = 64;
-/// An older sighting is ignored. A node without a stream sends a digest about once a second.
+/// The age after which a sighting is ignored. A node without a stream sends a new sighting about
+/// once a second.
 pub const SIGHTING_TTL: Duration = Duration::from_secs(10);

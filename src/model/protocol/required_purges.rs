@@ -1,19 +1,21 @@
 //! The purges that a node requires its parent to have applied: the value of `tradewind-purged`.
 //!
-//! Without it, a parent that has not yet received a purge would refill the caches that have applied it.
-//! The value has a fixed maximum size: it lists the logs that moved last, and has a hash of the others.
+//! Without this header, a parent that has not yet received a purge would refill the purged caches
+//! of its children. To bound its size, the value lists only the most recently changed logs, and has
+//! a hash of the others.
 
 use std::fmt;
 
 use crate::protocol::purge::{AppliedPurges, LogId, PurgePositions};
 
-/// Logs whose positions are listed. Only running orchestrators, and nodes without one, write to a log.
+/// Maximum logs whose positions are listed. Few logs change at a time, because only running
+/// orchestrators and nodes without an orchestrator issue purges.
 pub const MAX_LISTED_LOGS: usize = 8;
 
 /// The purges that a parent must have applied before it uses its cache for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequiredPurges {
-    /// The positions in the logs that moved last.
+    /// The positions in the most recently changed logs.
     listed: Vec<(LogId, u64)>,
     /// The hash of the positions in all other logs; 0 if there are none.
     others: u64,
@@ -33,12 +35,14 @@ impl RequiredPurges {
     pub fn parse(text: &str) -> Option<RequiredPurges> {
         let mut words = text.split(' ');
         let others = u64::from_str_radix(words.next()?, 16).ok()?;
+
         let position = |word: &str| {
             let (log, number) = word.split_once('=')?;
             Some((LogId::parse(log)?, number.parse().ok()?))
         };
         let listed: Vec<_> =
             words.take(MAX_LISTED_LOGS + 1).map(position).collect::<Option<_>>()?;
+
         (listed.len() <= MAX_LISTED_LOGS).then_some(RequiredPurges { listed, others })
     }
 
@@ -52,12 +56,13 @@ impl RequiredPurges {
         self.listed.iter().all(|(log, number)| positions.get(*log) >= *number)
     }
 
-    /// Whether the parent has the positions that are not listed. A hash does not show which of two nodes
-    /// is ahead, so any difference makes the parent count as behind.
+    /// Whether the parent's positions in the unlisted logs equal the node's. A hash does not show
+    /// which side is ahead, so any difference is treated as the parent being behind.
     pub fn has_others(&self, positions: &PurgePositions) -> bool {
         if self.others == 0 {
             return true;
         }
+
         let logs: Vec<LogId> = self.listed.iter().map(|(log, _)| *log).collect();
         positions.hash_without(&logs) == self.others
     }

@@ -1,8 +1,8 @@
 //! The Docker daemons and Kubernetes clusters that `sync` follows, and its heartbeats about them.
 //!
-//! Two marker rules in the prefix of a source outlive all processes. `PREFIXsync.owner` says which
-//! source owns the prefix, and `PREFIXsync.heartbeat` says that its heartbeats are expected. The
-//! heartbeats themselves are never stored.
+//! Each source has a prefix for its rule ids, under which two marker rules hold its durable state.
+//! `PREFIXsync.owner` names the source that owns the prefix, and `PREFIXsync.heartbeat` declares
+//! that heartbeats are expected. The heartbeats themselves are never stored.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use super::report_details::BalancerSettings;
 use crate::ids::RuleId;
 use crate::words;
 
-/// What follows the prefix in the ids of all marker rules. No router and no object gives a rule
-/// such a name.
+/// The text that follows the source's prefix in the id of every marker rule. Rules that are
+/// translated from routers or Kubernetes objects never get such an id.
 pub const MARKER: &str = "sync.";
 /// The valid values of `--heartbeat-timeout`.
 pub const HEARTBEAT_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(86_400);
-/// The number of warnings in one heartbeat.
+/// Maximum warnings in one heartbeat.
 pub const MAX_WARNINGS: usize = 20;
 
 words! {
-    /// What `sync` follows.
+    /// The kind of system that `sync` follows.
     pub enum SourceKind {
         /// The containers of a Docker daemon.
         Docker = "docker",
@@ -38,20 +38,21 @@ words! {
     }
 }
 
-/// A source, as its `sync` describes it.
+/// A Docker daemon or Kubernetes cluster that a `sync` process follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncSource {
-    /// What it is.
+    /// Whether the source is Docker or Kubernetes.
     pub kind: SourceKind,
-    /// 32 hexadecimal digits that distinguish it from other sources.
+    /// The source's unique id: 32 hexadecimal digits.
     pub fingerprint: String,
     /// The host name of the daemon, or the uid of the cluster's namespace `kube-system`.
     pub name: String,
-    /// How long it may be silent, or fail, before that is a problem.
+    /// How long the source may be silent or failing before a problem is reported.
     pub timeout: Duration,
 }
 
-/// Why a `sync` does not update its rules. Every reader of the fleet sees these texts.
+/// Why a `sync` does not update its rules. These texts are visible to everyone with read access to
+/// the fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncFailure {
     /// The cause and its evidence.
@@ -63,26 +64,26 @@ pub struct SyncFailure {
 /// The periodic report of one `sync` process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The prefix of the ids of its rules.
+    /// The id prefix of the rules that the process writes.
     pub prefix: String,
-    /// What it follows.
+    /// The source that the process follows.
     pub source: SyncSource,
-    /// None while it keeps the rules up to date.
+    /// Why the process cannot update its rules. `None` while they are up to date.
     pub failure: Option<SyncFailure>,
 }
 
-/// A heartbeat, and what is wrong in its source although the rules are updated.
+/// A heartbeat, together with warnings about its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncReport {
     /// The state of the process.
     pub heartbeat: Heartbeat,
-    /// Invariant: at most `MAX_WARNINGS`.
+    /// Up to `MAX_WARNINGS` problems of the source that do not prevent updates of the rules.
     pub warnings: Vec<SyncFailure>,
-    /// What the address lists of the source rely on.
+    /// The load balancer settings on which the source's lists of client addresses depend.
     pub balancer: BalancerSettings,
 }
 
-/// What the marker rules of one prefix say.
+/// The contents of the marker rules of one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Markers {
     /// The fingerprint of the source that owns the prefix.
@@ -92,7 +93,7 @@ pub struct Markers {
 }
 
 impl SyncSource {
-    /// For messages, such as `the Docker daemon of web1`.
+    /// Describes the source in messages, for example as `the Docker daemon of web1`.
     pub fn description(&self) -> String {
         match self.kind {
             SourceKind::Docker => format!("the Docker daemon of {}", self.name),
@@ -102,7 +103,7 @@ impl SyncSource {
 }
 
 impl Marker {
-    /// The id of this marker in a prefix; none if ids cannot begin with that prefix.
+    /// The rule id of this marker under `prefix`. Returns `None` if the prefix is empty or invalid.
     pub fn id(self, prefix: &str) -> Option<RuleId> {
         if prefix.is_empty() {
             return None;
@@ -110,7 +111,7 @@ impl Marker {
         RuleId::parse(&format!("{prefix}{}", self.as_str()))
     }
 
-    /// The prefix, if the id is that of this marker.
+    /// Extracts the prefix from a rule id. Returns `None` if the id is not that of this marker.
     pub fn prefix(self, id: &RuleId) -> Option<&str> {
         id.as_str().strip_suffix(self.as_str())
     }

@@ -2,28 +2,34 @@
 
 use std::time::Duration;
 
-/// The summaries that a fleet sends in a second, unless that would exceed `MAX_INTERVAL`.
+/// The number of summaries per second that a whole fleet may send, as long as each node can still
+/// report within `MAX_INTERVAL`.
 const FLEET_SUMMARIES: usize = 500;
-/// Rates cover ten seconds, which have to include a summary of each node.
+/// The longest time between two summaries of a node. Rates are computed over ten seconds, which
+/// must include a summary from every node.
 const MAX_INTERVAL: Duration = Duration::from_secs(8);
-/// The rules in one summary of a small fleet, and of a large one.
+/// The number of rules that a summary may list in a small fleet.
 pub const MAX_RULES: usize = 256;
+/// The number of rules that a summary may list in a large fleet.
 const MIN_RULES: usize = 48;
 
-/// The share of one node in the budget of its fleet.
+/// How often one node may send a traffic summary, and how many rules it may list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SummaryBudget {
-    /// The time between two summaries; zero if the orchestrator takes none.
+    /// The time between two summaries. Zero turns summaries off.
     pub interval: Duration,
-    /// The rules in one summary.
+    /// The maximum number of rules in one summary.
     pub rules: usize,
-    /// Whether the orchestrator reads attempts only together with their rules, as those up to 0.5.0 do.
+    /// Whether the orchestrator ignores attempts that are not listed under a rule, as releases up
+    /// to 0.5.0 do.
     pub needs_rules: bool,
 }
 
 impl SummaryBudget {
-    /// The budget of one of so many nodes, which together list about 50,000 rules a second at most. It
-    /// changes in steps, because each change goes to all nodes.
+    /// The budget of each node in a fleet of this size.
+    ///
+    /// All nodes together list at most about 50,000 rules a second. The budget changes in steps,
+    /// because each change is sent to all nodes.
     pub fn among(nodes: usize) -> SummaryBudget {
         let seconds = nodes.div_ceil(FLEET_SUMMARIES).max(1) as u64;
         let rules = match nodes {
@@ -31,6 +37,7 @@ impl SummaryBudget {
             201..=400 => MAX_RULES / 2,
             _ => MIN_RULES,
         };
+
         SummaryBudget {
             interval: Duration::from_secs(seconds).min(MAX_INTERVAL),
             rules,
@@ -38,7 +45,7 @@ impl SummaryBudget {
         }
     }
 
-    /// The budget under an orchestrator that has named only the interval, as those up to 0.5.0 do.
+    /// The budget if the orchestrator specifies only an interval, as releases up to 0.5.0 do.
     pub fn of_interval(interval: Duration) -> SummaryBudget {
         SummaryBudget { interval, rules: MIN_RULES, needs_rules: true }
     }

@@ -6,27 +6,27 @@ use crate::words;
 words! {
     /// How the cache answered a request of a rule with the filter `cache`.
     pub enum CacheResult {
-        /// With a fresh stored response.
+        /// A fresh stored response was served.
         Hit = "hit",
-        /// With a stale response, while it is revalidated or because the targets fail.
+        /// A stale response was served, during revalidation or because the targets fail.
         Stale = "stale",
-        /// With a stored response that the target has just confirmed.
+        /// A stored response was served after the target confirmed it.
         Revalidated = "revalidated",
-        /// With the response that another request was fetching.
+        /// The request shared a response that another request was fetching.
         Collapsed = "collapsed",
-        /// With a response from the cache of a parent.
+        /// The response came from a parent's cache.
         Parent = "parent",
-        /// With a response of a target.
+        /// The response came from a target.
         Miss = "miss",
         /// The request cannot use the cache.
         Bypass = "bypass",
     }
 }
 
-/// Requests of rules with a cache.
+/// Request counts for rules with a cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheRequests {
-    /// In the order of `CacheResult::ALL`.
+    /// The number of requests with each result, in the order of `CacheResult::ALL`.
     pub by_result: [u64; CacheResult::ALL.len()],
     /// The stale responses that were sent because the targets failed.
     pub hidden_failures: u64,
@@ -39,7 +39,7 @@ pub struct CacheSize {
     pub bytes: u64,
     /// The memory that may be used.
     pub limit_bytes: u64,
-    /// The keys with stored responses.
+    /// The number of keys with stored responses.
     pub entries: u64,
 }
 
@@ -48,7 +48,7 @@ pub struct CacheSize {
 pub struct CacheSummary {
     /// The requests of all rules with a cache.
     pub total: CacheRequests,
-    /// Rules that hide failures first, then the busiest.
+    /// The counts of each rule. Rules with `hidden_failures` come first, then the busiest.
     pub rules: Vec<RuleCacheTraffic>,
     /// What the cache holds at the time of the summary.
     pub size: CacheSize,
@@ -57,9 +57,9 @@ pub struct CacheSummary {
 /// The requests of one rule with a cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleCacheTraffic {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// Its requests.
+    /// The rule's requests, by cache result.
     pub requests: CacheRequests,
     /// The most frequent reason why a response was not stored, and the number of those responses.
     pub unstored: Option<(String, u64)>,
@@ -68,16 +68,16 @@ pub struct RuleCacheTraffic {
 /// How cookies have affected the cache of one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleCookies {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
     /// The responses that were not stored because their requests had a cookie.
     pub misses: u64,
-    /// The name in the last `Set-Cookie` that was kept from a client.
+    /// The cookie name in the last `Set-Cookie` header that was withheld from a client.
     pub dropped: Option<String>,
 }
 
 impl CacheResult {
-    /// Whether the request was answered without a response of a target to this very request.
+    /// Whether the request was answered without a round trip of its own to a target.
     pub fn is_reuse(self) -> bool {
         use CacheResult::{Collapsed, Hit, Parent, Stale};
         matches!(self, Hit | Stale | Collapsed | Parent)
@@ -85,12 +85,12 @@ impl CacheResult {
 }
 
 impl CacheRequests {
-    /// The requests with this result.
+    /// The number of requests with this result.
     pub fn with(&self, result: CacheResult) -> u64 {
         self.by_result[result as usize]
     }
 
-    /// All requests.
+    /// The total number of requests.
     pub fn total(&self) -> u64 {
         self.by_result.iter().sum()
     }
@@ -101,7 +101,7 @@ impl CacheRequests {
         results.map(|result| self.with(result)).sum()
     }
 
-    /// Adds further requests.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: &CacheRequests) {
         self.by_result.iter_mut().zip(more.by_result).for_each(|(sum, count)| *sum += count);
         self.hidden_failures += more.hidden_failures;

@@ -12,14 +12,16 @@ pub const SAMPLE_SLOTS: usize = 32;
 /// The value of a slot that no client has taken.
 pub const EMPTY_SLOT: u16 = u16::MAX;
 
-/// Tells a few client addresses from many: each address sets one of 63 bits, and a private address
-/// also sets the highest bit.
+/// A sketch that distinguishes a few client addresses from many. Each address sets one of 63 bits,
+/// and a private address also sets the highest bit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientSet(pub u64);
 
-/// A uniform sample of clients that says which of them were refused, however many requests each has
-/// sent (one-permutation MinHash). A slot holds the lowest hash of its clients. The lowest bit is 0
-/// if that client was refused, so one refusal outweighs its admitted requests.
+/// A uniform sample of clients, which estimates the share of clients that were refused.
+///
+/// This is one-permutation MinHash, so busy clients have no extra weight. Each slot holds the
+/// lowest hash among its clients. The lowest bit is 0 if that client was refused, so a single
+/// refusal takes precedence over the client's admitted requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSample(pub [u16; SAMPLE_SLOTS]);
 
@@ -42,15 +44,16 @@ impl ClientSet {
         (self.0 & !ClientSet::PRIVATE).count_ones()
     }
 
-    /// Whether an address is private, like that of a load balancer or of an own service.
+    /// Whether the set has a private address, such as that of a load balancer or an internal
+    /// service.
     pub fn has_private(self) -> bool {
         self.0 & ClientSet::PRIVATE != 0
     }
 }
 
 impl ClientSample {
-    /// The slot of a client, and the value that replaces a higher one there. `key` stands for what
-    /// else tells clients apart, such as an API key.
+    /// Returns a client's slot and its value. The slot keeps the lowest value. `key` is anything
+    /// besides the address that identifies the client, such as an API key.
     pub fn entry(address: IpAddr, key: u64, is_refused: bool) -> (usize, u16) {
         let hash = mix(address_hash(address) ^ key);
         let value = ((hash >> 48) as u16).min(EMPTY_SLOT - 2) & !1;
@@ -73,7 +76,7 @@ impl ClientSample {
         self.0.iter().filter(|value| **value != EMPTY_SLOT).count()
     }
 
-    /// How many of them were refused at least once.
+    /// The number of sampled clients that were refused at least once.
     pub fn refused(&self) -> usize {
         self.0.iter().filter(|value| **value & 1 == 0).count()
     }
@@ -85,7 +88,7 @@ impl Default for ClientSample {
     }
 }
 
-/// Hashes an IPv4 address, or the /64 of an IPv6 address, because one client has all of that.
+/// Hashes an IPv4 address, or the /64 of an IPv6 address, because one client controls a whole /64.
 fn address_hash(address: IpAddr) -> u64 {
     mix(match address.to_canonical() {
         IpAddr::V4(address) => address.to_bits().into(),

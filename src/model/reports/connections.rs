@@ -1,50 +1,51 @@
-//! What became of the connections of clients at one node, before they could send a request.
+//! The outcomes of client connections at one node, up to their first request.
 
 use crate::ids::RuleId;
 use crate::words;
 
-/// The connections since the last summary. Those that a client closes without a word are in no count.
+/// Counts of client connections since the last summary. Connections that the client closes without
+/// sending anything are not counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connections {
-    /// Those that could carry requests.
+    /// Connections that became ready for requests.
     pub usable: u64,
-    /// Those for which the node had no room, or no file descriptor.
+    /// Connections that the node refused for lack of capacity or file descriptors.
     pub refused: u64,
-    /// Those that failed afterwards.
+    /// Accepted connections whose PROXY header or TLS handshake failed.
     pub failed: u64,
-    /// Why the last one did.
+    /// Why the last failed connection failed.
     pub fault: Option<ConnectionFault>,
-    /// The hosts of rules whose handshakes have failed lately, and then those without a certificate.
+    /// The hosts with recently failed handshakes, followed by the hosts without a certificate.
     pub hosts: Vec<TlsHost>,
     /// Whether the node redirects plain HTTP to HTTPS.
     pub redirects: bool,
 }
 
-/// One host of a rule at the node's port for HTTPS.
+/// The TLS handshakes for one host of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsHost {
-    /// The name, without a wildcard.
+    /// The host name, which is never a wildcard.
     pub name: String,
-    /// A rule for it.
+    /// One of the rules for this host.
     pub rule: RuleId,
-    /// Whether a certificate of the node covers it.
+    /// Whether the node has a certificate for this host.
     pub has_certificate: bool,
-    /// The handshakes for it.
+    /// The number of handshakes for this host.
     pub handshakes: u64,
-    /// Those that failed because of the certificate.
+    /// The number of handshakes that failed because of the certificate.
     pub failed: u64,
 }
 
 words! {
     /// Why an accepted connection carries no request.
     pub enum ConnectionFault {
-        /// The load balancer sends none.
+        /// The load balancer sent no PROXY protocol header.
         NoProxyHeader = "lack the header of the PROXY protocol",
-        /// The client expects another port.
+        /// The client sent plain HTTP to the HTTPS port.
         PlainHttp = "send plain HTTP to the port for HTTPS",
-        /// The node has none, or the client does not accept it.
+        /// The node has no certificate for the host, or the client rejected the certificate.
         Certificate = "fail the TLS handshake because of the certificate",
-        /// For any other reason.
+        /// The TLS handshake failed for a reason other than the certificate.
         Handshake = "fail the TLS handshake",
     }
 }

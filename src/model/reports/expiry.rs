@@ -1,8 +1,8 @@
-//! Certificates and tokens whose time is nearly over.
+//! Certificates and tokens that are about to expire.
 
 use crate::moment::WallTime;
 
-/// Something that expires, as people know it, and when.
+/// The display name of a certificate or token, and its expiry time.
 pub type Expiry = (String, WallTime);
 
 /// The host names that the certificate files of a node cover.
@@ -10,7 +10,7 @@ pub type Expiry = (String, WallTime);
 pub struct FileCertificates {
     /// The names whose certificates expire first.
     pub names: Vec<FileCertificate>,
-    /// Whether there are further names.
+    /// Whether `names` was truncated.
     pub is_partial: bool,
 }
 
@@ -19,14 +19,14 @@ pub struct FileCertificates {
 pub struct FileCertificate {
     /// A host name, or a wildcard such as `*.example.com`.
     pub name: String,
-    /// When it expires.
+    /// When the certificate expires.
     pub ends: WallTime,
-    /// Whether it should have been renewed.
+    /// Whether the certificate should have been renewed by now.
     pub is_ending: bool,
 }
 
-/// Whether so much of its time is over that it should have been renewed: less than two weeks are left,
-/// and less than a quarter.
+/// Whether a certificate or token should have been renewed by now: less than two weeks remain, and
+/// less than a quarter of its lifetime.
 pub fn is_ending(begins: WallTime, ends: WallTime, now: WallTime) -> bool {
     let left = ends.0.saturating_sub(now.0);
     left < TWO_WEEKS_MS && left < ends.0.saturating_sub(begins.0) / 4

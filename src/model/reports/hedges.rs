@@ -1,25 +1,26 @@
-//! What became of the late requests of rules with `retry.hedge`.
+//! The results of hedging, which sends a copy of a late request (`retry.hedge`).
 
 use crate::words;
 
 words! {
-    /// What became of a late request. The words are labels of a metric, and the order is that on the wire.
+    /// The result of hedging a late request. The strings are metric labels, and the order of the
+    /// variants is part of the wire format.
     pub enum HedgeResult {
         /// The client got the response to the copy.
         Won = "won",
-        /// A copy was sent in vain.
+        /// A copy was sent, but its response was not used.
         Lost = "lost",
-        /// No copy was sent, to protect the targets or because there was no other one.
+        /// No copy was sent, to protect the targets or because there was no other target.
         Withheld = "withheld",
     }
 }
 
-/// Late requests, in the order of `HedgeResult`.
+/// The number of late requests with each `HedgeResult`, in the order of the variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HedgeCounts(pub [u64; HedgeResult::ALL.len()]);
 
 impl HedgeCounts {
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: HedgeCounts) {
         self.0.iter_mut().zip(more.0).for_each(|(sum, more)| *sum = sum.saturating_add(more));
     }

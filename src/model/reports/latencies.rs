@@ -1,18 +1,18 @@
 //! A histogram of latencies with two buckets per power of two, small enough to send every second.
 //!
-//! The bounds are fixed, so histograms of different nodes add up. A quantile is exact to the width
-//! of its bucket: half or a third of its lower bound.
+//! The bounds are fixed, so histograms of different nodes can be added. The error of a quantile is
+//! at most the width of its bucket, which is a half or a third of the bucket's lower bound.
 
 use std::ops::AddAssign;
 use std::time::Duration;
 
-/// How many latencies were in each bucket.
+/// A latency histogram: the number of samples in each bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Latencies(pub [u64; BUCKETS]);
 
-/// Below 256 µs, then up to 67 s, then all above.
+/// The number of buckets: one below 256 µs, 36 up to 67 s, and one for everything above.
 pub const BUCKETS: usize = 38;
-/// The first bound, as a power of two in microseconds.
+/// The base-2 logarithm of the first bucket's upper bound in microseconds.
 const FIRST: u32 = 8;
 
 impl Default for Latencies {
@@ -26,13 +26,14 @@ impl Latencies {
     pub fn bucket(latency: Duration) -> usize {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let Some(power) = micros.checked_ilog2().filter(|power| *power >= FIRST) else { return 0 };
+
         let upper_half = (micros >> (power - 1)) & 1;
-        // Both are below 64.
+        // The cast is lossless, because `power` is below 64.
         let bucket = 1 + 2 * (power - FIRST) as usize + usize::from(upper_half == 1);
         bucket.min(BUCKETS - 1)
     }
 
-    /// Where a bucket ends; none for the last one.
+    /// The upper bound of a bucket, or `None` for the last bucket.
     pub fn upper_bound(bucket: usize) -> Option<Duration> {
         (bucket + 1 < BUCKETS).then(|| {
             let whole = 1u64 << (FIRST as usize + bucket / 2);
@@ -40,12 +41,12 @@ impl Latencies {
         })
     }
 
-    /// How many there are.
+    /// The total number of samples.
     pub fn count(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// How many are in the buckets that begin at this many milliseconds or later.
+    /// The number of samples in the buckets whose lower bound is at least `limit_ms`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn above(&self, limit_ms: f64) -> u64 {
         let is_below = |bucket: &usize| {
@@ -54,32 +55,36 @@ impl Latencies {
         self.0.iter().skip((0..BUCKETS).take_while(is_below).count() + 1).sum()
     }
 
-    /// Counts more latencies in a bucket.
+    /// Adds `more` samples to a bucket.
     pub fn add(&mut self, bucket: usize, more: u64) {
         self.0[bucket.min(BUCKETS - 1)] += more;
     }
 
-    /// What came since an earlier reading of the same counters.
+    /// The samples added since an earlier reading of the same counters.
     pub fn since(&self, earlier: &Latencies) -> Latencies {
         Latencies(std::array::from_fn(|at| self.0[at].saturating_sub(earlier.0[at])))
     }
 
-    /// The latency that this share of all does not exceed, in milliseconds; none without any.
+    /// Estimates the quantile `share` (0 to 1) in milliseconds. Returns `None` without samples.
     pub fn quantile(&self, share: f64) -> Option<f64> {
         let count = self.count();
         if count == 0 {
             return None;
         }
+
         let wanted = share * as_float(count);
         let mut below = 0.0;
         for (bucket, held) in self.0.iter().enumerate().filter(|(_, held)| **held > 0) {
             let held = as_float(*held);
             if below + held >= wanted {
+                // The quantile is in this bucket, so it is interpolated between the bucket's
+                // bounds.
                 let millis = |at| Latencies::upper_bound(at).map(|bound| bound.as_secs_f64() * 1e3);
                 let from = bucket.checked_sub(1).and_then(millis).unwrap_or(0.0);
                 let to = millis(bucket).unwrap_or(from);
                 return Some(from + (to - from) * ((wanted - below) / held).clamp(0.0, 1.0));
             }
+
             below += held;
         }
         None

@@ -1,7 +1,7 @@
 //! What a node reports to its peers about the targets it has measured.
 //!
-//! Raw numbers and their age: the reader clamps, decays and weighs them. Nothing here has been
-//! judged, so any number may be absurd.
+//! The numbers are not validated, and may be implausible. The receiver clamps them, decays them by
+//! age and weights them.
 
 use std::net::IpAddr;
 
@@ -14,41 +14,41 @@ pub struct LatencyInfoRow {
     pub target: String,
     /// Time to the response head, in milliseconds.
     pub latency_ms: f64,
-    /// The part of it that is the wire, in milliseconds.
+    /// The part of the latency that is spent on the network, in milliseconds.
     pub net_ms: f64,
-    /// The part of it that is the target, in milliseconds.
+    /// The part of the latency that is spent in the target, in milliseconds.
     pub svc_ms: f64,
     /// Share of failures, 0 to 1.
     pub err: f64,
     /// How far the numbers can be relied on, 0 to 1.
     pub confidence: f64,
-    /// How many samples went in.
+    /// The number of samples behind the estimate.
     pub samples: u64,
-    /// Milliseconds since the last sample, when this was said.
+    /// The age of the last sample at the time of the report, in milliseconds.
     pub age_ms: u64,
     /// Where the numbers come from.
     pub source: LatencySource,
 }
 
-/// How one address of a target with several stands at a node.
+/// The state of one replica of a target whose name resolves to several addresses.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AddressLatency {
-    /// One of those that the target's name has.
+    /// The replica's IP address.
     pub address: IpAddr,
-    /// Whether it gets requests: `ready`, `unknown`, `half_open`, `ejected`, `down`.
+    /// The replica's state: `ready`, `unknown`, `half_open`, `ejected` or `down`.
     pub state: &'static str,
-    /// Time to the response head, in milliseconds; none where nothing was measured.
+    /// Time to the response head, in milliseconds. `None` until it is measured.
     pub latency_ms: Option<f64>,
 }
 
 words! {
     /// Where an estimate comes from.
     pub enum LatencySource {
-        /// From this node's own requests.
+        /// The node measured its own requests.
         Measured = "measured",
-        /// From peers.
+        /// Peers reported the latency.
         Peer = "peer",
-        /// From the rule's hint or the default.
+        /// The estimate is the rule's latency hint, or the default.
         Default = "default",
     }
 }

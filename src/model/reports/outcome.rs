@@ -11,26 +11,27 @@ pub enum RequestOutcome {
     Refused,
     /// The target has failed.
     Failed(Fault),
-    /// The client left before the response head, or the attempt ended for a reason of this node.
+    /// The client left before the response head, or the node itself ended the attempt.
     Abandoned,
 }
 
 /// How a target has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// There was no connection. This concerns all rules of the target at once.
+    /// No connection could be established. This affects all rules that use the target.
     Unreachable,
     /// The connection ended without a valid response head.
     NoResponse,
     /// There was no response head in the time that the rule allows.
     TimedOut,
-    /// There was no response head in the shorter time that the client or the request had left.
+    /// The client's or the request's deadline expired before the response head, and before the
+    /// rule's timeout.
     CutShort,
     /// A status 502, 503 or 504, or gRPC's UNAVAILABLE.
     Unavailable {
         /// The pause that the target has asked for.
         retry_after: Option<Duration>,
     },
-    /// Any other server error, or a body that broke off. Only this one page may be broken.
+    /// Any other server error, or a truncated body. The fault may be limited to one URL.
     Application,
 }

@@ -1,6 +1,8 @@
-//! What the clients of a node have experienced, as it reports that beside its `TrafficSummary`.
+//! The outcomes of requests as clients experience them, which a node reports together with its
+//! `TrafficSummary`.
 //!
-//! Each request counts once, and has at most one symptom. Everything here adds up over nodes and time.
+//! Each request is counted once, and has at most one symptom. All counts can be summed over nodes
+//! and time.
 
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
@@ -18,19 +20,21 @@ use crate::reports::tunnels::Tunnels;
 use crate::words;
 
 words! {
-    /// How a request differs from a complete, good and timely one. The order is that on the wire.
+    /// How a request differs from a complete, successful and timely one. The order of the variants
+    /// is part of the wire format.
     pub enum Symptom {
         /// A status 5xx, a gRPC error of the server, or a body that the target broke off.
         Failed = "failed",
         /// A target answered with a status 4xx, or with a gRPC error of the caller.
         Rejected = "rejected",
-        /// The node turned it away.
+        /// The node itself refused the request.
         Refused = "refused",
         /// The client left at once or during its upload, as browsers often do.
         Cancelled = "cancelled",
         /// The client gave up waiting for the response head.
         Abandoned = "abandoned",
-        /// The same after as long as a long poll takes.
+        /// The client gave up waiting for the response head, but so late that it may have been a
+        /// long poll.
         AbandonedLate = "abandoned_late",
         /// The client left during the body, a second or more after the head.
         Unfinished = "unfinished",
@@ -38,83 +42,91 @@ words! {
         Redirected = "redirected",
         /// A target answered a GET with 200, and without a body.
         Empty = "empty",
-        /// It took much longer than usual. Nodes leave it to the receiver of their latencies to count this.
+        /// The request took much longer than usual. Nodes do not count this symptom: the receiver
+        /// derives it from their latencies.
         Slow = "slow",
     }
 
     /// Why a node gets no response from a target.
     pub enum TargetError {
-        /// Its last addresses are still used.
+        /// The target's name no longer resolves, so the node uses its last known addresses.
         NameGone = "has a name that no longer resolves in DNS",
-        /// There is no address to connect to.
+        /// The target's name does not resolve, and no earlier address is known.
         NameUnknown = "has a name that does not resolve in DNS",
-        /// The address policy forbids it.
+        /// The address policy forbids the target's address.
         AddressRefused = "has an address that nodes may not connect to",
-        /// Nothing listens there, or there is no route.
+        /// Nothing listens at the target's address, or there is no route to it.
         Refused = "refuses connections",
-        /// Packets are lost or dropped.
+        /// Connecting times out, because packets are lost or dropped.
         ConnectTimeout = "does not accept connections in time",
-        /// For another reason than its certificate.
+        /// The TLS handshake fails for a reason other than the certificate.
         Handshake = "fails the TLS handshake",
-        /// Nodes do not trust it.
+        /// The node does not accept the target's certificate.
         Certificate = "has a certificate that is expired, untrusted or for another name",
-        /// Before the response head.
+        /// The target closes the connection before the response head.
         Closed = "closes connections without a response",
-        /// After the response head.
+        /// The response breaks off after its head.
         Broken = "breaks off its responses",
-        /// It may speak another protocol.
+        /// The response cannot be parsed. The target may speak another protocol.
         Malformed = "sends responses that are not valid HTTP, or too large a head",
-/// It stays in service, because slow calls look the same.
+/// The target has stopped responding. It stays in service, because slow requests look the same.
 Stalled = "has answered no request for much longer than usual",
     }
 }
 
-/// A server that is out of service for longer than this is no longer being deployed.
+/// The longest downtime of a target that is still attributed to a deployment.
 pub const MAX_PLANNED_DOWNTIME: Duration = Duration::from_secs(600);
 
 /// Requests, and how many of them had each symptom.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {
-    /// Those whose response has begun, and those whose client has left before.
+    /// The number of requests. A request is counted when its response begins, or when its client
+    /// leaves before that.
     pub requests: u64,
-    /// In the order of `Symptom`. A stream may fail long after it was counted as a request.
+    /// The number of requests with each `Symptom`, in the order of the variants. A stream may fail
+    /// long after it was counted in `requests`.
     pub symptoms: [u64; Symptom::ALL.len()],
 }
 
-/// The outcomes at one node.
+/// The request outcomes and target health that one node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutcomeSummary {
     /// All requests since the last summary, also those that were shed before routing.
     pub total: Outcomes,
-    /// Rules take turns, and each has all requests since it was last listed.
+    /// The outcomes of some rules. Rules are listed in turns, and each entry covers the requests
+    /// since the rule was last listed.
     pub rules: Vec<RuleOutcomes>,
-    /// Whether rules with requests still wait for their turn.
+    /// Whether some rules with requests were deferred to a later summary.
     pub has_waiting_rules: bool,
-    /// The requests that rules have accepted since the last summary, if `rules` has a different sum.
+    /// The number of requests that rules have accepted since the last summary. `None` if it equals
+    /// the sum over `rules`.
     pub accepted: Option<u64>,
     /// The traffic of the rules that do not fit into the `TrafficSummary`.
     pub more_rules: Vec<RuleTraffic>,
     /// The refusals of the rules that do not fit into the `TrafficSummary`.
     pub more_refusals: Vec<RuleRefusals>,
-    /// The attempts that no listed rule has.
+    /// The attempts that are not reported under any listed rule.
     pub other_attempts: Vec<OtherAttempts>,
-    /// The outcomes that belong to the summary's `rollouts`: in this stage, and before the rollout.
+    /// For each rule in `TrafficSummary::rollouts`, the outcomes in the current stage and before
+    /// the rollout.
     pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
-    /// The URLs of targets that fail a health check, and what the last probe got.
+    /// The URLs of targets that fail a health check, each with the result of its last probe.
     pub failing_checks: Vec<(String, String)>,
     /// The URLs of targets whose health checks say that they are out of service on purpose.
     pub planned_downtimes: Vec<String>,
     /// The URLs of targets with `via: fallback` that the node reaches only through relays.
     pub fallbacks: Vec<String>,
-    /// The connections that are passed through, the most numerous first.
+    /// The passed-through connections by rule and target, the highest counts first.
     pub tunnels: Vec<Tunnels>,
     /// Whether `failing_checks` is complete, so that all other health checks of the node pass.
     pub lists_all_checks: bool,
-    /// The rules whose places have changed, or are due to be repeated.
+    /// The common traits of each rule's bad requests. They are sent when they change, and repeated
+    /// periodically.
     pub places: Vec<RulePlaces>,
-    /// The names that have unused replicas or have changed. The others take turns.
+    /// The replicas of targets. Sets that have changed or have unused replicas are always listed,
+    /// and the others in turns.
     pub replicas: Vec<ReplicaSet>,
-    /// The URLs of targets whose last attempt got no response, or whose name is gone.
+    /// The URLs of targets whose last attempt got no response, or whose name no longer resolves.
     pub target_errors: Vec<(String, TargetError)>,
     /// The rules whose caches were affected by cookies since the last summary.
     pub cookies: Vec<RuleCookies>,
@@ -126,44 +138,46 @@ pub struct OutcomeSummary {
     pub lacks_cpu: bool,
     /// The relays that reach none of the targets which other relays reach, each with its region.
     pub cut_off_relays: Vec<(String, String)>,
-    /// The symptoms that the node's release does not know. It counts such requests as good.
+    /// The symptoms that the node's release cannot detect. The node counts such requests as good.
     pub unknown_symptoms: &'static [Symptom],
 }
 
 /// The outcomes of one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleOutcomes {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// Its requests.
+    /// The rule's requests and their symptoms.
     pub outcomes: Outcomes,
-    /// The requests that have ended. `outcomes` has a request from its response head on.
+    /// The number of requests that have ended. In contrast, `outcomes` counts a request at its
+    /// response head.
     pub ended: u64,
     /// The status of the last rejection; 0 if there was none, or it was a gRPC status.
     pub rejected_with: u16,
-    /// The rejections since the last summary by the index of their target, if the rule has several.
+    /// The number of rejections by each target since the last summary, keyed by target index. Empty
+    /// unless the rule has several targets.
     pub rejected_at: Vec<(u32, u64)>,
-    /// Its late requests, if it has `retry.hedge`.
+    /// The results of hedging, if the rule has `retry.hedge`.
     pub hedges: HedgeCounts,
 }
 
 /// Attempts at one target, whichever rules have made them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtherAttempts {
-    /// The target.
+    /// The URL of the target.
     pub url: String,
-    /// How many attempts ended how.
+    /// The number of attempts with each outcome.
     pub attempts: Attempts,
     /// The times until the response head.
     pub latencies: Latencies,
 }
 
-/// Everything that a node says about its traffic at one time.
+/// One complete traffic report of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrafficReport {
-    /// What all releases report.
+    /// The part of the report that all releases send.
     pub summary: TrafficSummary,
-    /// None from releases up to 0.2.0.
+    /// The outcomes that clients experienced. `None` from releases up to 0.2.0.
     pub outcomes: Option<OutcomeSummary>,
 }
 
@@ -177,16 +191,16 @@ pub struct Observed {
 }
 
 impl Symptom {
-    /// Those that make a request unsuccessful by themselves. Their words are labels of a metric. The others
-    /// are only a fault where they replace good responses.
+    /// The symptoms that always make a request unsuccessful. Their strings are metric labels. The
+    /// other symptoms indicate a fault only if they replace good responses.
     pub const UNSUCCESSFUL: &[Symptom] = Symptom::ALL.split_at(Symptom::Unfinished as usize).0;
 
-    /// Those that a release lacks which knows only the first ones.
+    /// The symptoms that a release cannot detect if it supports only the first `known` symptoms.
     pub fn beyond(known: usize) -> &'static [Symptom] {
         Symptom::ALL.get(known..).unwrap_or_default()
     }
 
-    /// Of a request whose client has left after waiting this long.
+    /// The symptom of a request whose client left after waiting this long.
     pub fn of_leaving(waited: Duration) -> Symptom {
         match waited.as_secs() {
             0 => Symptom::Cancelled,
@@ -197,7 +211,7 @@ impl Symptom {
 }
 
 impl Outcomes {
-    /// How many numbers it consists of.
+    /// The number of counters that `counts` returns.
     pub const COUNTS: usize = 1 + Symptom::ALL.len();
 
     /// The requests whose clients have left before the response head.
@@ -205,7 +219,8 @@ impl Outcomes {
         self[Symptom::Cancelled] + self[Symptom::Abandoned] + self[Symptom::AbandonedLate]
     }
 
-    /// The requests that neither a node nor a target has turned away, which leaves out scanners.
+    /// The number of requests that were neither refused by a node nor rejected by a target. This
+    /// excludes scanners.
     pub fn accepted(&self) -> u64 {
         self.requests.saturating_sub(self[Symptom::Refused] + self[Symptom::Rejected])
     }
@@ -216,23 +231,24 @@ impl Outcomes {
         Requests { answered, failed: self[Symptom::Failed] }
     }
 
-    /// All of its numbers.
+    /// All counters as a flat sequence: `requests`, and then `symptoms`.
     pub fn counts(&self) -> impl Iterator<Item = u64> + use<> {
         [self.requests].into_iter().chain(self.symptoms)
     }
 
-    /// The reverse. Missing numbers are 0, and further ones are ignored.
+    /// Rebuilds outcomes from the result of `counts`. Missing counters are 0, and surplus counters
+    /// are ignored.
     pub fn from_counts(counts: &[u64]) -> Outcomes {
         let at = |index: usize| counts.get(index).copied().unwrap_or(0);
         Outcomes { requests: at(0), symptoms: std::array::from_fn(|index| at(index + 1)) }
     }
 
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: &Outcomes) {
         *self = self.combined(more, u64::saturating_add);
     }
 
-    /// Those since an earlier reading of the same counters.
+    /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &Outcomes) -> Outcomes {
         self.combined(earlier, u64::saturating_sub)
     }
@@ -264,7 +280,7 @@ impl IndexMut<Symptom> for Outcomes {
 }
 
 impl RuleOutcomes {
-    /// A rule without requests.
+    /// Creates empty counts for a rule.
     pub fn new(rule: RuleId) -> RuleOutcomes {
         RuleOutcomes {
             rule,
@@ -278,22 +294,23 @@ impl RuleOutcomes {
 }
 
 impl Observed {
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: &Observed) {
         self.figures.add(&more.figures);
         self.outcomes.add(&more.outcomes);
     }
 
-    /// Those since an earlier reading of the same counters.
+    /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &Observed) -> Observed {
         let figures = self.figures.since(&earlier.figures);
         Observed { figures, outcomes: self.outcomes.since(&earlier.outcomes) }
     }
 }
 
-/// People mostly give up sooner, and long polls mostly last longer.
+/// The wait after which an abandoned request may be a long poll. Most people give up sooner, and
+/// most long polls last longer.
 pub const LONG_POLL_SECONDS: u64 = 15;
-/// The targets in one `RuleTraffic` on the wire.
+/// Maximum targets in one `RuleTraffic` on the wire.
 pub const MAX_LISTED_TARGETS: usize = 8;
-/// The entries of most lists in an `OutcomeSummary`.
+/// Maximum entries in most lists of an `OutcomeSummary`.
 pub const MAX_LISTED: usize = 48;

@@ -1,4 +1,4 @@
-//! Where the bad requests of a rule are, and which replicas of a name are in use.
+//! The traits that a rule's bad requests have in common, and the state of each target's replicas.
 
 use std::net::IpAddr;
 
@@ -6,18 +6,19 @@ use super::outcome_counts::Symptom;
 use crate::ids::RuleId;
 use crate::words;
 
-/// A path keeps this many segments, each of at most so many bytes. The name of a gRPC service fits.
+/// The number of leading segments that a path pattern keeps.
 const MAX_SEGMENTS: usize = 3;
+/// The longest segment that a path pattern keeps: enough for the name of a gRPC service.
 const MAX_SEGMENT_BYTES: usize = 60;
-/// A longer run of letters is probably no word.
+/// The longest run of letters that is still taken for a word.
 const MAX_WORD_BYTES: usize = 16;
 
 words! {
-    /// A way to divide requests.
+    /// A property by which requests can be grouped.
     pub enum Dimension {
-        /// The node that received them.
+        /// The node that received the request.
         Node = "node",
-        /// The region of that node.
+        /// The region of the node that received the request.
         Region = "region",
         /// The method and the beginning of the path.
         Path = "path",
@@ -25,15 +26,15 @@ words! {
         Replica = "replica",
         /// The URL of the last target.
         Target = "target",
-        /// The status of the response; 0 if the fault does not show in it.
+        /// The response status, or 0 if the status does not reflect the fault.
         Status = "status",
-        /// The filter that refused them.
+        /// The filter that refused the request.
         Filter = "filter",
-        /// The network of their clients.
+        /// The client's network.
         Network = "network",
-        /// The host that they were for.
+        /// The requested host.
         Host = "host",
-        /// A `Senders`, if one client has sent nearly all of them.
+        /// Whether a single client sent nearly all of the requests. The value is a `Senders`.
         Client = "client",
         /// A path that used to work, and now has the symptom for all of its callers.
         BrokenPath = "broken_path",
@@ -43,19 +44,20 @@ words! {
     pub enum Senders {
         /// One client, while others were served.
         OneAmongOthers = "among_others",
-        /// One client, and nobody else came. Its address is public, so it is no load balancer.
+        /// One client, which was also the only client. Its address is public, so it is not a load
+        /// balancer.
         OneAlone = "alone",
-        /// Many clients, unlike the requests of a scanner.
+        /// Many clients, which rules out a scanner.
         Many = "many",
     }
 
     /// Why a node does not use a replica.
     pub enum ReplicaFault {
-        /// Its health check fails.
+        /// The replica fails its health check.
         Down = "down",
-        /// Its requests have failed or hung.
+        /// Requests to the replica have failed or hung.
         Ejected = "ejected",
-        /// Its health check has announced a downtime.
+        /// The replica has announced a downtime through its health check.
         Planned = "out_of_service",
     }
 }
@@ -63,41 +65,42 @@ words! {
 /// One sampled request. It never leaves its node.
 #[derive(Clone, Debug)]
 pub struct RequestSample {
-    /// From `path_pattern`.
+    /// The method and the anonymised start of the path, such as `GET /orders/*/items`.
     pub path: String,
-    /// The host that it was for.
+    /// The requested host.
     pub host: String,
     /// The client's address.
     pub client: IpAddr,
     /// The URL of the last target.
     pub target: Option<String>,
-    /// Its address, if it has several.
+    /// The address that was used, if the target has several.
     pub replica: Option<IpAddr>,
-    /// The filter that has refused it.
+    /// The filter that refused the request, if any.
     pub filter: Option<&'static str>,
-    /// That of the response.
+    /// The response status.
     pub status: u16,
-    /// None for a good request.
+    /// What went wrong, or `None` for a good request.
     pub symptom: Option<Symptom>,
 }
 
 /// What the bad requests of a rule have in common at one node. It replaces the node's previous list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RulePlaces {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// Each symptom that the node has examined has at least its commonest status here.
+    /// The common traits. For each symptom that the node has examined, they include at least the
+    /// most frequent status.
     pub places: Vec<Place>,
 }
 
-/// A value that most requests with a symptom have.
+/// A trait, such as a path or a target, that most requests with a symptom have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// What is wrong with them.
+    /// The symptom of the requests.
     pub symptom: Symptom,
-    /// What the value is.
+    /// The property that the requests share.
     pub dimension: Dimension,
-    /// Such as `POST /checkout`.
+    /// The value of the shared property, such as `POST /checkout`.
     pub value: String,
     /// Whether most requests with this value have the symptom.
     pub is_mostly_bad: bool,
@@ -106,14 +109,14 @@ pub struct Place {
 /// The replicas of a target whose name has several addresses at one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSet {
-    /// The target.
+    /// The URL of the target.
     pub url: String,
-    /// Those that are in use have no fault.
+    /// Each address with its fault, which is `None` while the replica is in use.
     pub replicas: Vec<(IpAddr, Option<ReplicaFault>)>,
 }
 
 impl RequestSample {
-    /// A request that has just begun.
+    /// Starts the sample for a request that has just arrived.
     pub fn new(method: &str, path: &str, client: IpAddr) -> RequestSample {
         RequestSample {
             path: path_pattern(method, path),
@@ -128,7 +131,8 @@ impl RequestSample {
     }
 }
 
-/// Such as `GET /orders/*/items`: the first segments, with `*` for each that may be an id or a secret.
+/// Reduces a request to a pattern such as `GET /orders/*/items`. Only the first segments are kept,
+/// and `*` replaces any that may be an id or a secret.
 fn path_pattern(method: &str, path: &str) -> String {
     let mut pattern: String = method.chars().take(MAX_WORD_BYTES).chain([' ']).collect();
     for segment in path.split('/').skip(1).take(MAX_SEGMENTS) {
@@ -139,12 +143,14 @@ fn path_pattern(method: &str, path: &str) -> String {
     pattern
 }
 
-/// Letters in lower or camel case, which may end with one digit, as in `v2`.
+/// Whether `text` consists of letters in lower or camel case, optionally followed by one digit as
+/// in `v2`.
 fn is_word(text: &str) -> bool {
     let letters = text
         .strip_suffix(|it: char| it.is_ascii_digit())
         .filter(|it| !it.is_empty())
         .unwrap_or(text);
+
     letters.split(|it: char| it.is_ascii_uppercase()).enumerate().all(|(at, run)| {
         (at == 0 || run.len() >= 2)
             && run.len() <= MAX_WORD_BYTES

@@ -11,7 +11,8 @@ use crate::words;
 pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
 
 words! {
-    /// Why a node has refused a request. Operators match these words, so they never change.
+    /// Why a node has refused a request. The strings must never change, because operators match on
+    /// them.
     pub enum RefusalCause {
         /// An `access` filter denies the request.
         Access = "access",
@@ -39,7 +40,7 @@ words! {
 pub struct RefusalSummary {
     /// All refused requests.
     pub refused: u64,
-    /// All responses, those of targets too.
+    /// All responses by status class, including the responses of targets.
     pub by_status: StatusClasses,
     /// The refused requests of all rules together, the most frequent first.
     pub causes: Vec<Refusals>,
@@ -54,11 +55,11 @@ pub struct RefusalSummary {
 /// Requests that were refused for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusals {
-    /// Why, and by whose decision.
+    /// The cause, and the rule or site that refused the requests.
     pub reason: RefusalReason,
-    /// How many.
+    /// The number of refused requests.
     pub requests: u64,
-    /// Where they came from.
+    /// A sketch of the refused clients' addresses.
     pub clients: ClientSet,
 }
 
@@ -67,7 +68,7 @@ pub struct Refusals {
 pub struct RefusalReason {
     /// Why the request was refused.
     pub cause: RefusalCause,
-    /// The rule or site that decided; none if the node did.
+    /// The rule or site that refused the request. `None` if the node itself decided.
     pub by: Option<RuleId>,
 }
 
@@ -79,20 +80,20 @@ pub struct RuleRefusals {
     pub rule: RuleId,
     /// All requests that the rule matched, which excludes those refused with `NoRule`.
     pub answered: u64,
-    /// The most frequent first.
+    /// The rule's refusals by reason, the most frequent first.
     pub causes: Vec<Refusals>,
-    /// The clients that rate limits have checked.
+    /// A sample of the clients that rate limits have checked.
     pub limited: ClientSample,
 }
 
 /// The requests that a site applied to, whichever rule took them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SiteRequests {
-    /// Those with a response.
+    /// Requests that got a response.
     pub answered: u64,
-    /// Those with a status from 500 on, unless the rule itself responds with it.
+    /// Requests with a status of 500 or above, unless the rule itself responds with that status.
     pub failed: u64,
-    /// Those that were refused, by the site or for any other reason.
+    /// Requests that were refused, by the site or for any other reason.
     pub refused: u64,
 }
 
@@ -101,7 +102,8 @@ pub struct SiteRequests {
 pub struct StatusClasses(pub [u64; 4]);
 
 impl RefusalCause {
-    /// Whether a rule or a site is always what decides on such a refusal.
+    /// Whether refusals with this cause always come from a rule or a site, and never from the node
+    /// itself.
     pub fn needs_rule(self) -> bool {
         use RefusalCause::{BadRequest, BodyLimit, NoRule, Overload};
         !matches!(self, BodyLimit | NoRule | BadRequest | Overload)
@@ -109,7 +111,7 @@ impl RefusalCause {
 }
 
 impl Refusals {
-    /// Adds these refusals to the entry of a list that has their reason, or as a new entry.
+    /// Merges these refusals into the entry of `list` with the same reason, or appends a new entry.
     pub fn add_to(&self, list: &mut Vec<Refusals>) {
         match list.iter_mut().find(|known| known.reason == self.reason) {
             Some(known) => {
@@ -122,12 +124,12 @@ impl Refusals {
 }
 
 impl RuleRefusals {
-    /// A rule without requests.
+    /// Creates empty counts for a rule.
     pub fn new(rule: RuleId) -> RuleRefusals {
         RuleRefusals { rule, answered: 0, causes: Vec::new(), limited: ClientSample::default() }
     }
 
-    /// All refusals.
+    /// The total number of refused requests.
     pub fn refused(&self) -> u64 {
         self.causes.iter().map(|one| one.requests).sum()
     }
@@ -140,7 +142,7 @@ impl RuleRefusals {
 }
 
 impl SiteRequests {
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: SiteRequests) {
         self.answered = self.answered.saturating_add(more.answered);
         self.failed = self.failed.saturating_add(more.failed);
@@ -152,22 +154,22 @@ impl StatusClasses {
     /// The names of the classes.
     pub const NAMES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 
-    /// The place of a status. The 101 that opens a tunnel is a success.
+    /// The index of a status's class. The 101 that opens a tunnel is counted as 2xx.
     pub fn place(status: u16) -> usize {
         usize::from((status / 100).clamp(2, 5) - 2)
     }
 
-    /// All responses.
+    /// The total number of responses.
     pub fn total(self) -> u64 {
         self.0.into_iter().fold(0, u64::saturating_add)
     }
 
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: StatusClasses) {
         *self = StatusClasses(std::array::from_fn(|at| self.0[at].saturating_add(more.0[at])));
     }
 
-    /// Those since an earlier reading of the same counters.
+    /// The increase since an earlier reading of the same counters.
     pub fn since(self, earlier: StatusClasses) -> StatusClasses {
         StatusClasses(std::array::from_fn(|at| self.0[at].saturating_sub(earlier.0[at])))
     }

@@ -1,4 +1,4 @@
-//! Why a node cannot send requests to the targets that only another region reaches.
+//! Problems that keep a node from reaching targets through the relays of another region.
 //!
 //! The log, `explain` and the list of problems take their causes and next steps from here.
 
@@ -10,33 +10,33 @@ use crate::words;
 /// What is wrong between one node and the relays of one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayProblem {
-    /// What is wrong.
+    /// The kind of problem.
     pub fault: RelayFault,
     /// The region of the targets.
     pub region: String,
-    /// One of the node's rules that have a target there.
+    /// One of the node's rules that have a target in `region`.
     pub rule: RuleId,
     /// The relays of the region that the node cannot reach.
     pub unreachable: Vec<RelayName>,
 }
 
-/// Identifies a relay for people.
+/// The name and address of a relay, for display.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RelayName {
-    /// The name of the node; its address if only `--relay` names it.
+    /// The relay's node name, or its address if the relay is known only from `--relay`.
     pub node: String,
-    /// `ADDRESS:PORT`.
+    /// The relay's `ADDRESS:PORT`.
     pub address: String,
 }
 
 /// What a node knows about one relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayStatus {
-    /// Which relay.
+    /// The relay's name and address.
     pub name: RelayName,
-    /// Whether the node can connect to it.
+    /// Whether the node can connect to the relay.
     pub is_reachable: bool,
-    /// Whether it is being taken out of service.
+    /// Whether the relay is being taken out of service.
     pub is_draining: bool,
 }
 
@@ -59,7 +59,7 @@ words! {
 }
 
 impl RelayProblem {
-    /// The problem of a node that has this fault and knows these relays of a region.
+    /// Creates a problem that lists the unreachable entries of `relays`.
     pub fn new(fault: RelayFault, region: &str, rule: &RuleId, relays: &[RelayStatus]) -> Self {
         let unreachable = relays.iter().filter(|relay| !relay.is_reachable);
         RelayProblem {
@@ -70,13 +70,14 @@ impl RelayProblem {
         }
     }
 
-    /// The cause for people, to follow a sentence that names the region and the nodes.
+    /// A human-readable cause, meant to follow a sentence that names the region and the nodes.
     pub fn cause(&self) -> String {
         let named = self.unreachable.iter().take(NAMED_RELAYS).map(ToString::to_string);
         let mut relays = named.collect::<Vec<_>>().join(", ");
         if self.unreachable.len() > NAMED_RELAYS {
             relays.push_str(" and others");
         }
+
         match self.fault {
             RelayFault::NoCertificate => {
                 "a node without a certificate of the fleet cannot use relays".to_owned()
@@ -117,7 +118,8 @@ impl RelayProblem {
         }
     }
 
-    /// The problem as it affects these nodes, for example `fra1` or `this node`.
+    /// Describes the problem in one line. `nodes` names the affected nodes, such as `fra1` or `this
+    /// node`.
     pub fn text(&self, nodes: &str, cause: &str) -> String {
         let RelayProblem { region, rule, .. } = self;
         if self.fault.blocks_requests() {
@@ -129,10 +131,11 @@ impl RelayProblem {
 }
 
 impl RelayFault {
-    /// What is wrong at a node that knows these relays of a region. `is_refused` says that no relay
-    /// has forwarded a recent request.
+    /// Diagnoses a node's access to the `relays` of one region. Returns `None` if all is well.
+    /// `is_refused` means that no relay has forwarded a recent request.
     pub fn of(has_certificate: bool, relays: &[RelayStatus], is_refused: bool) -> Option<Self> {
         let reachable = || relays.iter().filter(|relay| relay.is_reachable);
+
         if !has_certificate {
             Some(RelayFault::NoCertificate)
         } else if relays.is_empty() {
@@ -157,7 +160,7 @@ impl RelayFault {
 }
 
 impl RelayStatus {
-    /// `reachable`, `draining` or `unreachable`.
+    /// The relay's state: `reachable`, `draining` or `unreachable`.
     pub fn as_str(&self) -> &'static str {
         if !self.is_reachable {
             "unreachable"
@@ -176,7 +179,7 @@ impl fmt::Display for RelayName {
     }
 }
 
-/// The number of relays that a cause names.
+/// Maximum relays that `RelayProblem::cause` lists by name.
 pub const NAMED_RELAYS: usize = 3;
 
 #[cfg(test)]

@@ -1,32 +1,32 @@
-//! How the responses of targets ended: their statuses, and how much they contained.
+//! Counts of the targets' responses, by status and body size.
 //!
-//! One count for each response, so that a request writes one counter. The places are fixed, and
-//! outcomes of different nodes add up. Requests that their clients gave up are in none of them.
+//! Each response belongs to one category, so a request increments only one counter. The categories
+//! are fixed, so the counts of different nodes can be added. Requests that the client abandoned are
+//! not counted.
 
 use std::ops::AddAssign;
 
-/// How many responses ended in each way.
+/// The number of responses in each category (see `Responses::place`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Responses(pub [u64; PLACES]);
 
-/// The ways, the last eight by the size of the body: below 8 bytes, below 64, 512, 4 KiB, 32 KiB,
-/// 256 KiB, 2 MiB, and above.
+/// The number of response categories. The last eight divide successful responses by body size:
+/// below 8 bytes, 64, 512, 4 KiB, 32 KiB, 256 KiB and 2 MiB, and larger.
 pub const PLACES: usize = 14;
-/// The body broke off.
+/// The category of responses whose body broke off.
 const BROKEN: usize = 0;
-/// A status from 500 on.
+/// The category of statuses of 500 or above.
 const FAILED: usize = 1;
-/// A status from 400 to 499.
+/// The category of 4xx statuses.
 const REFUSED: usize = 2;
-/// A redirect.
 const REDIRECTED: usize = 3;
-/// Not modified, or a tunnel: says nothing about bodies.
+/// The category of 304 responses and tunnels, for which the body size has no meaning.
 const OTHER: usize = 4;
-/// Success without a body.
+/// The category of successful responses without a body.
 const EMPTY: usize = 5;
 
 impl Responses {
-    /// Where a response counts.
+    /// The index of the category to which a response belongs.
     pub fn place(status: u16, body_bytes: u64, is_complete: bool) -> usize {
         match status {
             _ if !is_complete => BROKEN,
@@ -41,38 +41,40 @@ impl Responses {
         }
     }
 
-    /// Counts more responses at a place.
+    /// Adds `more` responses to the category with the index `place`.
     pub fn add(&mut self, place: usize, more: u64) {
         self.0[place.min(PLACES - 1)] += more;
     }
 
-    /// All of them.
+    /// The total number of responses.
     pub fn count(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// Those whose body broke off.
+    /// The number of responses whose body broke off.
     pub fn broken(&self) -> u64 {
         self.0[BROKEN]
     }
 
-    /// Those with a status from 400 to 499.
+    /// The number of 4xx responses.
     pub fn refused(&self) -> u64 {
         self.0[REFUSED]
     }
 
-    /// Redirects.
+    /// The number of redirects.
     pub fn redirected(&self) -> u64 {
         self.0[REDIRECTED]
     }
 
-    /// Successful ones without a body.
+    /// The number of successful responses without a body.
     pub fn empty(&self) -> u64 {
         self.0[EMPTY]
     }
 
-    /// The successful responses that contain next to nothing by the measure of others: no body where
-    /// most have one, or less than an eighth to a sixty-fourth of what is usual.
+    /// The number of successful responses that are much smaller than the median of `usual`.
+    ///
+    /// A response is small if it has no body although most have one, or if it is at least two size
+    /// categories below the median. That threshold is between 1/8 and 1/64 of the median size.
     pub fn small(&self, usual: &Responses) -> u64 {
         let successful: u64 = usual.0[EMPTY..].iter().sum();
         let mut below = 0;
@@ -81,11 +83,12 @@ impl Responses {
             below * 2 < successful
         };
         let median = EMPTY + usual.0[EMPTY..].iter().take_while(is_lower_half).count();
+
         let end = if median == EMPTY { EMPTY } else { (median - 1).max(EMPTY + 1) };
         self.0[EMPTY..end].iter().sum()
     }
 
-    /// Those since an earlier reading of the same counters.
+    /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &Responses) -> Responses {
         Responses(std::array::from_fn(|at| self.0[at].saturating_sub(earlier.0[at])))
     }

@@ -1,29 +1,29 @@
 //! A span of a distributed trace, and the context that connects spans of different programs.
 //!
-//! The context is that of the field `traceparent` (W3C Trace Context). Pure.
+//! The context travels in the `traceparent` header (W3C Trace Context).
 
 use crate::moment::Moment;
 
-/// One operation of this program.
+/// One timed operation in a distributed trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The trace that it belongs to.
+    /// The id of the trace.
     pub trace: u128,
-    /// Its id; not 0.
+    /// The id of the span, which is never 0.
     pub id: u64,
-    /// The span that caused it; 0 for the first one.
+    /// The id of the parent span, or 0 for a root span.
     pub parent: u64,
-    /// Such as `GET shop-api`: the same for many spans.
+    /// A low-cardinality name, such as `GET shop-api`.
     pub name: String,
-    /// Its role.
+    /// Whether the span is for a received or a sent request.
     pub kind: SpanKind,
-    /// When it began.
+    /// When the operation began.
     pub begun: Moment,
-    /// When it ended.
+    /// When the operation ended.
     pub ended: Moment,
-    /// What is known of it, by the names of OpenTelemetry's semantic conventions.
+    /// The span's attributes, named by OpenTelemetry's semantic conventions.
     pub attributes: Vec<(&'static str, SpanValue)>,
-    /// Why it failed; none where it did not.
+    /// The error, if the operation failed.
     pub error: Option<String>,
 }
 
@@ -32,7 +32,7 @@ pub struct Span {
 pub enum SpanKind {
     /// A request that this program answers.
     Server,
-    /// A request that it sends.
+    /// A request that this program sends.
     Client,
 }
 
@@ -45,24 +45,26 @@ pub enum SpanValue {
     Number(i64),
 }
 
-/// What one program tells the next about a trace.
+/// The trace context that the `traceparent` header propagates between programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace.
+    /// The id of the trace.
     pub trace: u128,
-    /// The span that the next ones belong to.
+    /// The id of the span that is the parent of the receiver's spans.
     pub parent: u64,
     /// Whether the spans of this trace are recorded.
     pub is_sampled: bool,
 }
 
 impl TraceContext {
-    /// Reads `traceparent`; none where it is malformed, which starts a new trace.
+    /// Parses a `traceparent` header. Returns `None` if it is malformed, in which case the caller
+    /// starts a new trace.
     pub fn parse(text: &[u8]) -> Option<TraceContext> {
         let text = std::str::from_utf8(text).ok()?;
         let (version, rest) = text.split_at_checked(2)?;
         let is_lower = |part: &str| part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        // Later versions may add fields behind these.
+
+        // Later versions of the header may append further fields.
         let known = rest.get(..53)?;
         let ends = rest.len() == 53 || (version != "00" && rest.as_bytes()[53] == b'-');
         let mut parts = known.split('-');
@@ -71,11 +73,13 @@ impl TraceContext {
         else {
             return None;
         };
+
         let is_whole = (trace.len(), parent.len(), flags.len()) == (32, 16, 2);
         let parts = [version, trace, parent, flags];
         if !ends || !is_whole || version == "ff" || !parts.iter().all(|part| is_lower(part)) {
             return None;
         }
+
         let trace = u128::from_str_radix(trace, 16).ok().filter(|trace| *trace != 0)?;
         let parent = u64::from_str_radix(parent, 16).ok().filter(|parent| *parent != 0)?;
         let is_sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
@@ -83,7 +87,7 @@ impl TraceContext {
     }
 }
 
-/// As it stands in `traceparent`.
+/// Formats the context as the value of a `traceparent` header.
 impl std::fmt::Display for TraceContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let TraceContext { trace, parent, is_sampled } = self;

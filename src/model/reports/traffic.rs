@@ -1,7 +1,7 @@
-//! What the requests of a node were like in a short time, for the orchestrator's overview.
+//! The periodic summary of a node's requests, for the orchestrator's overview.
 //!
-//! Counts only, so that summaries of many nodes add up. A summary names the busiest rules and those
-//! that changed recently; `total` covers all of them.
+//! A summary consists of counts, so the summaries of many nodes can be added. It lists the busiest
+//! and the recently changed rules, while `total` covers all rules.
 
 use std::time::Duration;
 
@@ -20,27 +20,27 @@ use crate::words;
 /// The requests of one node since its last summary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrafficSummary {
-    /// The time that it covers.
+    /// The period that the summary covers.
     pub window: Duration,
     /// Requests of all rules, and those that no rule matched.
     pub total: Requests,
-    /// Until the heads of their responses: of the rules below, or of more.
+    /// The times until the response head. They cover at least the rules listed in `rules`.
     pub latencies: Latencies,
-    /// The busiest first.
+    /// The traffic of individual rules, the busiest first.
     pub rules: Vec<RuleTraffic>,
     /// The shortest round trip to a neighbour in each other region.
     pub distances: Vec<(String, Duration)>,
-    /// Of rules that are being rolled out.
+    /// The figures of the rules that are being rolled out.
     pub rollouts: Vec<RolloutFigures>,
-    /// The node knows rollouts.
+    /// Whether the node's release supports rollouts.
     pub takes_rollouts: bool,
-    /// What the node's clock said; 0 where it does not say.
+    /// When the summary was made, by the node's clock. 0 if not reported.
     pub made: WallTime,
     /// Certificates of the node that have expired or should have been renewed, and when they expire.
     pub expiring: Vec<(String, WallTime)>,
     /// Clients that were refused because of a rate limit, the most frequent first.
     pub refused: Vec<RefusedClient>,
-    /// What the node refused itself; nodes of earlier releases do not count that.
+    /// The requests that the node itself refused. `None` from earlier releases.
     pub refusals: Option<RefusalSummary>,
     /// Password files, keys and auth services that the node cannot use, the worst first.
     pub auth_problems: Vec<AuthProblem>,
@@ -50,7 +50,7 @@ pub struct TrafficSummary {
     pub not_ready: Option<NotReady>,
     /// The names in the node's certificate files; none from earlier releases.
     pub file_certificates: Option<FileCertificates>,
-    /// What the response cache did; none if it is empty and had no requests.
+    /// The activity of the response cache. `None` if the cache is empty and had no requests.
     pub cache: Option<CacheSummary>,
 }
 
@@ -59,90 +59,91 @@ pub struct TrafficSummary {
 pub struct RefusedClient {
     /// The rule or the site with the limit.
     pub rule: RuleId,
-    /// The limit as the rule has it: `5/min`.
+    /// The limit as written in the rule, such as `5/min`.
     pub limit: String,
-    /// Its address, or what else the limit goes by; a digest in place of what may be a secret.
+    /// The client's address or other rate limit key. A key that may be a secret is replaced by its
+    /// digest.
     pub client: String,
     /// Requests beyond the limit.
     pub requests: u64,
-    /// They were let in all the same.
+    /// Whether the limit is a dry run, so that the requests were admitted anyway.
     pub is_dry_run: bool,
 }
 
 /// How many requests there were, and how many of them failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Requests {
-    /// Those with a response.
+    /// Requests that got a response.
     pub answered: u64,
-    /// Those with a status from 500 on that the rule does not send on purpose, a gRPC error of the
-    /// server, or a body that the target broke off.
+    /// Requests that ended with a 5xx status, a gRPC server error, or a body that the target broke
+    /// off. A status that the rule sends on purpose is not a failure.
     pub failed: u64,
 }
 
 /// The requests of one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleTraffic {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// The version that is active there; none for an overlay without a rule.
+    /// The version that is active at the node. `None` if the rule exists only as an overlay.
     pub version: Option<Version>,
-    /// All of its requests.
+    /// All requests that the rule matched.
     pub requests: Requests,
-    /// The status of the last failure; 0 where there was none.
+    /// The status of the last failure, or 0 if there was none.
     pub failed_with: u16,
-    /// The targets that it used or that are in trouble.
+    /// The rule's targets that received requests or are unhealthy.
     pub targets: Vec<TargetTraffic>,
 }
 
 /// The attempts at one target of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetTraffic {
-    /// Its place among the targets of this version of the rule (`Rule::place_of`).
+    /// The target's index in this version of the rule (`Rule::place_of`).
     pub place: u32,
-    /// How many attempts ended how.
+    /// The number of attempts with each outcome.
     pub attempts: Attempts,
-    /// From the request's head to the response's, of the requests that it answered.
+    /// The times from request head to response head, for the requests that the target answered.
     pub latencies: Latencies,
-    /// What the node does with it.
+    /// Whether the node currently sends requests to the target.
     pub state: TargetCondition,
 }
 
 /// How attempts at a target ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
-    /// With a response below 500.
+    /// Attempts that got a status below 500.
     pub succeeded: u64,
-    /// With a response from 500 on, or a broken one.
+    /// Attempts that got a status of 500 or above, or a broken response.
     pub failed: u64,
-    /// Without a connection.
+    /// Attempts that could not connect.
     pub unconnected: u64,
-    /// Without a response in time.
+    /// Attempts that got no response in time.
     pub timed_out: u64,
 }
 
-/// What the requests of a rule were like at some nodes in some time.
+/// The request statistics of a rule, summed over some nodes and some period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// How many there were, and how many of them failed.
+    /// The numbers of answered and failed requests.
     pub requests: Requests,
-    /// Until the heads of their responses.
+    /// The times until the response head.
     pub latencies: Latencies,
-    /// How the responses of targets ended; nodes of earlier releases do not report it.
+    /// The targets' responses by status and size. Earlier releases do not report them.
     pub responses: Responses,
 }
 
 /// The figures of one node about a rule that is being rolled out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutFigures {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// The version that they belong to: each stage is one.
+    /// The rule version to which the figures belong. Each stage of a rollout has its own version.
     pub version: Version,
     /// Whether the node uses the new version.
     pub uses_new: bool,
-    /// Since the node has this stage.
+    /// The figures since the node received the current stage.
     pub now: Figures,
-    /// Before it heard of the rollout.
+    /// The figures from before the rollout reached the node.
     pub before: Figures,
     /// Requests that wait for a response.
     pub waiting: u32,
@@ -152,38 +153,38 @@ words! {
     /// Whether a node sends requests to a target.
     #[derive(Default)]
     pub enum TargetCondition {
-        /// It does.
+        /// The target receives requests normally.
         #[default]
         Used = "",
-        /// It does, and the last attempt failed.
+        /// The target still receives requests, but its last attempt failed.
         Failing = "failing",
-        /// It failed, and gets none or single ones for a while.
+        /// The target has failed, and for a while receives at most single trial requests.
         Ejected = "ejected",
-        /// Its health check fails.
+        /// The target fails its health check.
         Down = "down",
     }
 }
 
 impl Requests {
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: Requests) {
         self.answered += more.answered;
         self.failed += more.failed;
     }
 
-    /// The share that failed; 0 without any.
+    /// The share of requests that failed, or 0 without requests.
     pub fn failed_share(self) -> f64 {
         share(self.failed, self.answered).min(1.0)
     }
 }
 
 impl Attempts {
-    /// All of them.
+    /// The total number of attempts.
     pub fn total(self) -> u64 {
         self.succeeded + self.unsuccessful()
     }
 
-    /// Those since an earlier reading of the same counters.
+    /// The increase since an earlier reading of the same counters.
     pub fn since(self, earlier: Attempts) -> Attempts {
         Attempts {
             succeeded: self.succeeded.saturating_sub(earlier.succeeded),
@@ -193,12 +194,12 @@ impl Attempts {
         }
     }
 
-    /// Those without a good response.
+    /// The number of attempts that failed, could not connect or timed out.
     pub fn unsuccessful(self) -> u64 {
         self.failed + self.unconnected + self.timed_out
     }
 
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: Attempts) {
         self.succeeded += more.succeeded;
         self.failed += more.failed;
@@ -208,16 +209,16 @@ impl Attempts {
 }
 
 impl Figures {
-    /// How many numbers it consists of.
+    /// The number of counters that `counts` returns.
     pub const COUNTS: usize = 2 + BUCKETS + PLACES;
 
-    /// All of its numbers.
+    /// All counters as a flat sequence: requests, latencies and responses.
     pub fn counts(&self) -> impl Iterator<Item = u64> {
         let requests = [self.requests.answered, self.requests.failed];
         requests.into_iter().chain(self.latencies.0).chain(self.responses.0)
     }
 
-    /// The same figures again.
+    /// Rebuilds figures from the result of `counts`.
     pub fn from_counts(counts: &[u64; Figures::COUNTS]) -> Figures {
         let [answered, failed, ..] = *counts;
         Figures {
@@ -227,7 +228,7 @@ impl Figures {
         }
     }
 
-    /// Those since an earlier reading of the same counters.
+    /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &Figures) -> Figures {
         let Requests { answered, failed } = earlier.requests;
         Figures {
@@ -240,7 +241,8 @@ impl Figures {
         }
     }
 
-    /// About which share of the requests had no usual response; less where there were few.
+    /// Estimates the share of requests whose response was a failure, a 4xx, a redirect or empty.
+    /// With few requests, the estimate is biased towards 0.
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     pub fn wrong_share(&self) -> f64 {
         let of = &self.responses;
@@ -249,7 +251,7 @@ impl Figures {
         wrong as f64 / (self.requests.answered + SOME) as f64
     }
 
-    /// Adds others.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: &Figures) {
         self.requests.add(more.requests);
         self.latencies += &more.latencies;
@@ -257,10 +259,11 @@ impl Figures {
     }
 }
 
-/// So many requests without a fault are added where a share is to say little about few requests.
+/// Imaginary good requests that `wrong_share` adds, so that a small sample cannot yield a high
+/// share.
 const SOME: u64 = 10;
 
-/// One count as a share of another; 0 where that is 0.
+/// Returns `part / whole`, or 0 if `whole` is 0.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 pub fn share(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }

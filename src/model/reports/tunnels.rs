@@ -6,14 +6,14 @@ use crate::ids::RuleId;
 /// The connections of one rule to one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunnels {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
     /// The URL of the target.
     pub url: String,
-    /// How many are open now.
+    /// The number of currently open connections.
     pub open: u64,
     /// The bytes from clients since the last summary.
     pub received: u64,
-    /// The bytes to clients in the same time.
+    /// The bytes to clients since the last summary.
     pub sent: u64,
 }

@@ -7,16 +7,16 @@ use crate::words;
 /// How a target is chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Balance {
-    /// The one that answers fastest from here.
+    /// Prefers the target with the lowest latency from this node.
     #[default]
     Latency,
-    /// The one with the fewest requests in flight per weight, of two drawn.
+    /// Draws two targets, and picks the one with fewer requests in flight per weight.
     LeastRequests,
-    /// In turn, by weight.
+    /// Weighted round robin.
     RoundRobin,
-    /// The first one that is ready, in the order written.
+    /// Picks the first ready target, in the order of the rule.
     First,
-    /// The same one for the same key.
+    /// Sends requests with the same key to the same target.
     Hash(HashKey),
 }
 
@@ -31,39 +31,44 @@ pub enum HashKey {
     ClientIp,
 }
 
-/// What `balance` says besides the policy.
+/// The settings under `balance`, apart from the policy.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BalanceOptions {
-    /// The first entry for a node's region applies. Empty means that all regions are alike.
+    /// The region preferences. A node uses the first entry that matches its region. If the list is
+    /// empty, no region is preferred.
     pub regions: Vec<RegionPreference>,
-    /// From 0.0 to 1.0: with less of a level's weight available, the next level is used beside it.
+    /// A threshold from 0.0 to 1.0. If less than this share of a level's weight is available,
+    /// traffic spills over to the next level.
     pub spill_below: Option<f64>,
-    /// Invariant: none with the hash policy.
+    /// The sticky cookie. Invariant: `None` with the hash policy.
     pub sticky: Option<Sticky>,
 }
 
-/// The regions whose targets some nodes use. Names of regions are compared without regard to case.
+/// An entry of `balance.regions`: the target regions that certain nodes use, in order of
+/// preference. Region names are case-insensitive.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RegionPreference {
-    /// The regions of these nodes; empty means all nodes.
+    /// The regions of the nodes to which this entry applies. Empty means all nodes.
     pub from: Vec<String>,
-    /// In order of preference. Invariant: 1 to `REGION_STEPS` steps, and none of them is empty.
+    /// Groups of target regions, the most preferred first. Invariant: there are 1 to `REGION_STEPS`
+    /// steps, and none is empty.
     pub steps: Vec<Vec<RegionName>>,
 }
 
-/// An item of a step.
+/// A region in a step of a `RegionPreference`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RegionName {
     /// The region of the node.
     Own,
-    /// Every target, also one without a region.
+    /// Any region, including targets without a region.
     Any,
-    /// This region.
+    /// The region with this name.
     Named(String),
 }
 
 impl RegionPreference {
-    /// The entry that applies to the nodes of a region. Nodes without one use no target.
+    /// The first entry that applies to nodes in `node_region`. A node that matches none of a rule's
+    /// entries uses no target.
     pub fn of_node<'a>(entries: &'a [Self], node_region: &str) -> Option<&'a Self> {
         entries.iter().find(|entry| {
             entry.from.is_empty()
@@ -71,13 +76,14 @@ impl RegionPreference {
         })
     }
 
-    /// Whether these entries let a node use the targets in a region. Without entries it uses all.
+    /// Whether `entries` allow a node to use the targets in `target_region`. An empty list allows
+    /// all regions.
     pub fn allows(entries: &[Self], node_region: &str, target_region: &str) -> bool {
         let entry = RegionPreference::of_node(entries, node_region);
         entries.is_empty() || entry.is_some_and(|it| it.step(node_region, target_region).is_some())
     }
 
-    /// The first step that has the region of a target; none if the target is left out.
+    /// The index of the first step that includes `target_region`, or `None` if no step does.
     pub fn step(&self, node_region: &str, target_region: &str) -> Option<usize> {
         let has_target = |name: &RegionName| match name {
             RegionName::Any => true,
@@ -91,14 +97,15 @@ impl RegionPreference {
 }
 
 impl RegionName {
-    /// `own` and `any` in any case, or else the region with this name.
+    /// Parses the case-insensitive keywords `own` and `any`. Any other text is the name of a
+    /// region.
     pub fn of(text: &str) -> RegionName {
         let mut words = [RegionName::Own, RegionName::Any].into_iter();
         let word = words.find(|word| text.eq_ignore_ascii_case(word.as_str()));
         word.unwrap_or_else(|| RegionName::Named(text.to_owned()))
     }
 
-    /// As a rule has it.
+    /// The name as written in a rule.
     pub fn as_str(&self) -> &str {
         match self {
             RegionName::Own => "own",
@@ -111,24 +118,24 @@ impl RegionName {
 /// The cookie with which the proxy keeps a visitor on one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sticky {
-    /// Its name.
+    /// The name of the cookie.
     pub cookie: String,
-    /// Whole seconds, at least one; none means until the browser ends.
+    /// The cookie's lifetime in whole seconds, at least one. `None` makes it a session cookie.
     pub max_age: Option<Duration>,
-    /// Invariant: visible ASCII without a semicolon, beginning with a slash.
+    /// The cookie's `Path`. Invariant: visible ASCII without a semicolon, beginning with a slash.
     pub path: String,
-    /// Its `SameSite` attribute.
+    /// The cookie's `SameSite` attribute.
     pub same_site: SameSite,
 }
 
 words! {
-    /// Whether browsers send a cookie with requests that another site has caused.
+    /// Whether browsers send a cookie with cross-site requests.
     pub enum SameSite {
-        /// Only when the visitor follows a link.
+        /// The cookie is sent cross-site only when the visitor follows a link.
         Lax = "lax",
-        /// Never.
+        /// The cookie is never sent cross-site.
         Strict = "strict",
-        /// Always.
+        /// The cookie is always sent.
         None = "none",
     }
 }

@@ -1,24 +1,25 @@
-//! Conditions on a request beyond those that most rules have: the client's address, an expression for
-//! the host, parts of header and query texts, and what must not hold.
+//! The less common match conditions: the client's address, a host regex, text in headers and query
+//! parameters, and negation.
 //!
-//! Apart from `rule::Alternative`, so that a usual rule has one pointer for all of them.
+//! They are boxed separately from `rule::Alternative`, so that they cost a typical rule only one
+//! pointer.
 
 use crate::network::Network;
 use crate::rule::Alternative;
 
-/// Further conditions of an alternative: everything given must hold.
+/// The less common conditions of an alternative. All conditions that are set must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FurtherConditions {
-    /// The client's address is in one of these; empty means any. Those of `peerAddress` follow those of
-    /// `clientAddress`, and are a condition of their own.
+    /// The networks of `clientAddress`, followed by those of `peerAddress`. The two are separate
+    /// conditions, and each allows any address if it has no networks.
     pub client_addresses: Vec<Network>,
-    /// An expression for the whole host, without its port.
+    /// A regex that must match the whole host, without its port.
     pub host: Option<String>,
     /// Conditions on headers.
     pub headers: Vec<TextMatch>,
     /// Conditions on query parameters.
     pub query: Vec<TextMatch>,
-    /// None of these holds. Invariant: they have no `not` of their own.
+    /// Alternatives that must not match. Invariant: they have no `not` of their own.
     pub not: Vec<Alternative>,
 }
 
@@ -34,31 +35,31 @@ pub enum Party {
 /// A condition on the values of a header or of a query parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextMatch {
-    /// Lower case for a header; decoded for a parameter.
+    /// The header name in lower case, or the decoded parameter name.
     pub name: String,
-    /// What one of the values has to be.
+    /// The condition that at least one value must meet.
     pub text: TextCondition,
-    /// Whether upper and lower case are the same, for letters of ASCII.
+    /// Whether the comparison ignores ASCII case.
     pub ignore_case: bool,
 }
 
-/// What a text has to be.
+/// A condition on the value of a header or query parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TextCondition {
-    /// This text.
+    /// The value equals this text.
     Exact(String),
-    /// This text is somewhere in it.
+    /// The value contains this text.
     Contains(String),
-    /// This expression matches somewhere in it.
+    /// This regex matches somewhere in the value.
     Regex(String),
-    /// There is a value, even an empty one.
+    /// The header or parameter is present, even if empty.
     Present,
-    /// There is none.
+    /// The header or parameter is absent.
     Absent,
 }
 
 impl FurtherConditions {
-    /// Whether there is none.
+    /// Whether no condition is set.
     pub fn is_empty(&self) -> bool {
         self.count() == 0
     }
@@ -87,7 +88,7 @@ impl FurtherConditions {
         &self.client_addresses
     }
 
-    /// How many there are.
+    /// The number of conditions that are set.
     pub fn count(&self) -> usize {
         usize::from(self.networks(Party::Client).next().is_some())
             + usize::from(self.networks(Party::Peer).next().is_some())

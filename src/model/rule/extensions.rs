@@ -1,8 +1,9 @@
 //! The fields of a rule that were added after `Rule` was released.
 //!
-//! `Rule` and its parts cannot get more fields, because programs build them. Only `Filter::Other` can
-//! hold a new type, so one entry of `Rule::filters` holds all later fields. Code that looks for a kind of
-//! filter never matches that entry, and code that shows all filters uses `Rule::listed_filters`.
+//! `Rule` and its parts cannot gain fields, because external programs construct them. Only
+//! `Filter::Other` can hold a new type, so one entry of `Rule::filters` holds all newer fields. A
+//! search for a kind of filter never matches that entry. Code that shows all filters uses
+//! `Rule::listed_filters` to skip it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,49 +16,50 @@ use crate::rule::{
 /// The value of `via` for a target that is reached through a relay only while it cannot be reached directly.
 pub const VIA_FALLBACK: &str = "fallback";
 
-/// The `Redirect::port` that stands for `keepPort`. No rule can name this port.
+/// The value of `Redirect::port` that represents `keepPort`. A rule cannot specify port 0 itself.
 pub const REQUESTED_PORT: u16 = 0;
 
-/// The later fields of a rule or site, as it gives them itself.
+/// The fields that were added after `Rule` was released, as one rule or site sets them itself.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleExtensions {
-    /// `retry.hedge`.
+    /// Whether late requests are hedged (`retry.hedge`).
     pub hedge: Option<bool>,
-    /// `retry.methods`.
+    /// Additional methods that are safe to retry (`retry.methods`).
     pub retry_methods: Vec<String>,
-    /// The codes of `retry.grpcStatuses`.
+    /// The gRPC status codes that are retried (`retry.grpcStatuses`).
     pub grpc_statuses: Vec<u16>,
-    /// The later fields of `health.active`.
+    /// The fields of `health.active` that `ActiveHealth` lacks.
     pub check: CheckOptions,
     /// The targets that have `via: fallback`.
     pub fallbacks: BTreeSet<TargetAddress>,
-    /// `match.ports`, whose meaning `Ports::of` knows.
+    /// The port names in `match.ports`. `Ports::of` interprets them.
     pub ports: Vec<String>,
-    /// `balance.boundedLoad`.
+    /// Whether the hash policy diverts requests from overloaded targets (`balance.boundedLoad`).
     pub has_bounded_load: bool,
-    /// `notify: false`.
+    /// Whether the rule's failures raise no notifications (`notify: false`).
     pub is_muted: bool,
-    /// `health.standby`.
+    /// The health check for targets with a priority above 0 (`health.standby`).
     pub standby_check: Option<Box<(ActiveHealth, CheckOptions)>>,
-    /// `hostHeader`, `waitForTarget` and `connections`.
+    /// The settings `hostHeader`, `waitForTarget` and `connections`.
     pub forwarding: Forwarding,
 }
 
-/// What the targets of a rule need beyond ordinary forwarding.
+/// Options for how requests are forwarded to a rule's targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forwarding {
-    /// `hostHeader: target`.
+    /// Whether each target receives its own name as `Host` (`hostHeader: target`).
     pub sends_target_host: bool,
-    /// `waitForTarget`, or zero.
+    /// How long a request waits for an available target (`waitForTarget`). Zero if unset.
     pub wait_for_target: Duration,
-    /// `connections.reuse`.
+    /// Whether connections to targets are reused (`connections.reuse`).
     pub reuses_connections: bool,
-    /// `connections.closeWithTarget`.
+    /// Whether TCP, passthrough and WebSocket connections are closed when their target fails its
+    /// health check or is removed (`connections.closeWithTarget`).
     pub closes_with_target: bool,
 }
 
 impl Forwarding {
-    /// The settings of a rule without these fields.
+    /// The settings of a rule that sets no forwarding option.
     pub const DEFAULT: Forwarding = Forwarding {
         sends_target_host: false,
         wait_for_target: Duration::ZERO,
@@ -66,16 +68,17 @@ impl Forwarding {
     };
 }
 
-/// Where an active health check is sent, and what passes it.
+/// Where an active health check is sent, and which responses pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CheckOptions {
-    /// None means the port of the target.
+    /// The port to probe. `None` means the target's port.
     pub port: Option<u16>,
-    /// None means the scheme of the target.
+    /// The scheme of the probes. `None` means the target's scheme.
     pub scheme: Option<ClientScheme>,
-    /// The first and the last status of each range. None means 200 to 399.
+    /// The inclusive ranges of statuses that pass. Empty means 200 to 399.
     pub statuses: Vec<(u16, u16)>,
-    /// Whether a PROXY header comes first. It follows from `passthrough`.
+    /// Whether a probe starts with a PROXY header. This is derived from the rule's `passthrough`
+    /// settings.
     pub announces: bool,
     /// The headers of a probe. Their values may be secret.
     pub headers: BTreeMap<String, String>,
@@ -83,12 +86,13 @@ pub struct CheckOptions {
     pub send: String,
     /// What the answer to a TCP probe has to contain.
     pub expect: String,
-    /// Whether a target with another answer is healthy, and only has another role.
+    /// Whether the check selects a role, such as a database's primary. A target with a different
+    /// response is then unused, but not unhealthy.
     pub selects_role: bool,
 }
 
 impl CheckOptions {
-    /// Whether a TCP probe does more than to connect.
+    /// Whether a TCP probe sends or expects data after connecting.
     pub fn has_dialogue(&self) -> bool {
         !self.send.is_empty() || !self.expect.is_empty()
     }
@@ -101,7 +105,7 @@ impl CheckOptions {
 }
 
 impl RuleExtensions {
-    /// Those of a rule that gives none of the fields.
+    /// The extensions of a rule that sets none of these fields.
     pub const NONE: RuleExtensions = RuleExtensions {
         hedge: None,
         retry_methods: Vec::new(),
@@ -124,7 +128,7 @@ impl RuleExtensions {
         forwarding: Forwarding::DEFAULT,
     };
 
-    /// Those of this rule.
+    /// Returns the extensions of a rule, or `NONE` if it has none.
     pub fn of(rule: &Rule) -> &RuleExtensions {
         static NONE: RuleExtensions = RuleExtensions::NONE;
         rule.filters.iter().find_map(Filter::settings).unwrap_or(&NONE)
@@ -136,7 +140,8 @@ impl RuleExtensions {
             || target.region == region && self.fallbacks.contains(&target.address)
     }
 
-    /// The entry for `Rule::filters`. Most rules need none.
+    /// Wraps the extensions as an entry of `Rule::filters`. Returns `None` if no field is set, as
+    /// in most rules.
     pub fn into_entry(self) -> Option<Filter> {
         if self == RuleExtensions::NONE { None } else { Some(Filter::Other(Arc::new(self))) }
     }

@@ -1,53 +1,53 @@
-//! What a rule says itself of its timeouts and retries, without defaults.
+//! The timeouts and retry settings that a rule sets explicitly, without defaults.
 //!
-//! A site has settings for all of its rules: what a rule says counts before what its site says, and both
-//! before the default. So it matters whether a value was given, even if it is the default.
+//! A rule's value takes precedence over its site's value, and both take precedence over the
+//! default. It therefore matters whether a value was set, even if it equals the default.
 
 use std::time::Duration;
 
 use crate::rule::{Retry, RetryBudget, RetryOn, Timeouts};
 
-/// What a rule says itself.
+/// The timeouts and retry settings that a rule or site sets explicitly.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Given {
-    /// Its `timeouts`.
+    /// The values set under `timeouts`.
     pub timeouts: GivenTimeouts,
-    /// Its `retry`.
+    /// The values set under `retry`.
     pub retry: GivenRetry,
 }
 
-/// Deadlines as they are given; zero stands for no limit.
+/// Explicitly set timeouts. Zero means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GivenTimeouts {
-    /// As in `Timeouts`, like the others.
+    /// The value for `Timeouts::connect`.
     pub connect: Option<Duration>,
-    /// One attempt.
+    /// The value for `Timeouts::per_try`.
     pub per_try: Option<Duration>,
-    /// All attempts.
+    /// The value for `Timeouts::request` and `Timeouts::grpc`.
     pub request: Option<Duration>,
-    /// Between two reads or writes.
+    /// The value for `Timeouts::idle`.
     pub idle: Option<Duration>,
-    /// The whole exchange.
+    /// The value for `Timeouts::total`.
     pub total: Option<Duration>,
 }
 
-/// Retries as they are given.
+/// Explicitly set retry settings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GivenRetry {
-    /// Attempts in all.
+    /// The value for `Retry::attempts`.
     pub attempts: Option<u32>,
-    /// Which failures count; empty where it is not given.
+    /// The value for `Retry::on`. Empty if unset.
     pub on: Vec<RetryOn>,
-    /// `RetryBudget::ratio`.
+    /// The value for `RetryBudget::ratio`.
     pub ratio: Option<f64>,
-    /// `RetryBudget::min_per_second`.
+    /// The value for `RetryBudget::min_per_second`.
     pub min_per_second: Option<u32>,
-    /// `RetryBudget::window`.
+    /// The value for `RetryBudget::window`.
     pub window: Option<Duration>,
 }
 
 impl Given {
-    /// The same, completed by what a less specific place says.
+    /// Fills unset values from the less specific settings in `other`, such as a site's.
     pub fn or(&self, other: &Given) -> Given {
         let (own, others) = (&self.timeouts, &other.timeouts);
         let timeouts = GivenTimeouts {
@@ -57,6 +57,7 @@ impl Given {
             idle: own.idle.or(others.idle),
             total: own.total.or(others.total),
         };
+
         let (own, others) = (&self.retry, &other.retry);
         let on = if own.on.is_empty() { &others.on } else { &own.on };
         let retry = GivenRetry {
@@ -66,19 +67,22 @@ impl Given {
             min_per_second: own.min_per_second.or(others.min_per_second),
             window: own.window.or(others.window),
         };
+
         Given { timeouts, retry }
     }
 }
 
 impl GivenTimeouts {
-    /// With the defaults in place of what is not given.
+    /// Fills unset timeouts with their defaults.
     pub fn complete(&self) -> Timeouts {
         let defaults = Timeouts::default();
         let or = |given: Option<Duration>, default| match given {
             Some(Duration::ZERO) => Timeouts::NO_LIMIT,
             given => given.unwrap_or(default),
         };
-        // A limit for one attempt beyond the default for all of them raises that, too.
+
+        // A long `per_try` raises the default for `request`, which would otherwise cut the attempt
+        // short.
         let least = defaults.request.max(self.per_try.unwrap_or_default());
         Timeouts {
             connect: or(self.connect, defaults.connect),
@@ -92,7 +96,7 @@ impl GivenTimeouts {
 }
 
 impl GivenRetry {
-    /// With the defaults in place of what is not given.
+    /// Fills unset retry settings with their defaults.
     pub fn complete(&self) -> Retry {
         let defaults = Retry::default();
         let budget = RetryBudget {
@@ -100,6 +104,7 @@ impl GivenRetry {
             min_per_second: self.min_per_second.unwrap_or(defaults.budget.min_per_second),
             window: self.window.unwrap_or(defaults.budget.window),
         };
+
         Retry {
             attempts: self.attempts.unwrap_or(defaults.attempts),
             on: if self.on.is_empty() { defaults.on } else { self.on.clone() },

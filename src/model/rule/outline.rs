@@ -1,7 +1,7 @@
 //! The outline of a rule: which requests it is for, and how it protects them.
 //!
-//! Conditions and settings stay encoded, because they are only compared. So reading an outline
-//! compiles no expression.
+//! Conditions and settings stay encoded, because they are only compared. Reading an outline
+//! therefore compiles no regex.
 
 use std::collections::BTreeSet;
 
@@ -12,56 +12,58 @@ use crate::rule::ports::Ports;
 use crate::rule::{HostPattern, NodeSelector};
 use crate::words;
 
-/// No encoded message begins with this. The types here are released, so it marks what they have no field for.
+/// A prefix that tags extra data in the encoded fields of `Outline` and `Protection`, which are
+/// released and cannot gain fields. No protobuf message begins with a zero byte.
 const MARK: [u8; 1] = [0];
 
-/// What the control plane knows of one version of a rule or a site.
+/// The parts of a rule or site that the control plane needs to reason about protection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
-    /// Empty means every host.
+    /// The hosts that the rule matches. Empty means every host.
     pub hosts: Vec<HostPattern>,
-    /// The encoded alternatives of its match; without any, it takes every request of its hosts. Entries
-    /// for its named ports follow them.
+    /// The encoded alternatives of the rule's `match`, followed by tagged entries for its named
+    /// ports. Without alternatives, the rule matches every request for its hosts.
     pub alternatives: Vec<Bytes>,
-    /// The nodes that it is for.
+    /// The nodes at which the rule applies.
     pub nodes: NodeSelector,
-    /// Whether it is a site.
+    /// Whether the rule is a site.
     pub is_site: bool,
-    /// Whether it has `limits`.
+    /// Whether the rule has `limits`.
     pub has_limits: bool,
-    /// Whether it has a `cache` filter.
+    /// Whether the rule has a `cache` filter.
     pub has_cache: bool,
-    /// Its filters that refuse requests.
+    /// The rule's filters that refuse requests.
     pub protections: Vec<Protection>,
-    /// The rules whose targets are its auth services.
+    /// The rules whose targets serve as this rule's auth services.
     pub auth_rules: Vec<RuleId>,
-    /// Those of `auth_rules` whose filter exempts no host and no path with `when`.
+    /// The entries of `auth_rules` that apply to all URLs, because the filter's `when` exempts no
+    /// host or path.
     pub auth_rules_of_all_urls: Vec<RuleId>,
-    /// The lowest rule format of a node that knows all of its fields.
+    /// The lowest rule format that supports all fields of the rule.
     pub format: u32,
-    /// One of its `jwt.claims` that earlier releases compare differently.
+    /// A claim in `jwt.claims` that earlier releases compare differently, if there is one.
     pub newer_claim: Option<String>,
 }
 
 /// A filter that refuses requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protection {
-    /// What it checks.
+    /// What the filter checks.
     pub kind: ProtectionKind,
-    /// The encoded alternatives of its `when`; empty means every request.
+    /// The encoded alternatives of the filter's `when`. Empty means every request.
     pub when: Vec<Bytes>,
-    /// Its encoded settings.
+    /// The filter's encoded settings.
     pub settings: Bytes,
 }
 
 words! {
-    /// What a filter checks. One filter of a kind can replace another.
+    /// What a protecting filter checks. Filters of the same kind can replace each other.
     pub enum ProtectionKind {
-        /// `access`.
+        /// The filter `access`.
         Access = "access control",
-        /// `clientCertificate`, `basicAuth`, `forwardAuth` or `jwt`.
+        /// The filter `clientCertificate`, `basicAuth`, `forwardAuth` or `jwt`.
         Authentication = "authentication",
-        /// `rateLimit`, unless it is a dry run.
+        /// The filter `rateLimit`, unless it is a dry run.
         RateLimit = "rate limiting",
     }
 }
@@ -69,45 +71,46 @@ words! {
 /// What a write does to one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleChange {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// None for a new rule.
+    /// The outline before the write, or `None` for a new rule.
     pub before: Option<Outline>,
-    /// None if the rule is deleted.
+    /// The outline after the write, or `None` if the rule is deleted.
     pub after: Option<Outline>,
 }
 
-/// Reads the data of rules, which is opaque to engines.
+/// Extracts outlines from encoded rule data, which the engine cannot decode itself.
 pub trait OutlineReader {
     /// Whether the rule has a filter that refuses requests. Much cheaper than `outline`.
     fn protects(&self, data: &[u8]) -> bool;
 
-    /// None if the data is not a rule, or is a pool: that has no hosts, yet takes no requests.
+    /// Decodes the outline of a rule. Returns `None` if the data is not a rule. Also returns `None`
+    /// for a pool, whose empty host list would wrongly mean every host.
     fn outline(&self, data: &[u8]) -> Option<Outline>;
 }
 
 impl Outline {
-    /// The same with this `match.ports`.
+    /// Adds the port names of `match.ports` to the outline.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn with_ports(mut self, names: &[String]) -> Outline {
         self.alternatives.extend(names.iter().map(|name| [&MARK, name.as_bytes()].concat().into()));
         self
     }
 
-    /// `alternatives` without the ports.
+    /// The encoded match conditions: `alternatives` without the entries for ports.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn conditions(&self) -> &[Bytes] {
         &self.alternatives[..self.alternatives.partition_point(|it| !it.starts_with(&MARK))]
     }
 
-    /// The ports at which its protection applies.
+    /// The ports at which the rule's protection applies.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn ports(&self) -> Ports {
         let names = self.alternatives.iter().filter_map(|it| it.strip_prefix(&MARK));
         Ports::new(names.map(|name| String::from_utf8_lossy(name).into()).collect(), self.is_site)
     }
 
-    /// Whether it has a filter that refuses requests.
+    /// Whether the rule has a filter that refuses requests.
     pub fn protects(&self) -> bool {
         !self.protections.is_empty()
     }
@@ -117,17 +120,17 @@ impl Outline {
         if self.is_site { "site" } else { "rule" }
     }
 
-    /// The kinds of its protection, for messages.
+    /// Lists the rule's kinds of protection, for messages.
     pub fn kinds(&self) -> String {
         ProtectionKind::list(self.protections.iter().map(|one| one.kind))
     }
 
-    /// Its host patterns; a single `None` stands for every host.
+    /// The rule's host patterns. A rule for every host yields a single `None`.
     pub fn patterns(&self) -> impl Iterator<Item = Option<&HostPattern>> {
         self.hosts.iter().map(Some).chain(self.hosts.is_empty().then_some(None))
     }
 
-    /// Whether both refuse the same requests at the same nodes.
+    /// Whether both outlines refuse the same requests at the same nodes.
     fn protects_like(&self, other: &Outline) -> bool {
         self.protections == other.protections
             && self.hosts == other.hosts
@@ -138,14 +141,14 @@ impl Outline {
 }
 
 impl Protection {
-    /// The same for a filter that lets in clients of which it knows nothing: an optional certificate, or
-    /// a list of blocked addresses.
+    /// Marks the filter as admitting unknown clients, as an optional client certificate or a
+    /// blocklist does.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn open_to_strangers(self) -> Protection {
         Protection { settings: [&MARK[..], &self.settings].concat().into(), ..self }
     }
 
-    /// Whether it is such a filter.
+    /// Whether the filter admits unknown clients (see `open_to_strangers`).
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn admits_strangers(&self) -> bool {
         self.settings.starts_with(&MARK)
@@ -153,7 +156,7 @@ impl Protection {
 }
 
 impl ProtectionKind {
-    /// `access control and authentication`.
+    /// Joins the distinct kinds into a phrase such as `access control and authentication`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn list(kinds: impl Iterator<Item = ProtectionKind>) -> String {
         let names: BTreeSet<&str> = kinds.map(ProtectionKind::as_str).collect();
@@ -178,13 +181,13 @@ impl RuleChange {
     }
 }
 
-/// A host pattern as rules have it, for messages.
+/// Formats a host pattern for messages. `None` becomes "every host".
 pub fn host_text(pattern: Option<&HostPattern>) -> String {
     pattern.map_or_else(|| "every host".to_owned(), HostPattern::text)
 }
 
-/// Whether earlier releases compare the claim of this name differently. The dots in a URL, such as
-/// Auth0's `https://example.com/roles`, belong to the name of a top-level claim.
+/// Whether earlier releases compare this JWT claim differently: `scope`, `scp` and nested claims. A
+/// URL such as Auth0's `https://example.com/roles` names a top-level claim despite its dots.
 pub fn is_compared_differently(claim: &str) -> bool {
     matches!(claim, "scope" | "scp") || claim.contains('.') && !claim.contains("://")
 }

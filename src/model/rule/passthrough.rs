@@ -1,18 +1,20 @@
-//! The filters `passthrough` and `tcp`, with which a rule gives whole connections to its targets.
+//! The filters `passthrough` and `tcp`, with which a rule forwards whole connections to its
+//! targets.
 
 use std::time::Duration;
 
 use crate::rule::{FilterSettings, Rule, same};
 
-/// The default of `timeouts.idle`. Clients of databases and brokers keep silent connections.
+/// The default `timeouts.idle` for forwarded connections. It is long because clients of databases
+/// and brokers keep idle connections open.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// The settings of either filter.
+/// The settings of a `passthrough` or `tcp` filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Passthrough {
-    /// Which filter it is.
+    /// The kind of traffic, which also distinguishes the two filters.
     pub carried: Carried,
-    /// The protocols that a node offers where it terminates TLS.
+    /// The ALPN protocols that a node offers if it terminates TLS.
     pub alpn: Vec<String>,
     /// Whether each connection to a target begins with a PROXY header of version 2.
     pub proxy_protocol: bool,
@@ -20,19 +22,20 @@ pub struct Passthrough {
     pub answers_postgres: bool,
 }
 
-/// What the connections of such a rule are.
+/// The kind of traffic that a `passthrough` or `tcp` rule carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carried {
     /// TLS, which the target terminates.
     Tls,
-    /// Any bytes.
+    /// Arbitrary bytes over plain TCP.
     Tcp,
     /// Any bytes within TLS, which the node terminates.
     TerminatedTls,
 }
 
 impl Carried {
-    /// Whether the target gets bytes of which nothing is known, so that its silence may be normal.
+    /// Whether the target receives an unknown protocol rather than TLS. A silent target may then be
+    /// normal.
     pub fn is_tcp(self) -> bool {
         self != Carried::Tls
     }
@@ -44,12 +47,13 @@ impl Carried {
 }
 
 impl Passthrough {
-    /// None if the rule serves HTTP.
+    /// Returns a rule's `passthrough` or `tcp` settings, or `None` if the rule serves HTTP.
     pub fn of(rule: &Rule) -> Option<&Passthrough> {
         rule.filters.iter().find_map(|filter| filter.settings())
     }
 
-    /// Whether a rule takes all connections of its ports, because no server name selects it.
+    /// Whether a rule takes every connection on its ports, because it has no hosts to match against
+    /// a server name.
     pub fn takes_whole_ports(rule: &Rule) -> bool {
         rule.hosts.is_empty() && Passthrough::of(rule).is_some()
     }

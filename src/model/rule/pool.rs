@@ -1,6 +1,7 @@
-//! Pools: names for targets, which any number of rules add to and any rule uses.
+//! Pools: named sets of targets. Any number of rules can add targets to a pool, or forward to it.
 //!
-//! These are the types. `routing/pools` joins a rule with the targets of its pools.
+//! This module has only the types. `routing/pools` *joins* a rule with its pools, which replaces
+//! each reference to a pool by the pool's targets.
 
 use std::sync::Arc;
 
@@ -8,40 +9,43 @@ use crate::ids::RuleId;
 use crate::reports::traffic::Figures;
 use crate::rule::{Action, Rule, Target};
 
-/// The longest name of a pool, in bytes. It has room for the names of a Kubernetes service.
+/// Maximum bytes of a pool name: enough to name a Kubernetes service.
 pub const POOL_NAME_BYTES: usize = 253;
 
-/// The pools that one rule can use.
+/// Maximum pools that one rule can use.
 pub const POOLS_PER_RULE: usize = 64;
 
 /// The first rule format with pools and `home`.
 pub const POOLS_FORMAT: u32 = 6;
 
-/// The host of the only target of a service without endpoints. With weight 0 it is never contacted, and
-/// nodes of all releases count the 503 of its rule as a failure.
+/// The host of the placeholder target for a service without endpoints. The target has weight 0, so
+/// it is never contacted. Nodes of all releases count the resulting 503 as a failure.
 pub const NO_ENDPOINTS_HOST: &str = "no-endpoints.invalid";
 
-/// Begins the group of a pool's targets. The groups that rules name have no spaces.
+/// The prefix of the target group that a pool's targets form. It cannot collide with a group in a
+/// rule, whose name has no spaces.
 const GROUP_PREFIX: &str = "pool ";
 
-/// The name of a pool. Invariant: lower-case letters, digits and, inside, any of `-_./`.
+/// The name of a pool. Invariant: it consists of lower-case letters, digits and `-_./`, and starts
+/// and ends with a letter or digit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PoolName(Arc<str>);
 
-/// What one rule adds to a pool.
+/// The targets that one rule adds to a pool.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pool {
-    /// The pool.
+    /// The name of the pool.
     pub name: PoolName,
-    /// May be empty. Invariant: no address twice, and no target has a group.
+    /// The targets to add, possibly none. Invariant: addresses are unique, and no target has a
+    /// group.
     pub targets: Vec<Target>,
 }
 
 /// The pools that a rule uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsedPools {
-    /// The entries of `targets` that name a pool, in their order. Invariant: no name twice, and
-    /// never empty in a rule that was read.
+    /// The entries of the rule's `targets` that name a pool, in order. Invariant: names are unique,
+    /// and a parsed rule has at least one entry.
     pub entries: Vec<PoolEntry>,
     /// Where each of the rule's targets comes from. It is empty until the pools are joined.
     pub origins: Vec<TargetOrigin>,
@@ -52,14 +56,15 @@ pub struct UsedPools {
     pub departed: Option<Box<Figures>>,
 }
 
-/// An entry of `targets` that stands for all targets of a pool.
+/// An entry of a rule's `targets` that refers to all targets of a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolEntry {
-    /// The pool.
+    /// The name of the pool.
     pub name: PoolName,
-    /// The share of all of its targets together; 0 means none.
+    /// The combined weight of the pool's targets. With 0, they receive no traffic.
     pub weight: u32,
-    /// The priority of its targets, unless they have a higher number themselves.
+    /// The priority of the pool's targets. A target with a higher number of its own keeps that
+    /// number.
     pub priority: u8,
     /// How many targets with a `url` the rule has before this entry.
     pub position: usize,
@@ -68,10 +73,11 @@ pub struct PoolEntry {
 /// Where a target of a joined rule comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetOrigin {
-    /// The pool and the rule that added the target to it; none for a target of the rule itself.
+    /// The target's pool, and the rule that added it to the pool. `None` for the rule's own
+    /// targets.
     pub added_by: Option<(PoolName, RuleId)>,
-    /// The number by which traffic summaries name the target. It depends on the address alone,
-    /// because the positions of targets change while the version of the rule stays the same.
+    /// The number that identifies the target in traffic summaries. It is derived from the address,
+    /// because pools can change a target's index without a new rule version.
     pub place: u32,
 }
 
@@ -85,7 +91,7 @@ pub struct Home {
 }
 
 impl PoolName {
-    /// The name, if the text is one.
+    /// Parses a pool name. Returns `None` if the text is invalid.
     pub fn parse(text: &str) -> Option<PoolName> {
         let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         let is_valid = text.len() <= POOL_NAME_BYTES
@@ -100,21 +106,21 @@ impl PoolName {
         &self.0
     }
 
-    /// The group that its targets have in a joined rule.
+    /// The name of the group that the pool's targets form in a joined rule.
     pub fn group(&self) -> Arc<str> {
         format!("{GROUP_PREFIX}{self}").into()
     }
 }
 
 impl Target {
-    /// Whether it has come into its rule through a pool.
+    /// Whether the target comes from a pool.
     pub fn is_from_pool(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.starts_with(GROUP_PREFIX))
     }
 }
 
 impl Rule {
-    /// The targets that are written in it: its own, or those that it adds to a pool.
+    /// The targets that the rule lists, either for forwarding or to add them to a pool.
     pub fn written_targets(&self) -> &[Target] {
         match &self.action {
             Action::Pool(pool) => &pool.targets,
@@ -122,23 +128,24 @@ impl Rule {
         }
     }
 
-    /// The pools that it uses.
+    /// The names of the pools that the rule uses.
     pub fn pool_names(&self) -> impl Iterator<Item = &PoolName> {
         self.pools.iter().flat_map(|pools| &pools.entries).map(|entry| &entry.name)
     }
 
-    /// The pool of the target at this index and the rule that added it, if it is from a pool.
+    /// The pool of the target at `index`, and the rule that added it. Returns `None` if the target
+    /// is not from a pool.
     pub fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)> {
         self.pools.as_ref()?.origins.get(index)?.added_by.as_ref()
     }
 
-    /// The number by which traffic summaries name the target at this index.
+    /// The number that identifies the target at `index` in traffic summaries.
     pub fn place_of(&self, index: usize) -> u32 {
         let origin = self.pools.as_ref().and_then(|pools| pools.origins.get(index));
         origin.map_or_else(|| u32::try_from(index).unwrap_or(u32::MAX), |origin| origin.place)
     }
 
-    /// The target that a traffic summary means by this number.
+    /// Looks up a target by its number in a traffic summary. This is the inverse of `place_of`.
     pub fn target_at(&self, place: u32) -> Option<&Target> {
         let index = match &self.pools {
             Some(pools) => pools.origins.iter().position(|origin| origin.place == place)?,
@@ -147,19 +154,19 @@ impl Rule {
         self.targets().get(index)
     }
 
-    /// Notes whether its `home` is the region of the node that activates it.
+    /// Records whether the rule's `home` is `region`, the region of the activating node.
     pub fn locate_home(&mut self, region: &str) {
         if let Some(home) = &mut self.home {
             home.is_here = home.region.eq_ignore_ascii_case(region);
         }
     }
 
-    /// Whether the node that has activated it is in its `home`.
+    /// Whether this node is in the rule's `home` region.
     pub fn is_at_home(&self) -> bool {
         self.home.as_ref().is_some_and(|home| home.is_here)
     }
 
-    /// Whether it has a `home`, and the node that has activated it is somewhere else.
+    /// Whether the rule has a `home` other than this node's region.
     pub fn is_away(&self) -> bool {
         self.home.as_ref().is_some_and(|home| !home.is_here)
     }

@@ -1,6 +1,7 @@
 //! Named ports: those that a node opens, and those at which a rule applies.
 //!
-//! Where code takes the port of a request as an `Option`, `None` stands for the ordinary ports.
+//! Functions take the port of a request as an `Option`, in which `None` means the ordinary ports
+//! (`--listen` and `--listen-tls`).
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,13 +10,14 @@ use crate::rule::extensions::RuleExtensions;
 use crate::rule::{Action, Rule};
 use crate::words;
 
-/// The name by which rules mean the ordinary ports, `--listen` and `--listen-tls`.
+/// The name by which rules refer to the ordinary ports, `--listen` and `--listen-tls`.
 pub const DEFAULT_PORT: &str = "default";
-/// The names in one `match.ports`.
+/// Maximum names in one `match.ports`.
 pub const PORTS_PER_RULE: usize = 64;
-/// The named ports of a node, with all ports of its ranges. Each takes two descriptors per thread.
+/// Maximum named ports of a node, counting each port of a range. Each takes two file descriptors
+/// per thread.
 pub const PORTS_PER_NODE: usize = 1_024;
-/// What `is_port_name` accepts, for messages.
+/// Describes valid port names in error messages.
 pub const PORT_NAME_FORM: &str =
     "up to 63 lower-case letters, digits and hyphens, beginning with a letter";
 const NAME_BYTES: usize = 63;
@@ -23,29 +25,30 @@ const NAME_BYTES: usize = 63;
 /// The ports at which a rule or site applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ports {
-    /// A rule without `match.ports`.
+    /// Only the ordinary ports. This is the default for a rule without `match.ports`.
     Ordinary,
-    /// Invariant: never empty.
+    /// The ports in `match.ports`. Invariant: never empty.
     Named(Vec<String>),
-    /// A site or maintenance without `match.ports`: protection never depends on remembering a port.
+    /// Every port. This is the default for sites and maintenance rules, so that a forgotten port is
+    /// not left unprotected.
     Every,
 }
 
 /// One `--port` of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPort {
-    /// The ports of a range have this name with `-0`, `-1` and so on.
+    /// The port's name. The ports of a range get the suffixes `-0`, `-1` and so on.
     pub name: String,
-    /// With the first port of a range.
+    /// The address to listen on. For a range, it has the first port.
     pub address: SocketAddr,
     /// The last port of a range.
     pub last: Option<u16>,
-    /// None if it serves both.
+    /// The only protocol that the port serves. `None` means both HTTP and TLS.
     pub only: Option<PortProtocol>,
 }
 
 words! {
-    /// What the clients of a named port speak, unless a TCP rule takes it.
+    /// The protocol of a named port, unless a TCP rule handles the port.
     pub enum PortProtocol {
         /// HTTP in clear text.
         Http = "http",
@@ -55,7 +58,7 @@ words! {
 }
 
 impl Ports {
-    /// Those of a rule with this `match.ports`.
+    /// Interprets the names in `match.ports`, applying the default if there are none.
     pub fn new(names: Vec<String>, is_site_or_maintenance: bool) -> Ports {
         if !names.is_empty() {
             Ports::Named(names)
@@ -66,24 +69,24 @@ impl Ports {
         }
     }
 
-    /// Those of this rule.
+    /// The ports at which `rule` applies.
     pub fn of(rule: &Rule) -> Ports {
         let names = RuleExtensions::of(rule).ports.clone();
         Ports::new(names, matches!(rule.action, Action::Site | Action::Maintenance(_)))
     }
 
-    /// Their names; none for every port.
+    /// The names of the ports. Yields nothing for `Ports::Every`.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let named = if let Ports::Named(names) = self { &names[..] } else { &[] };
         named.iter().map(String::as_str).chain((*self == Ports::Ordinary).then_some(DEFAULT_PORT))
     }
 
-    /// Whether this port is among them.
+    /// Whether the set includes `port`. `None` means the ordinary ports.
     pub fn has(&self, port: Option<&str>) -> bool {
         *self == Ports::Every || self.names().any(|name| name == port.unwrap_or(DEFAULT_PORT))
     }
 
-    /// Whether all of the other ports are among them.
+    /// Whether the set includes every port of `other`.
     pub fn includes(&self, other: &Ports) -> bool {
         match other {
             Ports::Every => *self == Ports::Every,
@@ -91,16 +94,18 @@ impl Ports {
         }
     }
 
-    /// Whether both have a port in common.
+    /// Whether the two sets have a port in common.
     pub fn overlaps(&self, other: &Ports) -> bool {
         *other == Ports::Every || other.names().any(|name| self.has(Some(name)))
     }
 }
 
-/// Whether a node of this region has one of the rule's ports, or may be a relay to its targets.
+/// Whether a node can receive traffic for a rule: it has one of the rule's ports, or may relay to
+/// the rule's targets.
 pub fn gets_traffic(rule: &Rule, region: &str, own_ports: &[NamedPort]) -> bool {
     let ports = Ports::of(rule);
     let extensions = RuleExtensions::of(rule);
+
     ports.has(None)
         || ports.names().any(|name| own_ports.iter().any(|own| own.has_name(name)))
         || rule.pools.is_some()
@@ -108,13 +113,14 @@ pub fn gets_traffic(rule: &Rule, region: &str, own_ports: &[NamedPort]) -> bool 
 }
 
 impl NamedPort {
-    /// Reads `NAME=ADDRESS:PORT[-LAST][/http|/tls]`, where `read_address` reads `ADDRESS:PORT`.
+    /// Parses `NAME=ADDRESS:PORT[-LAST][/http|/tls]`, using `read_address` for `ADDRESS:PORT`.
     pub fn read(
         text: &str,
         read_address: impl Fn(&str) -> Result<SocketAddr, String>,
     ) -> Result<NamedPort, String> {
         let form = "write NAME=ADDRESS, such as ssh=:2222 or internal=10.0.0.5:8443";
         let (name, rest) = text.trim().split_once('=').ok_or(form)?;
+
         let (rest, only) = match rest.split_once('/') {
             Some((rest, word)) => {
                 let unknown = "only /http or /tls can follow the address; a TCP rule needs neither";
@@ -122,10 +128,12 @@ impl NamedPort {
             }
             None => (rest, None),
         };
+
         let range =
             rest.rsplit_once('-').and_then(|(first, last)| Some((first, last.parse().ok()?)));
         let address = read_address(range.map_or(rest, |(first, _)| first))?;
         let port = NamedPort { name: name.to_owned(), address, last: range.map(|it| it.1), only };
+
         if port.last.is_some_and(|last| address.port() == 0 || last < address.port()) {
             return Err(
                 "write a range from its first port to its last, such as :20000-20063".to_owned()
@@ -141,15 +149,16 @@ impl NamedPort {
         {
             return Err(format!("the name of a port has {PORT_NAME_FORM}"));
         }
+
         Ok(port)
     }
 
-    /// Reads what `Display` writes.
+    /// Parses the format that `Display` writes.
     pub fn parse(text: &str) -> Option<NamedPort> {
         NamedPort::read(text, |address| address.parse().map_err(|_| String::new())).ok()
     }
 
-    /// Each port of a range under its own name, or else this port.
+    /// Expands a range into individually named ports. A single port yields itself.
     pub fn singles(&self) -> impl DoubleEndedIterator<Item = NamedPort> {
         let first = self.address.port();
         (first..=self.last.unwrap_or(first)).map(move |number| {
@@ -162,10 +171,11 @@ impl NamedPort {
         })
     }
 
-    /// Whether one of its `singles` has this name.
+    /// Whether this port, or a port of this range, is called `name`.
     pub fn has_name(&self, name: &str) -> bool {
         let Some(last) = self.last else { return self.name == name };
         let Some((start, index)) = name.rsplit_once('-') else { return false };
+
         let is_in_range = |it: u16| it <= last - self.address.port() && it.to_string() == index;
         start == self.name && index.parse().is_ok_and(is_in_range)
     }
@@ -181,7 +191,8 @@ impl fmt::Display for NamedPort {
     }
 }
 
-/// Whether a port can have this name. It begins with a letter, so that a number is never taken for one.
+/// Whether `text` is a valid port name. A name must begin with a letter, so that it cannot be
+/// confused with a port number.
 pub fn is_port_name(text: &str) -> bool {
     text.len() <= NAME_BYTES
         && text.starts_with(|first: char| first.is_ascii_lowercase())

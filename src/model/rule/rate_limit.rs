@@ -1,88 +1,90 @@
-//! Limits on the rate of requests, and what nodes tell each other about those that the fleet shares.
+//! Rate limits, and the usage reports with which nodes share a limit across the fleet.
 
 use std::time::Duration;
 
 use crate::ids::NodeId;
 
-/// The time within which the use of a shared limit is expected to be known at all nodes: 100 ms each at
-/// the node and at the orchestrator, two intercontinental hops, and a reserve.
+/// The time within which usage of a shared limit is expected to reach all nodes. It allows for 100
+/// ms each at the node and the orchestrator, two intercontinental hops, and a margin.
 pub const REPORT_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// How many requests are let in.
+/// The rate and burst size of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateLimit {
-    /// Requests in `window`; at least one.
+    /// The number of requests allowed in each `window`, at least 1.
     pub count: u32,
     /// The time unit of the limit.
     pub window: Duration,
-    /// Requests at once, after a time without any; at least one.
+    /// The number of requests allowed at once after an idle period, at least 1.
     pub burst: u32,
 }
 
-/// Names the bucket of one client of one limit: a hash, the same at every node.
+/// Identifies a rate limit bucket. It is a hash of the limit and the client, and is equal at every
+/// node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(pub [u8; 16]);
 
-/// What was let in and attempted of a bucket in some time.
+/// The requests counted against one bucket during a reporting period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Which bucket.
+    /// The id of the bucket.
     pub bucket: BucketId,
-    /// Its limit, for nodes that have not seen this client.
+    /// The bucket's limit, for nodes that have not seen this client yet.
     pub limit: RateLimit,
-    /// Requests that were let in.
+    /// The number of admitted requests.
     pub passed: u32,
-    /// All requests.
+    /// The number of all requests, admitted or refused.
     pub tried: u32,
 }
 
-/// What one node has to say at a time.
+/// One node's report of its recent usage of shared rate limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsageReport {
-    /// Which node.
+    /// The reporting node.
     pub node: NodeId,
-    /// When its process began, in milliseconds since 1970.
+    /// When the node's process started, in milliseconds since 1970.
     pub started: u64,
-    /// Rises with each report of this process, so that a report that arrives twice is recognised. It is
-    /// `started` plus the milliseconds since then; release 870e675 counts from 1.
+    /// A sequence number by which receivers detect duplicate reports. It is `started` plus the
+    /// process's uptime in milliseconds, except that release 870e675 counts from 1.
     pub number: u64,
-    /// Each bucket once.
+    /// The usage, with one entry for each bucket.
     pub usage: Vec<Usage>,
 }
 
-/// What all other nodes of a fleet have used.
+/// The combined usage of shared rate limits at all nodes except the receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OthersUsage {
     /// How many nodes the fleet has. Only nodes of release 870e675 use it.
     pub nodes: u32,
-    /// Each bucket once.
+    /// The usage, with one entry for each bucket.
     pub usage: Vec<Usage>,
-    /// The monotonic clock of the orchestrator when it summed up the reports, if it sends it.
+    /// The orchestrator's monotonic clock when it summed the reports, if reported.
     pub uptime: Option<Duration>,
 }
 
 /// How much of a bucket is used, as it is stored on disk or copied to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BucketLevel {
-    /// Which bucket.
+    /// The id of the bucket.
     pub bucket: BucketId,
-    /// Its limit.
+    /// The bucket's limit.
     pub limit: RateLimit,
     /// Whether the fleet shares the limit.
     pub is_shared: bool,
-    /// How long the bucket takes to fill.
+    /// The time until the bucket is full again.
     pub remaining: Duration,
 }
 
 impl UsageReport {
-    /// The age of the node's process when it made the report, if the report says so.
+    /// The uptime of the node's process at the time of the report. Returns `None` if `number` does
+    /// not encode it.
     pub fn uptime(&self) -> Option<Duration> {
         self.number.checked_sub(self.started).map(Duration::from_millis)
     }
 }
 
 impl RateLimit {
-    /// From one request to the next, at this rate.
+    /// The time between two requests at this rate.
     pub fn interval(&self) -> Duration {
         self.window / self.count.max(1)
     }
@@ -92,7 +94,8 @@ impl RateLimit {
         self.interval() * self.burst
     }
 
-    /// The part of a bucket that is used if it needs this time to fill; above 1 if it is overdrawn.
+    /// The used share of a bucket that needs `remaining` to refill. It is above 1 if the bucket is
+    /// overdrawn.
     pub fn used_part(&self, remaining: Duration) -> f64 {
         remaining.div_duration_f64(self.filling().max(Duration::from_nanos(1)))
     }

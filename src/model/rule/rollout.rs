@@ -1,8 +1,8 @@
-//! A new version of a rule that takes over the fleet in stages.
+//! Rollouts, which deploy a new version of a rule to the fleet in stages.
 //!
-//! Only what is stored and which nodes it means; whether a stage is good is decided in
-//! `engine/rollout`. Invariant: `Scope` only grows while a rollout goes on, so that no node that uses
-//! the new version returns to the old one because of a later stage.
+//! This module has the stored state and selects the nodes. `engine/rollout` decides whether a stage
+//! has succeeded. Invariant: `Scope` only grows during a rollout, so a later stage never returns a
+//! node to the old version.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,46 +12,46 @@ use bytes::Bytes;
 use crate::ids::NodeId;
 use crate::moment::WallTime;
 
-/// What is stored beside the old version of a rule.
+/// The state of a rollout, which is stored together with the old version of the rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollout {
-    /// The same for all rules that are rolled out together.
+    /// The id of the rollout, shared by all rules that are rolled out together.
     pub id: String,
     /// The data of the new version.
     pub next: Bytes,
-    /// What was asked for.
+    /// The planned stages.
     pub stages: Vec<Stage>,
-    /// How many of them have begun.
+    /// The number of stages that have begun.
     pub begun: usize,
     /// The nodes that use the new version.
     pub scope: Scope,
-    /// No further stage begins.
+    /// Whether the rollout is paused, so that no further stage begins.
     pub paused: bool,
-    /// After this time a stage ends with few requests, too.
+    /// The time after which a stage may end even though it has had few requests.
     pub stage_time: Duration,
-    /// What becomes of a stage if even these are too few to tell.
+    /// What to do if a stage has too few requests for any verdict.
     pub unclear: Unclear,
-    /// When it was asked for.
+    /// When the rollout was requested.
     pub began: WallTime,
-    /// Who asked for it.
+    /// The person or program that requested the rollout.
     pub author: String,
-    /// Why.
+    /// The author's description of the change.
     pub message: String,
 }
 
-/// What becomes of a stage about which too little is known, and how long after its beginning.
+/// What to do with a stage that has too little data for a verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unclear {
-    /// It waits for more requests.
+    /// Waits for more requests.
     #[default]
     Wait,
-    /// The next one begins.
+    /// Proceeds to the next stage once the stage has lasted this long.
     Continue(Duration),
-    /// The new version is taken back.
+    /// Reverts to the old version once the stage has lasted this long.
     Revert(Duration),
 }
 
-/// A step of a rollout, as it is asked for.
+/// One planned stage of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// One node.
@@ -64,14 +64,14 @@ pub enum Stage {
     Regions,
 }
 
-/// Nodes, by name, by hash and by region.
+/// The nodes that use the new version of a rollout, selected by name, hash or region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// These.
+    /// Individually selected nodes.
     pub nodes: Vec<NodeId>,
-    /// Those with a hash up to this one; 0 for none.
+    /// Selects the nodes whose `place` hash is at most this value. 0 selects none.
     pub share: u64,
-    /// Those in these regions.
+    /// Selects all nodes in these regions.
     pub regions: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ impl Rollout {
         self.scope.includes(&self.id, node, region)
     }
 
-    /// The current stage, such as `10%`; none before the first.
+    /// Describes the current stage, such as `10%`. Returns `None` before the first stage.
     pub fn stage(&self) -> Option<String> {
         match self.stages.get(self.begun.checked_sub(1)?)? {
             Stage::Regions => self.scope.regions.last().map(|region| format!("region {region}")),
@@ -91,33 +91,35 @@ impl Rollout {
 }
 
 impl Scope {
-    /// Whether a node is meant in this rollout. The only place that decides this.
+    /// Whether the scope includes a node. `rollout` is the rollout's id. No other code makes this
+    /// decision.
     pub fn includes(&self, rollout: &str, node: &NodeId, region: &str) -> bool {
         self.nodes.contains(node)
             || self.regions.iter().any(|known| known.eq_ignore_ascii_case(region))
             || (self.share > 0 && place(rollout, node) <= self.share)
     }
 
-    /// Whether only single nodes are meant.
+    /// Whether the scope consists only of individually selected nodes.
     pub fn is_single(&self) -> bool {
         self.share == 0 && self.regions.is_empty()
     }
 }
 
-/// The place of a node in the order in which shares of the fleet are chosen: the same at every
-/// machine, another one in every rollout. Never 0.
+/// A hash that ranks a node for the percentage stages of a rollout. Every machine computes the same
+/// value, which differs between rollouts and is never 0.
 pub fn place(rollout: &str, node: &NodeId) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(rollout.as_bytes());
     hasher.update(&[0]);
     hasher.update(node.as_str().as_bytes());
+
     let bytes = hasher.finalize();
     let (first, _) = bytes.as_bytes().split_first_chunk::<8>().expect("a hash has 32 bytes");
     u64::from_le_bytes(*first).max(1)
 }
 
 impl Stage {
-    /// Reads `node`, `10%`, `regions` or the name of a region; none where it is none of them.
+    /// Parses `node`, a percentage such as `10%`, `regions`, or the name of a region.
     pub fn parse(text: &str) -> Option<Stage> {
         let is_name = |text: &str| {
             (1..=crate::limits::LABEL_BYTES).contains(&text.len())
@@ -125,6 +127,7 @@ impl Stage {
                     .bytes()
                     .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
         };
+
         match text {
             "node" => Some(Stage::Node),
             "regions" => Some(Stage::Regions),
@@ -137,7 +140,7 @@ impl Stage {
         }
     }
 
-    /// One node, a tenth, region by region.
+    /// The default stages: one node, 10 % of the nodes, and then region by region.
     pub fn usual() -> Vec<Stage> {
         vec![Stage::Node, Stage::Share(10), Stage::Regions]
     }

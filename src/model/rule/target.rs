@@ -1,4 +1,4 @@
-//! A target of a rule: its address, which is its identity, and what the rule says about it.
+//! The targets of a rule: their addresses, which identify them, and their settings.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,55 +6,61 @@ use std::time::Duration;
 
 use crate::words;
 
-/// The `server_name` that stands for the name in the `Host` that the target gets.
+/// The `server_name` placeholder for the name in the `Host` header that the target receives.
 pub const NAME_OF_HOST: &str = "{host}";
 
-/// Marks the `host` of a TCP target. Only the methods of `TargetAddress` know this.
+/// The prefix of `TargetAddress::host` that marks a TCP target. Only the methods of that type
+/// interpret it.
 ///
-/// The released `Scheme` cannot get a variant, and another type would need a copy of `Rule` and of
-/// everything that holds a rule.
+/// `Scheme` is released and cannot gain a variant. A new type would require a copy of `Rule`, and
+/// of everything that holds a rule.
 const TCP_PREFIX: &str = "tcp://";
 
 /// An upstream address that a rule forwards to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
-    /// Where it listens; also its identity.
+    /// The address that the target listens on, which also identifies it.
     pub address: TargetAddress,
-    /// The name that its certificate must have and that it is told (RFC 6066, section 3); none
-    /// means the address's host, and `{host}` that of each request. Invariant: lower case, no trailing
-    /// dot; only where it is `Https`.
+    /// The name that is sent as SNI (RFC 6066, section 3) and required in the target's certificate.
+    ///
+    /// `None` means the host of `address`, and `{host}` means the host of each request. Invariant:
+    /// lower case, no trailing dot, and set only for `Https`.
     pub server_name: Option<Arc<str>>,
-    /// Share of the traffic; 0 means none.
+    /// The target's relative share of the traffic. With 0, it receives none.
     pub weight: u32,
-    /// Where it stands; empty when not said.
+    /// The target's region, or empty if unspecified.
     pub region: String,
     /// Expected network round trip before anything was measured.
     pub latency_hint: Option<Duration>,
-    /// The set that it shares its traffic in; none where the rule does not say.
+    /// The name of the target's group, if the rule sets one. The targets of a group share their
+    /// combined weight.
     pub group: Option<Arc<str>>,
-    /// Whether HTTP/2 is never offered to it. Invariant: only where it is `Https`.
+    /// Whether HTTP/2 is never offered to the target. Invariant: set only for `Https`.
     pub http1_only: bool,
-    /// After how long it closes idle connections; none where the rule does not say.
+    /// The time after which the target closes idle connections, if the rule specifies it.
     pub idle_timeout: Option<Duration>,
-    /// A higher number gets requests only while the lower ones have too few available targets.
-    /// Invariant: at most `MAX_PRIORITY`.
+    /// The failover priority. Targets with a higher number receive requests only while too few with
+    /// lower numbers are available. Invariant: at most `MAX_PRIORITY`.
     pub priority: u8,
-    /// Whether it gets only the requests whose sticky cookie names it, while others are available.
+    /// Whether the target is being phased out. While other targets are available, it receives only
+    /// requests whose sticky cookie names it.
     pub leaving: bool,
 }
 
 /// Scheme and authority of a target: its identity across rules and nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TargetAddress {
-    /// The protocol spoken to it.
+    /// The protocol spoken to the target.
     pub scheme: Scheme,
-    /// Lower-case name or literal address (IPv6 without brackets). For a TCP target, whose `scheme` is
-    /// `Http`, it follows `tcp://`.
+    /// The lower-case host name or IP literal (IPv6 without brackets). A TCP target has the prefix
+    /// `tcp://` here, and the `scheme` `Http`.
     pub host: String,
-    /// Always explicit; the scheme's default is filled in by `wire`.
+    /// The port. If the URL has none, `wire` fills in the scheme's default.
     pub port: u16,
-    /// The region whose nodes alone connect to it, and pass on the requests of all others; none where
-    /// every node does. Regions reuse private addresses, so that it is a part of the identity.
+    /// The only region whose nodes connect to the target, and relay the requests of all other
+    /// nodes. `None` if every node connects directly.
+    ///
+    /// This is part of the target's identity, because regions reuse private addresses.
     pub via: Option<Arc<str>>,
 }
 
@@ -77,29 +83,29 @@ impl TargetAddress {
         TargetAddress { scheme: Scheme::Http, host: format!("{TCP_PREFIX}{host}"), port, via: None }
     }
 
-    /// The name or the literal address.
+    /// The host name or IP literal, without the `tcp://` prefix.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn host(&self) -> &str {
         self.host.strip_prefix(TCP_PREFIX).unwrap_or(&self.host)
     }
 
-    /// Whether its URL begins with `tcp://`.
+    /// Whether the target's URL begins with `tcp://`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_tcp(&self) -> bool {
         self.host.starts_with(TCP_PREFIX)
     }
 
-    /// The address, when the host is a literal.
+    /// The IP address, if the host is an IP literal.
     pub fn literal(&self) -> Option<IpAddr> {
         self.host().parse().ok()
     }
 
-    /// Whether nodes of this region connect to it themselves.
+    /// Whether nodes in `region` connect to the target directly.
     pub fn is_reached_from(&self, region: &str) -> bool {
         self.via.as_deref().is_none_or(|via| via == region)
     }
 
-    /// Host and port as they stand in a URL or a Host header.
+    /// The host and port, formatted for a URL or a `Host` header.
     pub fn authority(&self) -> String {
         if self.host().contains(':') {
             format!("[{}]:{}", self.host(), self.port)

@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use crate::rule::{FilterSettings, Rule, same};
 
-/// The settings of the filter `targetTls`. Rules that differ in them share no connection.
+/// The settings of the filter `targetTls`. Rules with different settings never share a connection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TargetTrust {
-    /// Every certificate, whatever its issuer, names and dates are.
+    /// Accepts every certificate, regardless of issuer, names and dates.
     Any,
-    /// Those of the CAs in this PEM text.
+    /// Accepts certificates issued by the CAs in this PEM text.
     Authorities(Arc<str>),
 }
 
 impl TargetTrust {
-    /// None if the rule leaves the decision to the node.
+    /// Returns a rule's `targetTls` settings, or `None` if the node's own trust applies.
     pub fn of(rule: &Rule) -> Option<&TargetTrust> {
         rule.filters.iter().find_map(|filter| filter.settings())
     }
 
-    /// Distinguishes it from other settings in the digests that nodes compare.
+    /// A text that identifies these settings in the hashes that nodes compare.
     pub fn as_str(&self) -> &str {
         match self {
             TargetTrust::Any => "any",

@@ -1,16 +1,18 @@
-//! Texts that are made for each request, of fixed parts and of what the request has.
+//! Templates, which build a text for each request from literals and values of the request.
 
 use crate::rule::{Action, Filter, Redirect, Rule};
 
-/// A part of a text.
+/// One part of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemplatePart {
-    /// As it stands.
+    /// Literal text.
     Text(String),
     /// A value of the request.
     Value(RequestValue),
-    /// What the conditions of the rule have captured under this name. For a group of the filter's
-    /// own `when`, a space and a scope follow, because other filters may use the same name.
+    /// The text that the rule's conditions captured under this name.
+    ///
+    /// A capture group in the filter's own `when` is written `NAME SCOPE`, because other filters
+    /// may use the same name.
     Captured(String),
     /// The first value of the request header with this name, which is in lower case.
     Header(String),
@@ -23,7 +25,7 @@ pub enum TemplatePart {
 pub enum RequestValue {
     /// The address of the client, without port.
     ClientAddress,
-    /// The host, with its port where it has one.
+    /// The host, including any port.
     Host,
     /// `http` or `https`.
     Scheme,
@@ -35,24 +37,26 @@ pub enum RequestValue {
     Query,
 }
 
-/// A host and a path that are made for each request.
+/// Templates for the host and path of a rewrite or redirect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UrlTemplates {
-    /// In place of the host; none keeps what is said elsewhere.
+    /// The template that replaces the host, if any.
     pub host: Option<Vec<TemplatePart>>,
-    /// In place of the path, and of the query if it has one.
+    /// The template that replaces the path. If the template has a query, it also replaces the
+    /// query.
     pub path: Option<Vec<TemplatePart>>,
 }
 
 impl TemplatePart {
-    /// The scope, if it is a group of the filter's own `when`.
+    /// The scope of a capture group from the filter's own `when`. Returns `None` for any other
+    /// part.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn scope(&self) -> Option<&str> {
         let TemplatePart::Captured(name) = self else { return None };
         Some(name.split_once(' ')?.1)
     }
 
-    /// Whether it is a header or a query parameter.
+    /// Whether this part refers to a header or a query parameter.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_named_value(&self) -> bool {
         matches!(self, TemplatePart::Header(_) | TemplatePart::Parameter(_))
@@ -68,13 +72,13 @@ impl UrlTemplates {
 }
 
 impl Rule {
-    /// Whether a template uses a group of its filter's `when`.
+    /// Whether any template uses a capture group from its filter's `when`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn uses_groups_of_when(&self) -> bool {
         self.filters.iter().flat_map(Filter::template_parts).any(|part| part.scope().is_some())
     }
 
-    /// Whether something in it is made of parts that its `match` captures.
+    /// Whether any template of the rule uses text that the rule's `match` captures.
     pub fn uses_captures(&self) -> bool {
         let of_action = match &self.action {
             Action::Redirect(redirect) => redirect.templates.as_deref(),
@@ -83,16 +87,18 @@ impl Rule {
         let is_captured = |part: &TemplatePart| {
             matches!(part, TemplatePart::Captured(_)) && part.scope().is_none()
         };
+
         of_action.into_iter().flat_map(UrlTemplates::parts).any(is_captured)
             || self.filters.iter().any(|filter| filter.template_parts().any(is_captured))
     }
 }
 
 impl Filter {
-    /// The parts of its templates.
+    /// The parts of all templates in the filter.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
         use super::HeaderText;
+
         match self.parts().0 {
             Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits) => {
                 let texts = edits.set.iter().chain(&edits.add).map(|(_, text)| text);

@@ -1,11 +1,12 @@
-//! The text of files that people write, as editors and shells save it.
+//! Decodes hand-written text files, in the encodings that editors and shells use.
 //!
-//! Also names the files that editors and systems leave beside them. Reads no file itself, and knows
-//! no format.
+//! This module also recognises the temporary files of editors and operating systems. It does no IO
+//! and parses no file format.
 
-/// The text of a file: UTF-8, or UTF-16 as some editors and shells write it (recognised as in YAML
-/// 1.2.2, section 5.2). Byte-order marks are removed, also those that joined files have inside. The
-/// error says where it is neither.
+/// Decodes a file as UTF-8 or UTF-16, which is detected as in YAML 1.2.2, section 5.2.
+///
+/// Byte-order marks are removed, including those at line starts in concatenated files. The error
+/// describes the invalid encoding.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let text = match bytes[..] {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(&bytes, u16::from_le_bytes)?,
@@ -16,9 +17,11 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
             format!("line {line} is not UTF-8: save the file in this encoding")
         })?,
     };
+
     if !text.contains(MARK) {
         return Ok(text);
     }
+
     let text = text.trim_start_matches(MARK).replace(&format!("\n{MARK}"), "\n");
     Ok(text)
 }
@@ -30,18 +33,19 @@ fn utf16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
     text.ok_or_else(|| "it begins as UTF-16, and goes on otherwise".to_string())
 }
 
-/// What to do about a text that was copied with something that no parser takes.
+/// Returns advice if the text has a copy-and-paste artefact that breaks parsers: a Markdown fence
+/// or a no-break space.
 pub fn copied(text: &str) -> Option<String> {
     if text.trim_start().starts_with("```") {
         return Some("remove the lines with ```, which belong to the page around it".to_owned());
     }
-    // They look like spaces.
+
+    // A no-break space looks like an ordinary space, so the advice names its line.
     let line = 1 + text.lines().position(|line| line.contains('\u{a0}'))?;
     Some(format!("line {line} has a no-break space: put a space in its place"))
 }
 
-/// Whether an editor or a system made the file of this name beside the real ones: locks, backups,
-/// swap files, and what macOS stores on other file systems.
+/// Whether a file name is that of an editor's lock, backup or swap file, or of macOS metadata.
 pub fn is_temporary(name: &str) -> bool {
     name.starts_with(".#")
         || name.starts_with("._")

@@ -1,8 +1,9 @@
-//! Characters that show nothing, and control a terminal or the direction of text instead.
+//! Invisible characters that control a terminal or the direction of text.
 //!
-//! Names and texts from rules, nodes and targets may have them. Who shows those makes them visible.
+//! Names and texts from rules, nodes and targets may contain such characters, so code that displays
+//! these texts must escape them.
 
-/// Control characters, line separators, and characters that change the direction of text.
+/// Whether `c` is a control character, a line separator, or changes the direction of text.
 pub fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(c,

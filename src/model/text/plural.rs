@@ -2,7 +2,8 @@
 
 use std::fmt::Display;
 
-/// `1 node`, `2 nodes`. The noun has to form its plural with an s.
+/// Formats a count with its noun, as in `1 node` or `2 nodes`. The noun must form its plural with
+/// an s.
 pub fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     let ending = if count == N::from(1) { "" } else { "s" };
     format!("{count} {noun}{ending}")

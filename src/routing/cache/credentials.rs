@@ -6,29 +6,30 @@ use http::header::{AUTHORIZATION, COOKIE};
 /// How a request identifies a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Credentials {
-    /// Not at all.
+    /// The request is anonymous.
     None,
-    /// It has a cookie, which may hold a session.
+    /// The request has a cookie, which may hold a session.
     Cookie,
-    /// It has `Authorization`, or it has passed an authentication filter.
+    /// The request has `Authorization`, or has passed an authentication filter.
     Authenticated,
 }
 
 /// The requests that a stored response may answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Requests without credentials: the target has stated no lifetime.
+    /// Only requests without credentials. This applies if the target has stated no lifetime.
     Anonymous,
-    /// Also requests with only a cookie: the target has stated a lifetime to a request without
-    /// credentials.
+    /// Requests without credentials, or with only a cookie. This applies if the target has stated a
+    /// lifetime in response to a request without credentials.
     Unauthenticated,
-    /// All requests: the response has `public`, `s-maxage` or a lifetime in `CDN-Cache-Control`.
+    /// All requests. This applies if the response has `public`, `s-maxage` or a lifetime in
+    /// `CDN-Cache-Control`.
     Everyone,
 }
 
 impl Credentials {
-    /// The credentials of a request with the fields that the target receives. Authentication is a
-    /// separate argument, because `basicAuth` removes the field that it has checked.
+    /// Classifies a request by the headers that the target receives. `passed_authentication` is
+    /// needed because `basicAuth` removes the header that it has checked.
     pub fn of(outgoing: &HeaderMap, passed_authentication: bool) -> Credentials {
         if passed_authentication || outgoing.contains_key(AUTHORIZATION) {
             Credentials::Authenticated
@@ -39,14 +40,14 @@ impl Credentials {
         }
     }
 
-    /// Whether the request has any.
+    /// Whether the request has any credentials.
     pub fn is_some(self) -> bool {
         self != Credentials::None
     }
 }
 
 impl Audience {
-    /// Whether a request with these credentials belongs to it.
+    /// Whether a request with these credentials belongs to this audience.
     pub fn includes(self, credentials: Credentials) -> bool {
         match self {
             Audience::Anonymous => credentials == Credentials::None,

@@ -1,6 +1,6 @@
 //! Parses the `Cache-Control` and `CDN-Cache-Control` of a response.
 //!
-//! Where a field is malformed or contradicts itself, the reading that shares less is used.
+//! If a header is malformed or contradicts itself, the more restrictive interpretation applies.
 
 use std::time::Duration;
 
@@ -15,15 +15,16 @@ const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the directives are independent of each other")]
 pub(super) struct Directives {
-    /// Whether they come from `CDN-Cache-Control`, so that `Expires` is ignored too (RFC 9213).
+    /// Whether the directives come from `CDN-Cache-Control`, in which case `Expires` is ignored too
+    /// (RFC 9213).
     pub(super) is_targeted: bool,
     pub(super) public: bool,
-    /// Also with a list of fields.
+    /// Whether `private` is present, with or without a list of fields.
     pub(super) private: bool,
     pub(super) no_store: bool,
-    /// Also with a list of fields.
+    /// Whether `no-cache` is present, with or without a list of fields.
     pub(super) no_cache: bool,
-    /// `must-revalidate` or `proxy-revalidate`.
+    /// Whether `must-revalidate` or `proxy-revalidate` is present.
     pub(super) must_revalidate: bool,
     pub(super) must_understand: bool,
     pub(super) max_age: Option<Duration>,
@@ -33,25 +34,28 @@ pub(super) struct Directives {
 }
 
 impl Directives {
-    /// The directives of `CDN-Cache-Control` if that is valid, and otherwise of `Cache-Control`.
-    /// `private` counts in either field.
+    /// Parses `CDN-Cache-Control` if it is valid, and otherwise `Cache-Control`. A `private` in
+    /// either header always applies.
     pub(super) fn of(response: &HeaderMap) -> Directives {
         let (targeted, is_valid) = Directives::parse(response, &CDN_CACHE_CONTROL);
         let (mut general, _) = Directives::parse(response, &CACHE_CONTROL);
+
         if is_valid {
             // Stricter than RFC 9213: middleware often adds `CDN-Cache-Control` to every page, also
             // to one that its handler has marked as personal.
             let private = targeted.private || general.private;
             return Directives { is_targeted: true, private, ..targeted };
         }
-        // A malformed `CDN-Cache-Control` allows nothing, but what it forbids stays forbidden.
+
+        // A malformed `CDN-Cache-Control` cannot permit caching, but its restrictions still apply.
         general.private |= targeted.private;
         general.no_store |= targeted.no_store;
         general.no_cache |= targeted.no_cache;
         general
     }
 
-    /// Also returns whether the field is a dictionary of RFC 9651 with values of the right types.
+    /// Parses one header. Also returns whether it is a valid RFC 9651 dictionary with values of the
+    /// right types.
     fn parse(response: &HeaderMap, field: &HeaderName) -> (Directives, bool) {
         let mut directives = Directives::default();
         let mut is_valid = members(response, field).next().is_some();
@@ -62,18 +66,21 @@ impl Directives {
             is_valid &= matches!(rest.first(), None | Some(b'=' | b';'));
             is_valid &= directives.add(&name.to_ascii_lowercase(), rest);
         }
-        // An unclosed quote, or a semicolon in place of a comma, must not hide these two.
+
+        // An unclosed quote, or a semicolon in place of a comma, must not hide `private` or
+        // `no-store`.
         for line in response.get_all(field) {
             for word in line.as_bytes().split(|byte| !is_name_byte(*byte)) {
                 directives.private |= word.eq_ignore_ascii_case(b"private");
                 directives.no_store |= word.eq_ignore_ascii_case(b"no-store");
             }
         }
+
         (directives, is_valid)
     }
 
-    /// Adds a directive, where `rest` follows its name. Returns false if it needs a number of
-    /// seconds and has no plain one.
+    /// Adds one directive. `rest` is the text after its name. Returns `false` if the directive
+    /// needs a number of seconds, and the value is not an unquoted number.
     fn add(&mut self, name: &[u8], rest: &[u8]) -> bool {
         let time = match name {
             b"max-age" => &mut self.max_age,
@@ -88,6 +95,7 @@ impl Directives {
                 return true;
             }
         };
+
         let value = rest.strip_prefix(b"=").unwrap_or_default();
         let unquoted = value.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\""));
         // A malformed time makes the response stale (RFC 9111, section 4.2.1).

@@ -4,10 +4,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use http::{HeaderMap, HeaderName};
 
-/// Larger numbers of seconds are read as this one (RFC 9111, section 1.2.2).
+/// The value to which larger numbers of seconds are clamped (RFC 9111, section 1.2.2).
 const MAX_SECONDS: u64 = 1 << 31;
 
-/// The members of a list that may span several lines, without empty ones.
+/// The non-empty members of a comma-separated header, across all of its lines.
 pub(super) fn members<'h>(
     headers: &'h HeaderMap,
     name: &HeaderName,
@@ -16,7 +16,7 @@ pub(super) fn members<'h>(
     lines.flat_map(|line| split_list(line.as_bytes())).filter(|member| !member.is_empty())
 }
 
-/// The parts of a value between commas that are outside quoted strings, without surrounding spaces.
+/// Splits a value at the commas outside quoted strings, and trims each part.
 pub(super) fn split_list(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     let mut is_escaped = false;
@@ -34,23 +34,27 @@ pub(super) fn seconds(digits: &[u8]) -> Option<Duration> {
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
+
     let add = |sum: u64, digit: &u8| (sum * 10 + u64::from(digit - b'0')).min(MAX_SECONDS);
     Some(Duration::from_secs(digits.iter().fold(0, add)))
 }
 
-/// The date in a field as the time since 1970; none if it is absent, malformed or ambiguous.
+/// Parses a date header as the time since 1970. Returns `None` if it is absent, malformed or
+/// ambiguous.
 pub(super) fn date(headers: &HeaderMap, name: &HeaderName) -> Option<Duration> {
     let mut lines = headers.get_all(name).into_iter();
     let first = lines.next()?;
     if lines.any(|other| other != first) {
         return None;
     }
+
     let text = first.to_str().ok()?;
     let parse = |text: &str| httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok();
     parse(text).or_else(|| parse(&with_usual_case(text))).or_else(|| parse_any_weekday(text))
 }
 
-/// Caches compare dates without regard to case (RFC 9111, section 4.2).
+/// Normalises the capitalisation of a date, because caches parse dates case-insensitively (RFC
+/// 9111, section 4.2).
 fn with_usual_case(date: &str) -> String {
     let mut usual = String::with_capacity(date.len());
     let mut is_in_word = false;
@@ -62,6 +66,7 @@ fn with_usual_case(date: &str) -> String {
         });
         is_in_word = letter.is_ascii_alphabetic();
     }
+
     usual.replace("Gmt", "GMT")
 }
 

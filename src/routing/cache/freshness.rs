@@ -12,15 +12,18 @@ use tradewind_model::moment::{Moment, WallTime};
 use super::directives::Directives;
 use super::fields::{date, members, seconds};
 
-/// How long a stale response hides failures if neither it nor its rule states a time.
+/// How long a stale response may be served in place of a failure, if neither the response nor its
+/// rule sets a time.
 pub const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_secs(3_600);
-/// No response is used for longer without a confirmation by its target, because purge logs are kept
-/// only for so long.
+/// The longest time for which a response is used without revalidation. Purge logs are not kept any
+/// longer.
 pub const MAX_UNCONFIRMED: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// A node that may be missing purges revalidates responses that it has had for longer than this.
+/// The longest time for which a response is used without revalidation, at a node that may be
+/// missing purges.
 pub const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
 
-/// Applications often set a lifetime before they know that the request fails.
+/// The default limit on the lifetime of error responses. Applications often set a long lifetime
+/// before they know that the request fails.
 const DEFAULT_ERROR_TTL: Duration = Duration::from_secs(5);
 
 /// When a response was requested and received.
@@ -30,7 +33,7 @@ pub struct Timing {
     pub requested: Moment,
     /// When the head of the response arrived.
     pub received: Moment,
-    /// The same on the wall clock, for a response with `Expires` and without `Date`.
+    /// The wall-clock time of `received`, for a response that has `Expires` but no `Date`.
     pub wall: WallTime,
 }
 
@@ -42,21 +45,22 @@ pub struct Freshness {
     lifetime: Duration,
     /// Whether `lifetime` is the `ttl` of the rule.
     is_from_rule: bool,
-    /// None if the response leaves it to the rule.
+    /// The response's `stale-while-revalidate`. If `None`, the rule's setting applies.
     stale_while_revalidate: Option<Duration>,
     on_error: OnError,
     /// Whether the node may be missing a purge of the response.
     is_in_doubt: bool,
 }
 
-/// How long a stale response may hide failures.
+/// How long a stale response may be served in place of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OnError {
-    /// The response states the time, or forbids it with a time of zero.
+    /// The response sets the time. Zero forbids serving it stale.
     For(Duration),
-    /// `s-maxage` forbids it, unless the rule states a time.
+    /// The response has `s-maxage`, which forbids serving it stale unless the rule sets
+    /// `staleIfError`.
     IfRuleAllows,
-    /// For the time of the rule, or for the default.
+    /// The rule's `staleIfError` applies, or else the default.
     Usual,
 }
 
@@ -76,10 +80,12 @@ impl Freshness {
         };
         let stale_while_revalidate =
             if forbids_stale { Some(Duration::ZERO) } else { directives.stale_while_revalidate };
-        // Only a response from another cache has aged on its way. The time that a target takes to
-        // make one is no age: a page of two seconds could never be stored for one second.
+
+        // The delay is added only to the age of a response from another cache. Otherwise, a page
+        // that takes two seconds to generate could never be cached for one second.
         let stated_age = members(response, &AGE).next().and_then(seconds);
         let delay = timing.received.since(timing.requested);
+
         Freshness {
             received: timing.received,
             initial_age: stated_age.map_or(Duration::ZERO, |age| age + delay),
@@ -96,25 +102,26 @@ impl Freshness {
         Freshness { is_from_rule: true, ..self }
     }
 
-    /// The freshness under the rule's current `ttl`; none if the lifetime was a `ttl` that is gone.
+    /// Applies the rule's current `ttl` to a response that got its lifetime from the rule. Returns
+    /// `None` if such a response's rule no longer has a `ttl`.
     pub fn with_ttl(self, ttl: Option<Duration>) -> Option<Freshness> {
         if self.is_from_rule { Some(Freshness { lifetime: ttl?, ..self }) } else { Some(self) }
     }
 
-    /// The freshness of a response whose lifetime ends at `since` at the latest, as by a soft purge.
+    /// Ends the lifetime at `since` at the latest, as a soft purge does.
     #[must_use]
     pub fn into_stale(self, since: Moment) -> Freshness {
         Freshness { lifetime: self.lifetime.min(self.age(since)), is_from_rule: false, ..self }
     }
 
-    /// The freshness at a node that may be missing purges. An older response has to be revalidated,
-    /// but still hides failures for as long as it would otherwise.
+    /// Adjusts the freshness for a node that may be missing purges. After `MAX_UNCONFIRMED_ALONE`,
+    /// a response needs revalidation, but may still be served in place of a failure.
     #[must_use]
     pub fn while_alone(self, now: Moment) -> Freshness {
         Freshness { is_in_doubt: now.since(self.received) > MAX_UNCONFIRMED_ALONE, ..self }
     }
 
-    /// The freshness of a response with this status under a rule's `staleWhileRevalidate` and `errorTtl`.
+    /// Applies a rule's `staleWhileRevalidate` and `errorTtl` to a response with this status.
     #[cfg_attr(not(doc), doc(hidden))]
     #[must_use]
     pub fn under_rule(
@@ -130,10 +137,11 @@ impl Freshness {
         } else if self.stale_while_revalidate.is_none() {
             self.stale_while_revalidate = stale_while_revalidate;
         }
+
         self
     }
 
-    /// The value for `Age`.
+    /// The current age of the response, for the `Age` header.
     pub fn age(&self, now: Moment) -> Duration {
         self.initial_age + now.since(self.received)
     }
@@ -165,7 +173,7 @@ impl Freshness {
         self.is_within(self.extension_on_error(rule), now)
     }
 
-    /// For how much longer `may_serve_on_error` holds; none if it does not.
+    /// How much longer the response may be served in place of a failure, or `None` if it may not.
     pub fn time_left_on_error(&self, now: Moment, rule: Option<Duration>) -> Option<Duration> {
         let left = (self.lifetime + self.extension_on_error(rule)).saturating_sub(self.age(now));
         let unconfirmed = MAX_UNCONFIRMED.saturating_sub(now.since(self.received));
@@ -205,6 +213,7 @@ pub(super) fn stated_lifetime(
     if stated.is_some() || directives.is_targeted || !response.contains_key(EXPIRES) {
         return stated;
     }
+
     // A malformed `Expires`, such as 0, is in the past.
     let expires = date(response, &EXPIRES).unwrap_or_default();
     Some(expires.saturating_sub(date(response, &DATE).unwrap_or(Duration::from_millis(wall.0))))

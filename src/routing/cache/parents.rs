@@ -1,4 +1,4 @@
-//! Which parent gets a miss of the cache: the choice of its region, and of a node in that region.
+//! Chooses the parent that receives a cache miss: first a region, and then a node in that region.
 //!
 //! Nodes do not coordinate. They agree because they have the same list of parents, receive the same
 //! measurements from them, and hash keys in the same way.
@@ -13,10 +13,10 @@ use tradewind_model::moment::Moment;
 use super::settings::ParentChoice;
 use crate::balance::hash::mix;
 
-/// Parents that a miss is sent to, one after the other, before it goes to the target.
+/// The number of parents that a miss tries in turn before it goes to the target.
 pub const TRIED_PARENTS: usize = 2;
 
-/// What decides the region of the parent for one target.
+/// The inputs for choosing the parent region of one target.
 #[derive(Clone, Copy, Debug)]
 pub struct Placement<'a> {
     /// The filter's field `parent`.
@@ -25,16 +25,16 @@ pub struct Placement<'a> {
     pub target_region: &'a str,
     /// The only region that reaches the target, if it has `via`.
     pub via: Option<&'a str>,
-    /// The regions that have parents and that the rule allows, in the order of their names.
+    /// The regions that have parents and that the rule allows, sorted by name.
     pub regions: &'a [&'a str],
 }
 
-/// Where the parent of a target is.
+/// The region whose parents receive the misses for a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegionChoice<'a> {
-    /// In this region.
+    /// Misses go to a parent in this region.
     Region(&'a str),
-    /// `Distances` decides.
+    /// Misses go to the region nearest to the target, which `Distances::nearest` finds.
     Nearest,
     /// Misses go to the target.
     Direct(NoParent),
@@ -51,18 +51,18 @@ pub enum NoParent {
     OtherRegion,
     /// No parent has measured the distance to the target.
     Unmeasured,
-    /// The way over the parent is too much longer.
+    /// The path through the parent is much longer than the direct path.
     Detour,
     /// The parents of the region are unreachable, are draining, or refuse the target.
     Unavailable,
 }
 
-/// The round trips of the way over one region.
+/// The two round-trip times of the path through a parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Legs {
-    /// From this node to a parent.
+    /// The round trip from this node to the parent.
     pub to_parent: Duration,
-    /// From that parent to the target.
+    /// The round trip from the parent to the target.
     pub to_target: Duration,
 }
 
@@ -86,7 +86,7 @@ struct Measured {
 }
 
 impl<'a> Placement<'a> {
-    /// The region, as far as the rule determines it.
+    /// Chooses the parent region as far as that is possible without measurements.
     pub fn choose(&self) -> RegionChoice<'a> {
         let named = match (self.choice, self.via) {
             (ParentChoice::None, _) => return RegionChoice::Direct(NoParent::Off),
@@ -102,6 +102,7 @@ impl<'a> Placement<'a> {
             }
             (ParentChoice::Auto, None) => self.target_region,
         };
+
         if self.regions.contains(&named) {
             RegionChoice::Region(named)
         } else {
@@ -111,19 +112,23 @@ impl<'a> Placement<'a> {
 }
 
 impl Distances {
-    /// Those of these regions that have to be measured now. Each needs a call of `record`.
+    /// Returns the `regions` that are due for measurement. The caller must pass a result for each
+    /// to `record`.
     pub fn begin_measuring(&mut self, regions: &[&str], now: Moment) -> Vec<Arc<str>> {
         self.regions.retain(|_, measured| now.since(measured.due) < MEASUREMENT_LIFETIME);
+
         let mut due = Vec::new();
         for region in regions {
             if self.regions.get(*region).is_some_and(|measured| now < measured.due) {
                 continue;
             }
+
             let region: Arc<str> = Arc::from(*region);
             let unknown = Measured { legs: None, has_ended: false, due: now };
             self.regions.entry(region.clone()).or_insert(unknown).due = now + RETRY_INTERVAL;
             due.push(region);
         }
+
         due
     }
 
@@ -141,10 +146,10 @@ impl Distances {
         }
     }
 
-    /// The region among these whose parents are nearest to the target, for a node in the region `own`.
+    /// Chooses the region whose parents are nearest to the target. `own` is this node's region.
     ///
-    /// Until the first measurement has ended, this is the first region: all nodes agree on it, which
-    /// protects the target at the moment when all caches are empty.
+    /// Until the first measurement has ended, the result is the first of `regions`. All nodes agree
+    /// on that choice, which protects the target while all caches are still empty.
     pub fn nearest<'a>(&mut self, own: &str, regions: &[&'a str]) -> Result<&'a str, NoParent> {
         let known = |region: &&'a str| Some((*region, self.regions.get(*region)?.legs?));
         let measured: Vec<(&str, Legs)> = regions.iter().filter_map(known).collect();
@@ -154,12 +159,16 @@ impl Distances {
             let first = regions.first().filter(|_| !regions.iter().any(has_ended));
             return first.copied().ok_or(NoParent::Unmeasured);
         };
+
+        // The current region is kept unless another is clearly nearer, because a change moves all
+        // keys.
         let mut near = measured.iter().filter(|(_, legs)| !is_gain(legs.to_target, shortest));
         let kept = near.clone().find(|(region, _)| self.current.as_deref() == Some(*region));
         let &(region, legs) = kept.or_else(|| near.next()).ok_or(NoParent::Unmeasured)?;
         if kept.is_none() {
             self.current = Some(region.into());
         }
+
         if region != own && self.direct.is_some_and(|direct| is_detour(direct, legs)) {
             return Err(NoParent::Detour);
         }
@@ -167,8 +176,9 @@ impl Distances {
     }
 }
 
-/// The parents in the order in which they get the misses of a key, by rendezvous hashing. A parent that
-/// comes or goes moves only its own keys. `identity` is the hash of a parent's name.
+/// Returns the parents to try for a cache key, in order. `identity` hashes a parent's name.
+///
+/// This is rendezvous hashing, so adding or removing a parent moves only that parent's keys.
 pub fn rank<T>(
     parents: impl IntoIterator<Item = T>,
     identity: impl Fn(&T) -> u64,
@@ -185,20 +195,21 @@ fn is_gain(current: Duration, shorter: Duration) -> bool {
     current.saturating_sub(shorter) >= (current / 5).max(MIN_GAIN)
 }
 
-/// Whether the way over a parent adds more than a fifth and `DETOUR_ALLOWANCE` to the direct way.
+/// Whether the path through a parent exceeds the direct round trip by more than 20 % plus
+/// `DETOUR_ALLOWANCE`.
 fn is_detour(direct: Duration, legs: Legs) -> bool {
     legs.to_parent + legs.to_target > direct + direct / 5 + DETOUR_ALLOWANCE
 }
 
-/// Between measurements of a region, while the target has misses.
+/// The time between two measurements of a region, while the target has misses.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
-/// From a measurement without a result to the next one.
+/// The time after which a failed measurement is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
-/// How long a measurement is kept that is not renewed.
+/// How long an overdue measurement is kept.
 const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// Smaller differences between round trips are noise.
+/// The smallest difference between round trips that is not treated as noise.
 const MIN_GAIN: Duration = Duration::from_millis(2);
-/// What a parent may always add to the round trip.
+/// The extra round-trip time that is always acceptable for using a parent.
 const DETOUR_ALLOWANCE: Duration = Duration::from_millis(5);
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! What a request with the method `PURGE` asks for: tags, a URL or a prefix.
+//! Parses `PURGE` requests, which select responses by tags, by URL or by path prefix.
 //!
-//! Invariant: a request that selects responses in another way is refused, because its sender takes a 200
-//! for proof that they are gone.
+//! Invariant: a request that selects responses in any other way is refused, because its sender
+//! would take a 200 as proof that they were purged.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,12 @@ use tradewind_model::protocol::purge::PurgeScope;
 
 use super::tags;
 
-/// The headers of the usual configurations of Varnish's module xkey.
+/// The purge header in common configurations of Varnish's xkey module.
 const XKEY_PURGE: HeaderName = HeaderName::from_static("xkey-purge");
 const XKEY_SOFT_PURGE: HeaderName = HeaderName::from_static("xkey-softpurge");
 
-/// The scopes, each with whether its purge is soft; or the reason for the client.
+/// Returns the scopes that a `PURGE` request selects, each with whether the purge is soft. The
+/// error is a message for the client.
 pub fn scopes(
     path: &str,
     query: Option<&str>,
@@ -28,6 +29,7 @@ pub fn scopes(
             "a purge cannot apply this pattern or header: name tags in Surrogate-Key or xkey",
         );
     }
+
     if headers.keys().any(has_tags) {
         let hard = tags::listed(headers).chain(tags::words(headers, XKEY_PURGE));
         let mut scopes: BTreeSet<_> = hard.map(|tag| (PurgeScope::Tag(tag), false)).collect();
@@ -39,6 +41,7 @@ pub fn scopes(
             Ok(scopes)
         };
     }
+
     let scope = scope_of(path, query);
     // Plugins of WordPress say so when the path is a regular expression.
     let is_declared = headers.iter().any(|(name, value)| {
@@ -55,23 +58,27 @@ pub fn scopes(
     if is_pattern {
         return Err("a purge cannot apply this pattern: name a URL, or a prefix that ends with *");
     }
+
     Ok([(scope, false)].into())
 }
 
-/// Whether a header selects responses, as `X-Magento-Tags-Pattern` or Drupal's `Cache-Tags` do. Each
-/// application has its own. Datadog's tracer adds its `tags` to every request.
+/// Whether a header name looks like an application's own purge selector, such as
+/// `X-Magento-Tags-Pattern` or Drupal's `Cache-Tags`. `x-datadog-tags` is exempt, because Datadog's
+/// tracer adds it to every request.
 fn selects(name: &str) -> bool {
     let words = ["tag", "tags", "keys", "xkey", "ykey", "ban", "pattern", "regex"];
     let is_selecting = |word| words.contains(&word);
     matches!(name, "key" | "x-url") || name != "x-datadog-tags" && name.split('-').any(is_selecting)
 }
 
-/// Purges compare whole segments and whole queries, so a final `*` covers all of the one that it ends.
+/// Converts the URL of a `PURGE` request into a scope. Purges compare only whole segments and whole
+/// queries, so `/a/b*` covers all of `/a`, and `/a?b*` covers every query of `/a`.
 fn scope_of(path: &str, query: Option<&str>) -> PurgeScope {
     if !path.ends_with('*') {
         let query = query.filter(|query| !query.is_empty() && !query.ends_with('*'));
         return PurgeScope::Url { path: path.to_owned(), query: query.map(str::to_owned) };
     }
+
     let (folder, _) = path.rsplit_once('/').unwrap_or_default();
     match folder.trim_end_matches('/') {
         "" => PurgeScope::All,

@@ -1,6 +1,7 @@
 //! The names in `cache.sessionCookies`, and which cookies they cover.
 
-/// Names in which `*` stands for any text. Without names, no cookie holds a session.
+/// The name patterns of session cookies, in which `*` matches any text. An empty list means that no
+/// cookie holds a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionCookies(pub Vec<String>);
 
@@ -17,6 +18,7 @@ fn matches(pattern: &str, name: &str) -> bool {
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = name.strip_prefix(first) else { return false };
     let Some(last) = parts.next_back() else { return rest.is_empty() };
+
     for part in parts {
         let Some((_, after)) = rest.split_once(part) else { return false };
         rest = after;

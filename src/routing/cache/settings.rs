@@ -10,31 +10,31 @@ use tradewind_model::rule::{FilterSettings, same};
 
 use super::session_cookies::SessionCookies;
 
-/// What a `cache` filter says. The default is that of `cache: {}`.
+/// All settings of a `cache` filter. The default equals `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheFilter {
-    /// The settings whose type has a released shape.
+    /// The settings that are part of the released API.
     pub basic: CacheSettings,
-    /// The cookies that make a response personal; none where the rule does not say.
+    /// The cookies that make a response personal, if the rule specifies them.
     pub session_cookies: Option<SessionCookies>,
     /// The clients that may send `PURGE`.
     pub purge_from: Vec<Network>,
-    /// How long a stale response is used while it is revalidated, if its target does not say.
+    /// The default for responses that have no `stale-while-revalidate` directive.
     pub stale_while_revalidate: Option<Duration>,
-    /// The longest lifetime of errors other than 404 and 410; none where the rule does not say.
+    /// The longest lifetime of errors other than 404 and 410, if the rule specifies it.
     pub error_ttl: Option<Duration>,
 }
 
 /// The basic settings of a `cache` filter. The default is that of `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheSettings {
-    /// The lifetime of responses with the status 200, 301 or 308 that state none.
+    /// The lifetime for 200, 301 and 308 responses that specify none themselves.
     pub ttl: Option<Duration>,
-    /// How long a stale response is used while targets fail; none where the rule does not say.
+    /// How long a stale response is served while targets fail, if the rule specifies it.
     pub stale_if_error: Option<Duration>,
-    /// The names of query parameters that are removed. A `*` at the end stands for any text.
+    /// The names of query parameters to remove. A trailing `*` matches any text.
     pub ignore_query: Vec<String>,
-    /// Where a miss goes.
+    /// Where cache misses are sent.
     pub parent: ParentChoice,
     /// Whether the filter turns off the cache of a less specific filter.
     pub off: bool,
@@ -43,12 +43,12 @@ pub struct CacheSettings {
 /// Where a node sends a request that its cache cannot answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ParentChoice {
-    /// To a node near the target, if that is no long detour.
+    /// Uses a parent near the target, unless that is a long detour.
     #[default]
     Auto,
-    /// To the target.
+    /// Sends misses directly to the target.
     None,
-    /// To a node of this region.
+    /// Uses a parent in this region.
     Region(Arc<str>),
 }
 
@@ -59,6 +59,7 @@ impl CacheSettings {
         if self.ignore_query.is_empty() || !query.split('&').any(is_ignored) {
             return Cow::Borrowed(query);
         }
+
         let kept: Vec<&str> = query.split('&').filter(|pair| !is_ignored(pair)).collect();
         Cow::Owned(kept.join("&"))
     }

@@ -1,23 +1,26 @@
-//! The form in which purges compare paths and queries.
+//! Normalises paths and queries for comparison with purges.
 //!
-//! Targets serve the same content for many spellings of a URL, and each spelling has an entry of its
-//! own. A purge covers them all, because purging too much only costs misses. Keys never use this form.
+//! Targets serve the same content for many spellings of a URL, and each spelling has its own cache
+//! entry. A purge covers all spellings, because purging too much only costs misses. Cache keys
+//! never use this normal form.
 
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-/// A path decoded, and without `;parameters` and empty segments. The root is the empty text.
+/// Percent-decodes a path, and removes `;parameters` and empty segments. The root becomes the empty
+/// string.
 pub(super) fn path(path: &str) -> Cow<'_, str> {
     if !path.contains(['%', ';', '\\']) && !path.contains("//") {
         return Cow::Borrowed(path.trim_end_matches('/'));
     }
+
     let decoded = percent_decode_str(path).decode_utf8_lossy();
     let names = decoded.split(['/', '\\']).filter_map(|segment| segment.split(';').next());
     names.filter(|name| !matches!(*name, "" | ".")).flat_map(|name| ["/", name]).collect()
 }
 
-/// A query with its parameters decoded, and without empty ones. An `&` within a parameter stays encoded.
+/// Percent-decodes a query, and removes empty parameters. An `&` within a parameter stays encoded.
 pub(super) fn query(query: &str) -> String {
     let decode = |pair| percent_decode_str(pair).decode_utf8_lossy();
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
@@ -25,8 +28,8 @@ pub(super) fn query(query: &str) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// Whether two queries differ only in the parameters that `ignored` names. All three are results of
-/// `query`.
+/// Whether two queries differ only in the parameters named in `ignored`. All three arguments must
+/// be normalised by `query`.
 pub(super) fn is_same_without(ignored: &str, one: &str, other: &str) -> bool {
     let is_kept = |pair: &&str| {
         let names_it = |name: &str| match name.strip_suffix('*') {
@@ -35,5 +38,6 @@ pub(super) fn is_same_without(ignored: &str, one: &str, other: &str) -> bool {
         };
         !pair.is_empty() && !ignored.split('&').any(names_it)
     };
+
     one.split('&').filter(is_kept).eq(other.split('&').filter(is_kept))
 }

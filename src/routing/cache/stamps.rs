@@ -1,8 +1,9 @@
 //! The table by which a node decides whether a purge has covered a stored response.
 //!
-//! The node counts the batches of purges that it applies, and notes the count under each URL, prefix,
-//! tag and host that they name. A response has the count from when its fetch began, and is covered by
-//! every row with a higher count. So a purge costs one row for each host, whatever is stored.
+//! A *stamp* is the number of purge batches that the node has applied. A purge writes the current
+//! stamp into a row for its host and its URL, prefix or tag. A response carries the stamp from when
+//! its fetch began, and is purged if a matching row has a higher stamp. A purge therefore costs one
+//! row for each host, however many responses are stored.
 //!
 //! Invariant: a response that is older than a forgotten row is treated as purged. Forgetting too early
 //! therefore costs misses, and never serves a purged response.
@@ -21,55 +22,58 @@ use super::resource::Resource;
 use super::spelling;
 use super::tags::Tags;
 
-/// An estimate of the memory of a row besides its texts, in bytes.
+/// The estimated memory of a row apart from its strings, in bytes.
 const ROW_OVERHEAD: usize = 256;
-/// The same for the table of a host, whose first row allocates a node of a tree.
+/// The estimated memory of a host's table, in bytes. Its first row allocates a B-tree node.
 const HOST_OVERHEAD: usize = 768;
-/// Queries of one path with which a response is compared one by one. Any further ones cover it.
+/// Maximum purged queries of one path that are compared with a response. Any further queries are
+/// assumed to match.
 pub(super) const MAX_COMPARED_QUERIES: usize = 1_000;
 
-/// The number of batches that a node had applied at some time.
+/// A logical time: the number of purge batches that a node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp(pub u64);
 
-/// What purges compare of a response.
+/// The properties of a response that purges are matched against.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'s> {
-    /// Its rule and its URL.
+    /// The response's rule and URL.
     pub resource: &'s Resource,
-    /// Its tags.
+    /// The response's cache tags.
     pub tags: &'s Tags,
-    /// The parents that have delivered or revalidated it.
+    /// The parents that have delivered or revalidated the response.
     pub parents: &'s [NodeId],
 }
 
-/// What the purges since a stamp mean for a response.
+/// The effect of purges on a stored response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// None of them covers it.
+    /// No purge covers the response.
     Current,
-    /// A soft purge has made it stale at this moment.
+    /// A soft purge made the response stale at this moment.
     Stale(Moment),
-    /// It must not be used.
+    /// The response was purged, and must not be used.
     Gone,
 }
 
-/// The purges that stored responses and running fetches may not have been compared with yet.
+/// The table of recent purges, against which stored responses and running fetches are checked.
 #[derive(Clone, Debug, Default)]
 pub struct Stamps {
     current: Stamp,
-    /// Responses with a lower stamp are gone. Invariant: at most `current`.
+    /// Responses with a stamp below this are treated as purged. Invariant: at most `current`.
     floor: Stamp,
-    /// The rows of each host. A pattern is under its suffix with the dot, and all hosts are under "".
+    /// The rows of each host. The key for `*.example.com` is `.example.com`, and the key for all
+    /// hosts is empty.
     hosts: BTreeMap<Box<str>, HostRows>,
     rows: usize,
     size: usize,
 }
 
-/// The rows of one host by the key of their scope. Purges with different limits to rules have a row each.
+/// The rows of one host, keyed by `scope_key`. A scope has one row for each distinct
+/// `rule_prefixes`.
 type HostRows = BTreeMap<Box<str>, Vec<Row>>;
 
-/// The latest purges of one scope.
+/// The stamps of the latest hard and soft purge of one scope.
 #[derive(Clone, Debug, Default)]
 struct Row {
     rule_prefixes: Vec<String>,
@@ -78,7 +82,7 @@ struct Row {
     soft_at: Moment,
 }
 
-/// The host and the rules to which some rows are limited.
+/// A host and a list of rule prefixes. `shrink_to` merges the rows that share both.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Owner {
     host: Box<str>,
@@ -104,6 +108,7 @@ impl Stamps {
     /// Applies one batch of purges.
     pub fn apply(&mut self, purges: &[Purge], now: Moment) {
         self.current.0 += 1;
+
         for purge in purges {
             let key = scope_key(&purge.scope);
             let current = self.current;
@@ -119,7 +124,7 @@ impl Stamps {
         }
     }
 
-    /// Purges what this node has delivered as a parent, or is delivering.
+    /// Purges every response that `parent` has delivered or is delivering.
     pub fn revoke(&mut self, parent: &NodeId) {
         self.current.0 += 1;
         let mut key = String::new();
@@ -133,17 +138,19 @@ impl Stamps {
         *self = Stamps { current, floor: current, ..Stamps::default() };
     }
 
-    /// Shrinks the table towards `size` bytes. The hosts whose purges take the most memory get one hard
-    /// purge of everything in their place, with the same limit to rules.
+    /// Shrinks the table towards `size` bytes. For the hosts that use the most memory, one hard
+    /// purge of the whole host replaces the rows. It keeps their `rule_prefixes`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn shrink_to(&mut self, size: usize) {
         let mut excess = self.size.saturating_sub(size);
         let all = scope_key(&PurgeScope::All);
         let current = self.current;
+
         for (owner, bytes) in self.largest_owners() {
             if excess == 0 {
                 break;
             }
+
             for rows in self.hosts.entry(owner.host.clone()).or_default().values_mut() {
                 rows.retain(|row| row.rule_prefixes != owner.rule_prefixes);
             }
@@ -151,14 +158,17 @@ impl Stamps {
             row.hard = current;
             excess = excess.saturating_sub(bytes - row.size(&all));
         }
+
         // This removes the scopes without rows, and measures the table again.
         self.forget_through(self.floor);
     }
 
-    /// Forgets the purges up to a stamp with which all responses have been compared.
+    /// Forgets the purges up to `stamp`. Responses that have not been checked against these purges
+    /// are treated as purged from then on.
     pub fn forget_through(&mut self, stamp: Stamp) {
         let floor = self.floor.max(stamp.min(self.current));
         self.floor = floor;
+
         self.rows = 0;
         self.size = 0;
         self.hosts.retain(|host, scopes| {
@@ -168,6 +178,7 @@ impl Stamps {
                 self.size += rows.iter().map(|row| row.size(scope)).sum::<usize>();
                 !rows.is_empty()
             });
+
             if !scopes.is_empty() {
                 self.size += HOST_OVERHEAD + host.len();
             }
@@ -175,7 +186,7 @@ impl Stamps {
         });
     }
 
-    /// What the purges after `since` mean for a response.
+    /// Checks a response against the purges that came after its stamp `since`.
     pub fn verdict(&self, subject: &Subject<'_>, since: Stamp) -> Verdict {
         if since < self.floor {
             return Verdict::Gone;
@@ -184,12 +195,15 @@ impl Stamps {
         if since >= self.current {
             return verdict;
         }
+
         let host = &*subject.resource.host;
         let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]);
         let tables = [host, ""].into_iter().chain(suffixes).filter_map(|it| self.hosts.get(it));
+
         let resource = subject.resource;
         let path = spelling::path(&resource.path);
         let query = spelling::query(resource.query.as_deref().unwrap_or_default());
+
         let mut key = String::new();
         for scopes in tables {
             for (kind, name, query) in scopes_of(subject, &path, &query) {
@@ -202,6 +216,7 @@ impl Stamps {
                 verdict = verdict.and(verdict_of_other_queries(scopes, resource, since));
             }
         }
+
         verdict
     }
 
@@ -217,24 +232,28 @@ impl Stamps {
                 }
             }
         }
+
         let mut sizes: Vec<(Owner, usize)> = sizes.into_iter().collect();
         sizes.sort_by_key(|(_, bytes)| Reverse(*bytes));
         sizes
     }
 
-    /// The row of a scope, which is added if there is none.
+    /// Returns the row for a host, scope and rule prefixes, inserting it if necessary.
     fn row(&mut self, host: &str, key: &str, rule_prefixes: &[String]) -> &mut Row {
         let scopes = self.hosts.entry(host.into()).or_default();
         if scopes.is_empty() {
             self.size += HOST_OVERHEAD + host.len();
         }
+
         let rows = scopes.entry(key.into()).or_default();
         if let Some(known) = rows.iter().position(|row| row.rule_prefixes == rule_prefixes) {
             return &mut rows[known];
         }
+
         let row = Row { rule_prefixes: rule_prefixes.to_vec(), ..Row::default() };
         self.rows += 1;
         self.size += row.size(key);
+
         let added = rows.len();
         rows.reserve_exact(1);
         rows.push(row);
@@ -271,17 +290,18 @@ impl Row {
     }
 }
 
-/// What the rows of one scope mean for a resource that lies in it.
+/// Combines the verdicts of those rows of a matching scope that apply to the resource's rule.
 fn verdict_of(rows: &[Row], resource: &Resource, since: Stamp) -> Verdict {
     let rows = rows.iter().filter(|row| may_write(&row.rule_prefixes, resource.rule.as_str()));
     rows.fold(Verdict::Current, |verdict, row| verdict.and(row.verdict(since)))
 }
 
-/// The verdict of the purged URLs that differ from a resource only in parameters of `ignoreQuery`.
+/// Checks a resource against purged URLs that differ from it only in parameters of `ignoreQuery`.
 fn verdict_of_other_queries(scopes: &HostRows, resource: &Resource, since: Stamp) -> Verdict {
     let (path, ignored) = (spelling::path(&resource.path), spelling::query(&resource.ignored));
     let query = spelling::query(resource.query.as_deref().unwrap_or_default());
-    // Such a URL has at least one parameter more than the resource.
+
+    // A purged URL with an ignored parameter has at least one parameter more than the resource.
     let kinds: &[char] = if query.is_empty() { &[URL, LONG_URL] } else { &[LONG_URL] };
     let (mut verdict, mut compared, mut start) = (Verdict::Current, 0, String::new());
     for kind in kinds {
@@ -292,6 +312,7 @@ fn verdict_of_other_queries(scopes: &HostRows, resource: &Resource, since: Stamp
             if stricter == verdict {
                 continue;
             }
+
             compared += 1;
             if compared > MAX_COMPARED_QUERIES
                 || spelling::is_same_without(&ignored, purged, &query)
@@ -303,24 +324,25 @@ fn verdict_of_other_queries(scopes: &HostRows, resource: &Resource, since: Stamp
             }
         }
     }
+
     verdict
 }
 
-/// The first letter of a key, for each kind of scope.
+/// The first character of the scope key for a URL with at most one query parameter.
 const URL: char = 'u';
-/// A URL with several parameters.
+/// The first character of the scope key for a URL with several query parameters.
 const LONG_URL: char = 'l';
 const PREFIX: char = 'p';
 const TAG: char = 't';
 const PARENT: char = 'n';
 
-/// The key of a scope. `All` is the empty prefix.
+/// The key of a scope in `HostRows`. `All` is stored as the empty prefix.
 fn scope_key(scope: &PurgeScope) -> String {
     let mut key = String::new();
     match scope {
         PurgeScope::Url { path, query } => {
             let query = spelling::query(query.as_deref().unwrap_or_default());
-            // A resource has no empty query, so `/a?` stands for `/a`.
+            // A resource never has an empty query, so `/a?` is treated as `/a`.
             let named = Some(query.as_str()).filter(|query| !query.is_empty());
             write_key(&mut key, url_kind(&query), &spelling::path(path), named);
         }
@@ -335,7 +357,7 @@ fn url_kind(query: &str) -> char {
     if query.contains('&') { LONG_URL } else { URL }
 }
 
-/// The keys in `Stamps::hosts` of the hosts of a purge.
+/// Converts a purge's hosts into keys of `Stamps::hosts`.
 fn host_keys(hosts: &[HostPattern]) -> impl Iterator<Item = String> {
     let named = hosts.iter().map(|host| match host {
         HostPattern::Exact(name) => name.clone(),
@@ -344,8 +366,8 @@ fn host_keys(hosts: &[HostPattern]) -> impl Iterator<Item = String> {
     named.chain(hosts.is_empty().then(String::new))
 }
 
-/// The parts of the key of each scope that covers a response, whose `path` and `query` are in the form
-/// of `spelling`.
+/// Lists every scope that covers a response, as arguments for `write_key`. `path` and `query` must
+/// be normalised by `spelling`.
 fn scopes_of<'s>(
     subject: &Subject<'s>,
     path: &'s str,
@@ -357,6 +379,7 @@ fn scopes_of<'s>(
     let prefixes = ["", path].into_iter().chain(folders).map(|prefix| (PREFIX, prefix, None));
     let tags = tags.iter().map(|tag| (TAG, tag, None));
     let parents = parents.iter().map(|parent| (PARENT, parent.as_str(), None));
+
     [(URL, path, None)].into_iter().chain(with_query).chain(prefixes).chain(tags).chain(parents)
 }
 

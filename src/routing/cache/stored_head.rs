@@ -11,7 +11,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::moment::WallTime;
 
-/// The fields that belong to one request or to one hop.
+/// Headers that are not stored, because they belong to one request or one hop.
 const UNSTORED_FIELDS: [HeaderName; 4] = [
     HeaderName::from_static("x-request-id"),
     HeaderName::from_static("proxy-authentication-info"),
@@ -23,34 +23,38 @@ const BODY_FIELDS: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_
 /// The last second that a date can express, in the year 9999.
 const LAST_DATE: Duration = Duration::from_secs(253_402_300_799);
 
-/// The fields to store of a response that was received at `wall`. It gets a `Date` if it has none.
+/// Copies the headers of a response for storage. Adds `wall` as the `Date` if there is none.
 pub fn copy(response: &HeaderMap, wall: WallTime) -> HeaderMap {
     let mut stored = HeaderMap::with_capacity(response.keys_len() + 1);
     for (name, value) in response.iter().filter(|(name, _)| !UNSTORED_FIELDS.contains(name)) {
-        // The bytes of a valid value make a valid value.
+        // This cannot fail, because the bytes come from a valid header value.
         if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             stored.append(name, value);
         }
     }
+
     if !stored.contains_key(DATE) {
         let now = UNIX_EPOCH + Duration::from_millis(wall.0).min(LAST_DATE);
         if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(now)) {
             stored.insert(DATE, date);
         }
     }
+
     stored
 }
 
-/// The stored fields after a 304 has confirmed the response. Its age begins anew.
+/// Merges the headers of a 304 into the stored headers. The stored `Age` is dropped.
 pub fn updated(stored: &HeaderMap, not_modified: &HeaderMap, wall: WallTime) -> HeaderMap {
     let mut head = copy(not_modified, wall);
     for name in BODY_FIELDS {
         head.remove(name);
     }
+
     // Some targets weaken or extend the tag of a compressed response, but not that of its 304.
     if stored.contains_key(ETAG) {
         head.remove(ETAG);
     }
+
     for name in stored.keys() {
         if *name != AGE && !head.contains_key(name) {
             for value in stored.get_all(name) {
@@ -58,5 +62,6 @@ pub fn updated(stored: &HeaderMap, not_modified: &HeaderMap, wall: WallTime) -> 
             }
         }
     }
+
     head
 }

@@ -8,28 +8,30 @@ use http::{HeaderMap, HeaderName};
 use super::fields::members;
 use super::unstored::Unstored;
 
-/// The tags of one response. After a purge, its next hit looks up each of them.
+/// Maximum tags of one response. The first hit after a purge has to look up every tag.
 pub const MAX_TAGS: usize = 1_024;
 
-/// A list of quoted strings.
+/// A header that lists tags as quoted strings.
 const CACHE_GROUPS: HeaderName = HeaderName::from_static("cache-groups");
-/// Words with spaces between them.
+/// A header with space-separated tags.
 const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
-/// The same for Varnish. It stays in the response, for a Varnish in front of the fleet.
+/// Varnish's header with space-separated tags. It is not removed from responses, because a Varnish
+/// in front of the fleet may need it.
 const XKEY: HeaderName = HeaderName::from_static("xkey");
-/// Words with commas between them.
+/// A header with comma-separated tags.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 
-/// The tags of a response, sorted and without duplicates. They share one allocation, in which each
-/// ends with a line feed.
+/// The tags of a response, sorted and without duplicates. They are stored in one string, each
+/// followed by a line feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tags(Box<str>);
 
 impl Tags {
-    /// The tags in the fields of a response.
+    /// Collects the tags from a response's headers.
     ///
     /// # Errors
-    /// There are more than `MAX_TAGS`. Dropping some would make their purges miss the response.
+    /// Fails if there are more than `MAX_TAGS`. Dropping some tags would make their purges miss the
+    /// response.
     pub fn of(response: &HeaderMap) -> Result<Tags, Unstored> {
         let mut tags = BTreeSet::new();
         for tag in listed(response) {
@@ -41,23 +43,23 @@ impl Tags {
         Ok(Tags(tags.into_iter().collect::<String>().into()))
     }
 
-    /// Each tag.
+    /// Iterates over the tags in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.split_terminator('\n')
     }
 
-    /// Whether there are none.
+    /// Whether the response has no tags.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The memory that they take, in bytes.
+    /// The memory that the tags take, in bytes.
     pub fn size(&self) -> usize {
         self.0.len()
     }
 }
 
-/// The fields that `listed` reads.
+/// All headers that carry tags.
 pub const FIELDS: [HeaderName; 4] = [CACHE_GROUPS, SURROGATE_KEY, CACHE_TAG, XKEY];
 
 /// The tags that a response has, or that a `PURGE` request names.
@@ -69,8 +71,8 @@ pub fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
     tags.chain(groups).chain(words(fields, SURROGATE_KEY)).chain(words(fields, XKEY))
 }
 
-/// The words of a field. A comma separates them for Varnish and API Platform, but not for Fastly, so
-/// `a,b` has both meanings.
+/// Splits a header into space-separated tags. Varnish and API Platform also split at commas, but
+/// Fastly does not, so `a,b` yields `a`, `b` and `a,b`.
 pub fn words(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
     let lines = fields.get_all(name).into_iter();
     lines.flat_map(|line| line.as_bytes().split(u8::is_ascii_whitespace)).flat_map(|word| {
@@ -85,16 +87,18 @@ fn text(tag: &[u8]) -> Option<String> {
     (!tag.is_empty()).then(|| String::from_utf8_lossy(tag).into_owned())
 }
 
-/// Removes the fields with tags from a response for a client.
+/// Removes the tag headers, except `xkey`, before a response is sent to a client.
 pub fn remove_fields(response: &mut HeaderMap) {
     for name in [CACHE_GROUPS, SURROGATE_KEY, CACHE_TAG] {
         response.remove(name);
     }
 }
 
-/// The content of a quoted string without its parameters. A member without quotes is taken as it is.
+/// Unquotes a member of `Cache-Groups`, dropping its parameters. An unquoted member is returned
+/// unchanged.
 fn group_name(member: &[u8]) -> Vec<u8> {
     let Some(quoted) = member.strip_prefix(b"\"") else { return member.to_vec() };
+
     let mut name = Vec::new();
     let mut bytes = quoted.iter().copied();
     while let Some(byte) = bytes.next() {

@@ -17,35 +17,35 @@ use super::tags::Tags;
 use super::unstored::Unstored;
 use super::vary::{RequestFields, Variant};
 
-/// What the decisions need to know of a request.
+/// The properties of a request on which caching decisions depend.
 #[derive(Clone, Copy)]
 pub struct CacheRequest<'r> {
-    /// Its fields as the target receives them.
+    /// The request's headers, as the target receives them.
     pub headers: &'r dyn RequestFields,
-    /// How it identifies a user.
+    /// How the request identifies a user.
     pub credentials: Credentials,
-    /// The `ttl` of the `cache` filter that applies to it.
+    /// The `ttl` of the `cache` filter that applies to the request.
     pub ttl: Option<Duration>,
 }
 
 /// The terms on which a stored response may answer later requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// For how long.
+    /// How long the response may be used.
     pub freshness: Freshness,
-    /// With which credentials.
+    /// The credentials that a request may have to receive the response.
     pub audience: Audience,
-    /// With which values in the fields of `Vary`.
+    /// The values that a request must have in the headers named by `Vary`.
     pub variant: Variant,
-    /// The tags whose purges end its use.
+    /// The tags by which the response can be purged.
     pub tags: Tags,
 }
 
 impl Terms {
-    /// The terms of the response to a GET.
+    /// Decides whether the response to a GET may be stored, and on which terms.
     ///
     /// # Errors
-    /// The response must not be stored, and must not be given to another request.
+    /// Returns the reason why the response must be neither stored nor shared with another request.
     pub fn of(
         request: &CacheRequest<'_>,
         status: StatusCode,
@@ -77,7 +77,8 @@ impl Terms {
             return Err(Unstored::Credentials);
         }
 
-        // The default of `staleIfError` is no reason to keep what its target has declared stale.
+        // The default `staleIfError` alone does not justify storing a response that is already
+        // stale.
         let has_use = has_validator(response)
             || freshness.may_serve_while_revalidating(timing.received)
             || freshness.may_serve_on_error(timing.received, Some(Duration::ZERO));
@@ -91,6 +92,7 @@ impl Terms {
         if forbids_storing(request.headers) {
             return Err(Unstored::RequestNoStore);
         }
+
         Ok(Terms { freshness, audience, variant, tags: Tags::of(response)? })
     }
 
@@ -100,7 +102,8 @@ impl Terms {
     }
 }
 
-/// Checks what forbids storing a response whatever its lifetime and its request are.
+/// Checks for reasons against storing a response that are independent of its lifetime and its
+/// request.
 fn check_response(
     directives: &Directives,
     status: StatusCode,
@@ -113,12 +116,14 @@ fn check_response(
     if directives.private {
         return Err(Unstored::Private);
     }
+
     // `must-understand` replaces the `no-store` that accompanies it (RFC 9111, section 5.2.2.3).
     let is_forbidden =
         if directives.must_understand { !is_understood } else { directives.no_store };
     if is_forbidden {
         return Err(Unstored::NoStore);
     }
+
     if response.contains_key(SET_COOKIE) {
         return Err(Unstored::SetCookie);
     }
@@ -128,6 +133,7 @@ fn check_response(
     if response.contains_key(TRAILER) {
         return Err(Unstored::Trailers);
     }
+
     Ok(())
 }
 
@@ -144,8 +150,7 @@ fn rule_lifetime(
     request.ttl
 }
 
-/// Whether the content type is that of a response without an end: server-sent events, or the frames
-/// of a camera.
+/// Whether the content type is that of an endless response: server-sent events or a camera stream.
 fn is_event_stream(content_type: &[u8]) -> bool {
     let essence = content_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
     essence.eq_ignore_ascii_case(b"text/event-stream")

@@ -5,7 +5,7 @@ use tradewind_model::words;
 words! {
     /// Why a response is not stored.
     pub enum Unstored {
-        /// The status answers the conditions or the range of one request.
+        /// The status is specific to one request's conditions or range, such as 304 or 206.
         Status = "status",
         /// The response has `no-store`.
         NoStore = "no_store",
@@ -45,7 +45,7 @@ words! {
 }
 
 impl Unstored {
-    /// Its name in `Cache-Status`, in metrics and in the access log.
+    /// The reason's name in `Cache-Status`, metrics and the access log.
     pub fn name(self) -> &'static str {
         self.as_str()
     }
@@ -85,8 +85,9 @@ impl Unstored {
         }
     }
 
-    /// Whether the next response for the key will probably not be stored either, so that requests
-    /// should not wait for each other. A reason that one client can cause for others is not such.
+    /// Whether the next response for the same key will probably not be stored either, so that
+    /// requests should not be collapsed. This excludes reasons that one client could trigger for
+    /// others.
     pub fn marks_key(self) -> bool {
         !matches!(
             self,

@@ -10,11 +10,11 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::fields::{members, split_list};
 use super::unstored::Unstored;
 
-/// The fields that one `Vary` may name. Each hit reads all of them.
+/// Maximum header names in one `Vary`. Each cache hit reads all of these headers.
 const MAX_NAMES: usize = 32;
-/// The codings that remain in `Accept-Encoding`. Bit `n` of a set of codings is entry `n`.
+/// The codings that `reduce_accept_encoding` keeps. In a bit set of codings, bit `n` is entry `n`.
 const CODINGS: [&str; 3] = ["zstd", "br", "gzip"];
-/// The `Accept-Encoding` for each set of codings.
+/// The `Accept-Encoding` value for each bit set of `CODINGS`.
 const ACCEPTED: [&str; 8] =
     ["identity", "zstd", "br", "zstd, br", "gzip", "zstd, gzip", "br, gzip", "zstd, br, gzip"];
 
@@ -24,7 +24,8 @@ pub trait RequestFields {
     fn values(&self, name: &HeaderName, visit: &mut dyn FnMut(&[u8]));
 }
 
-/// The requests for which a response was selected. The default is that of a response without `Vary`.
+/// The request headers that a response varies on, and a digest of their values. The default matches
+/// every request, as for a response without `Vary`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variant {
     /// Invariant: sorted, and without duplicates.
@@ -55,13 +56,16 @@ impl Variant {
                 return Err(Unstored::VaryStar);
             }
         }
+
         if names.contains(&COOKIE) && has_field(request, &COOKIE) {
             return Err(Unstored::VaryCookie);
         }
-        // Some targets compress without saying `Vary`, as nginx does by default.
+
+        // Some targets compress without sending `Vary`, as nginx does by default.
         if response.contains_key(CONTENT_ENCODING) && !names.contains(&ACCEPT_ENCODING) {
             names.push(ACCEPT_ENCODING);
         }
+
         names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
         Ok(Variant { digest: digest(&names, request), names: names.into() })
     }
@@ -76,13 +80,13 @@ impl Variant {
         &self.digest
     }
 
-    /// Whether the request has the same values in these fields.
+    /// Whether `request` has this variant's values in the headers that the response varies on.
     pub fn matches(&self, request: &dyn RequestFields) -> bool {
         self.names.is_empty() || self.digest == digest(&self.names, request)
     }
 
-    /// The digest that a response to this request would have with the same `Vary`. A lookup computes
-    /// it once for all variants with these names.
+    /// Hashes `request`'s values for this variant's header names. A lookup computes this once for
+    /// all variants with the same names.
     pub fn digest_for(&self, request: &dyn RequestFields) -> [u8; 32] {
         digest(&self.names, request)
     }
@@ -106,6 +110,7 @@ fn accepted_codings(request: &dyn RequestFields) -> usize {
             let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
             let name = parts.next().unwrap_or_default();
             let is_refused = parts.any(is_zero_weight);
+
             match CODINGS.iter().position(|it| name.eq_ignore_ascii_case(it.as_bytes())) {
                 Some(bit) if is_refused => refused |= 1 << bit,
                 Some(bit) => accepted |= 1 << bit,
@@ -114,6 +119,7 @@ fn accepted_codings(request: &dyn RequestFields) -> usize {
             }
         }
     });
+
     accepted & !refused
 }
 
@@ -130,12 +136,13 @@ fn has_field(request: &dyn RequestFields, name: &HeaderName) -> bool {
     is_present
 }
 
-/// Hashes the fields in a form in which lines are joined and spaces around commas are gone. Fields
-/// cannot contain NUL or a line feed, so these bytes separate names and members unambiguously.
+/// Hashes the named request headers, ignoring line splits and spaces around commas. Headers cannot
+/// contain NUL or a line feed, so these bytes separate names and members unambiguously.
 fn digest(names: &[HeaderName], request: &dyn RequestFields) -> [u8; 32] {
     if names.is_empty() {
         return [0; 32];
     }
+
     let mut hasher = blake3::Hasher::new();
     for name in names {
         hasher.update(name.as_str().as_bytes()).update(b"\0");
@@ -146,6 +153,7 @@ fn digest(names: &[HeaderName], request: &dyn RequestFields) -> [u8; 32] {
         }
         hasher.update(b"\0");
     }
+
     *hasher.finalize().as_bytes()
 }
 
@@ -154,6 +162,7 @@ fn hash_line(hasher: &mut blake3::Hasher, name: &HeaderName, line: &[u8]) {
         hasher.update(line).update(b"\n");
         return;
     }
+
     for member in split_list(line) {
         if *name == ACCEPT_LANGUAGE {
             hasher.update(&member.to_ascii_lowercase());

@@ -10,17 +10,18 @@ use crate::balance::budget;
 pub struct Budget(budget::Budget);
 
 impl Budget {
-    /// A request has succeeded: it earns its share.
+    /// Credits the budget for a successful request.
     pub fn earn(&self, terms: &RetryBudget, now: Moment) {
         self.0.earn(terms, now);
     }
 
-    /// Whether one more retry may be made; it is counted when it may.
+    /// Spends one retry if the budget allows it, and returns whether it did.
     pub fn spend(&self, terms: &RetryBudget, now: Moment) -> bool {
         self.0.spend(terms, now)
     }
 
-    /// How much of the allowance is left, 0.0 to 1.0; none where nothing was spent lately.
+    /// The remaining share of the budget, from 0.0 to 1.0. Returns `None` if nothing was spent
+    /// recently.
     pub fn remaining(&self, terms: &RetryBudget, now: Moment) -> Option<f64> {
         self.0.remaining(terms, now)
     }

@@ -1,7 +1,8 @@
 //! The released `TargetCell` and `Attempt`.
 //!
-//! Their life cycle does not always name the rule, so a cell remembers the rule that has last chosen
-//! among it by latency. Callers see a single health for each target, so errors count for all rules.
+//! Some released methods do not take the rule as an argument, so a cell remembers the last rule
+//! that considered it in a choice by latency. The released API has a single health state for each
+//! target, so errors apply to all rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,39 +17,40 @@ use super::snapshot::Snapshot;
 use crate::balance::prior::Prior;
 use crate::balance::{self, Readings, SetNumber, Standing};
 
-/// The live numbers of one target.
+/// The live latency, load and health of one target.
 #[derive(Debug)]
 pub struct TargetCell {
     pub(super) inner: balance::TargetCell,
     last_rule: ArcSwapOption<LastRule>,
 }
 
-/// A rule, and the set that a target has in it.
+/// The last rule that considered a target, and the target's set in that rule.
 #[derive(Debug, Default)]
 struct LastRule {
     selector: Arc<balance::Selector>,
     set: Option<SetNumber>,
 }
 
-/// One attempt. End it exactly once, at the cell at which it began.
+/// One attempt to send a request to a target. It must be finished exactly once, at the cell that
+/// began it.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt(balance::Attempt, IsSpared);
 
 /// Whether a failure leaves the target in service.
 type IsSpared = bool;
 
-/// Who met an error that the target answered with: hashes of client and path.
+/// Identifies the client and the path that received an error from a target, by their hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness(balance::Witness);
 
 impl TargetCell {
-    /// A target of which only the hint is known, if there is one.
+    /// Creates the cell of an unmeasured target, with an optional hint for its network round trip.
     pub fn new(hint: Option<Duration>) -> TargetCell {
         TargetCell { inner: balance::TargetCell::new(hint), last_rule: ArcSwapOption::empty() }
     }
 
-    /// An attempt begins whose rule is not known. It is taken for one of the rule that has last chosen
-    /// the target by latency; `begin_for` is exact.
+    /// Begins an attempt, and attributes it to the last rule that chose by latency. Use `begin_for`
+    /// if the rule is known.
     pub fn begin(&self, now: Moment) -> Attempt {
         match &*self.last_rule.load() {
             Some(rule) => self.begin_in(&rule.selector, rule.set, now),
@@ -56,25 +58,29 @@ impl TargetCell {
         }
     }
 
-    /// An attempt of the rule with this selector begins. Its errors count for all rules.
+    /// Begins an attempt for the rule that owns `selector`. Errors of the attempt apply to all
+    /// rules.
     pub fn begin_for(&self, selector: &Selector, now: Moment) -> Attempt {
         let set = self.last_rule.load().as_ref().and_then(|rule| rule.set);
         self.begin_in(&selector.inner, set, now)
     }
 
-    /// The client still sends the request, so the silence of the target says nothing about it.
+    /// Pauses an attempt while the client is still uploading, so that the wait is not blamed on the
+    /// target.
     pub fn postpone(&self, attempt: &mut Attempt) {
         let rule = self.last_rule.load_full().unwrap_or_default();
         self.inner.pause_for_upload(&mut attempt.0, &rule.selector);
     }
 
-    /// The target owes a response since this moment: it has the whole request, or does not read the rest.
+    /// Resumes a paused attempt. A response is due from `since`, when the target had the whole
+    /// request or stopped reading it.
     pub fn expect(&self, attempt: &mut Attempt, since: Moment) {
         let rule = self.last_rule.load_full().unwrap_or_default();
         self.inner.resume(&mut attempt.0, &rule.selector, since);
     }
 
-    /// An attempt ended with its response head, or without one. `unit` is uniform in [0, 1).
+    /// Ends an attempt at its response head, or at its failure. `unit` is a uniform random number
+    /// in [0, 1).
     pub fn finish(
         &self,
         attempt: Attempt,
@@ -88,15 +94,17 @@ impl TargetCell {
         if is_spared {
             outlier.consecutive = u32::MAX;
         }
+
         let outcome = outcome.convert(attempt.witness.is_some());
         self.inner.end(attempt, now, outcome, &selector.inner, &outlier, unit);
     }
 
-    /// The numbers now.
+    /// The target's current latency, error share and load.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
         let (net, stall) = (self.net_ms(), self.inner.own_estimate(now).cost().stall);
         let slow = self.readings(now).map_or(net, |readings| readings.latency_ms);
         let ages = || self.inner.address.ages.held(now).map(|(age_ms, _)| age_ms);
+
         Snapshot {
             net,
             sb: None,
@@ -110,18 +118,18 @@ impl TargetCell {
         }
     }
 
-    /// How long the next request waits there, if another target can answer it afterwards and this
-    /// one has to show that it is well: on trial after an ejection, or explored after it was late.
+    /// The timeout for a trial request, which another target can answer afterwards. A target is on
+    /// trial after an ejection, or when it is explored after being late.
     pub fn trial(&self, selector: &Selector, now: Moment) -> Option<Duration> {
         self.inner.trial(&selector.inner, now)
     }
 
-    /// A rule says, or says anew, how far away it is.
+    /// Sets or updates the hint for the network round trip to the target.
     pub fn hint(&self, net: Duration) {
         self.inner.hint(net);
     }
 
-    /// Whether it may be sent to.
+    /// Whether the target may receive requests.
     pub fn standing(&self, now: Moment) -> Standing {
         self.inner.standing(now)
     }
@@ -136,71 +144,74 @@ impl TargetCell {
         self.inner.failures_in_a_row()
     }
 
-    /// Whether it was ejected at some time.
+    /// Whether the target has ever been ejected.
     pub fn was_ejected(&self) -> bool {
         self.inner.was_ejected()
     }
 
-    /// The path for which the application answers with errors, as far as only one client saw them.
+    /// The hash of a path whose application errors are unconfirmed, because only one client has
+    /// seen them.
     pub fn doubted_path(&self) -> Option<u32> {
         self.inner.doubted_error().map(balance::Witness::path)
     }
 
-    /// The same path works elsewhere: its errors are the target's.
+    /// Attributes the unconfirmed errors to this target, because the same path works at another
+    /// target.
     pub fn confirm_errors(&self) {
         self.inner.health().ejection.confirm();
     }
 
-    /// Whether the next request for the doubted path should go to another target, to find out
-    /// whether the path works there. True once for every few errors that do not count yet.
+    /// Whether the next request for `doubted_path` should go to another target, to test whether the
+    /// path works there. Returns `true` once for every few unconfirmed errors.
     pub fn claim_comparison(&self, outlier: &Outlier) -> bool {
         self.inner
             .doubted_error()
             .is_some_and(|last| self.inner.claim_trial_elsewhere(last, outlier))
     }
 
-    /// A body, or a tunnel, begins to flow.
+    /// Records that a body or a tunnel has begun.
     pub fn body_begin(&self) {
         self.inner.body_begin();
     }
 
-    /// It has ended.
+    /// Records that a body or a tunnel has ended.
     pub fn body_done(&self) {
         self.inner.body_done();
     }
 
-    /// Attempts that wait for a response head.
+    /// The number of attempts that wait for a response head.
     pub fn in_flight(&self) -> u32 {
         self.inner.in_flight()
     }
 
-    /// Attempts, bodies and tunnels: what least_requests, limits and drain count.
+    /// The number of open attempts, bodies and tunnels, as used by `least_requests`, limits and
+    /// draining.
     pub fn open(&self) -> u32 {
         self.inner.open()
     }
 
-    /// A connection took this long to open: the wire alone.
+    /// Records the time to open a connection, as a sample of the network round trip.
     pub fn observe_connect(&self, rtt: Duration, now: Moment) {
         self.inner.observe_connect(rtt, now);
     }
 
-    /// Whether there is an estimate or a response that is not too old, or a hint.
+    /// Whether the target has a recent estimate, a recent response or a hint.
     pub fn is_known(&self, now: Moment) -> bool {
         self.inner.is_known(now)
     }
 
-    /// Whether there is an estimate that is not too old; else peers are asked for theirs.
+    /// Whether the target has a recent estimate. If not, the node asks its peers for theirs.
     pub fn is_sampled(&self, now: Moment) -> bool {
         self.inner.is_sampled(now)
     }
 
-    /// Whether its distance may have changed unnoticed: it has had no request for long, though it
-    /// is not forgotten yet.
+    /// Whether the target has had no request for so long that its latency may have changed,
+    /// although its estimate has not expired yet.
     pub fn is_unvisited(&self, now: Moment) -> bool {
         self.inner.is_unvisited(now)
     }
 
-    /// How many may be in flight during its slow start; none after it.
+    /// The limit on requests in flight during the target's slow start, or `None` afterwards.
     pub fn cap(&self) -> Option<u32> {
         self.inner.healths().filter_map(|health| health.ejection.limit()).min()
     }
@@ -210,17 +221,18 @@ impl TargetCell {
         self.inner.net_ms()
     }
 
-    /// Begins with what peers say, unless there are samples of one's own.
+    /// Initialises the estimate from peers' reports, unless this node has its own samples.
     pub fn import(&self, prior: &Prior, now: Moment) -> bool {
         self.inner.import(prior, now)
     }
 
-    /// Raw numbers for peers and status pages; none while nothing was measured or reported.
+    /// The raw measurements, for peers and status pages. `None` until something is measured or
+    /// reported.
     pub fn readings(&self, now: Moment) -> Option<Readings> {
         self.inner.readings(now)
     }
 
-    /// A rule chooses by latency among this target and others.
+    /// Records the rule that has just considered this target in a choice by latency.
     pub(super) fn remember(&self, selector: &Selector, set: Option<SetNumber>) {
         let is_same =
             |rule: &LastRule| Arc::ptr_eq(&rule.selector, &selector.inner) && rule.set == set;
@@ -238,34 +250,36 @@ impl TargetCell {
 }
 
 impl Attempt {
-    /// The request goes out on an open connection: the latency counts from here.
+    /// Records that the request is sent on an open connection. Latency is measured from this
+    /// moment.
     pub fn sent(&mut self, now: Moment) {
         self.0.sent(now);
     }
 
-    /// Where the latency counts from.
+    /// The moment from which the attempt's latency is measured.
     pub fn last_sent(&self) -> Moment {
         self.0.last_sent()
     }
 
-    /// Whether the target owes an answer.
+    /// Whether the attempt is waiting for the target, rather than for the client's upload.
     pub fn is_due(&self) -> bool {
         self.0.is_due()
     }
 
-    /// This client sees the response, and so any error that the target answers with.
+    /// Records the client and path that receive the response, including any error.
     pub fn witnessed(&mut self, witness: Witness) {
         self.0.witnessed(witness.0);
     }
 
-    /// A failure concerns one address of the target, and another one serves requests.
+    /// Keeps a failure of this attempt from ejecting the target, because another of its addresses
+    /// still works.
     pub fn spare_target(&mut self) {
         self.1 = true;
     }
 }
 
 impl Witness {
-    /// This client, at this path.
+    /// Creates a witness from the hashes of a client and a path.
     pub fn new(client: u64, path: u32) -> Witness {
         Witness(balance::Witness::new(client, path))
     }

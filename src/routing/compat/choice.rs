@@ -14,19 +14,19 @@ use crate::balance::{self, SetNumber};
 /// One target of a rule.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its numbers.
+    /// The target's live latency, load and health.
     pub cell: &'a TargetCell,
-    /// Its share; 0 means no traffic.
+    /// The target's relative share of the traffic. With 0, it receives none.
     pub weight: u32,
-    /// The set that it shares its traffic in; none where its rule has one.
+    /// The set with which the target shares its traffic. `None` if the rule has only one set.
     pub set: Option<SetNumber>,
-    /// The same at every node, for its address.
+    /// A hash of the target's address, which is equal at every node.
     pub identity: u64,
-    /// Whether the rule's own check says that it is down.
+    /// Whether the target fails this rule's health check.
     pub down: bool,
 }
 
-/// Chooses a target; `tried` are those that this request was sent to before.
+/// Chooses a target. `tried` has the indexes of the candidates that this request has already tried.
 pub fn pick(
     criteria: Criteria<'_>,
     candidates: &[Candidate<'_>],
@@ -38,7 +38,7 @@ pub fn pick(
     pick_steered(criteria, Steering::default(), candidates, selector, now, rng, tried)
 }
 
-/// The same for a rule with levels or a sticky cookie, and for a request whose set is chosen.
+/// Like `pick`, but also respects levels, a sticky cookie, or a set that was already chosen.
 pub fn pick_steered(
     criteria: Criteria<'_>,
     steering: Steering<'_>,
@@ -50,15 +50,17 @@ pub fn pick_steered(
 ) -> Picked {
     let all = convert_all(candidates);
     let picked = balance::pick::pick(criteria, steering, &all, &selector.inner, now, rng, tried);
+
     if let (Balance::Latency, Picked::Target(index)) = (criteria.balance, picked) {
         candidates.iter().for_each(|candidate| candidate.cell.remember(selector, candidate.set));
         selector.chose(all[index].cell.own_estimate(now).cost().q);
     }
+
     picked
 }
 
-/// Chooses the set of a request before its target, after regions and priorities. None where the rule
-/// has one set, or no target is available.
+/// Chooses a request's set of targets, after applying regions and priorities. Returns `None` if the
+/// rule has only one set, or no target is available.
 pub fn choose_set(
     criteria: Criteria<'_>,
     levels: Option<&Levels>,
@@ -70,7 +72,8 @@ pub fn choose_set(
     balance::pick::choose_set(criteria, levels, &convert_all(candidates), &selector.inner, now, rng)
 }
 
-/// Whether a request would now go to a priority before that of this target, if only as a trial.
+/// Whether a request would now go to a more preferred priority than that of the target at `index`,
+/// if only as a trial.
 pub fn stops_before_priority(
     criteria: Criteria<'_>,
     levels: &Levels,
@@ -81,8 +84,8 @@ pub fn stops_before_priority(
     balance::pick::stops_before_priority(criteria, levels, &convert_all(candidates), index, now)
 }
 
-/// The targets whose distance the caller shall measure with a connection, after `chosen` was picked
-/// by latency. Mostly there are none.
+/// The targets whose round trip the caller should measure by connecting, after `chosen` was picked
+/// by latency. The list is usually empty.
 pub fn unmeasured(
     candidates: &[Candidate<'_>],
     chosen: usize,
@@ -93,7 +96,8 @@ pub fn unmeasured(
     balance::pick::unmeasured(all, chosen, false, &selector.inner, now)
 }
 
-/// The same for a rule with levels or a sticky cookie, whose unknown targets may get no request.
+/// Like `unmeasured`, for a rule with levels or a sticky cookie, whose unknown targets may never
+/// get a request.
 pub fn unmeasured_steered(
     candidates: &[Candidate<'_>],
     chosen: usize,
@@ -104,7 +108,7 @@ pub fn unmeasured_steered(
     balance::pick::unmeasured(all, chosen, true, &selector.inner, now)
 }
 
-/// Each target as it stands.
+/// Describes how target selection currently rates each candidate.
 pub fn explain(
     criteria: Criteria<'_>,
     candidates: &[Candidate<'_>],
@@ -114,7 +118,7 @@ pub fn explain(
     explain_levels(criteria, None, candidates, selector, now)
 }
 
-/// The same for a rule that may have levels.
+/// Like `explain`, for a rule that may have levels.
 pub fn explain_levels(
     criteria: Criteria<'_>,
     levels: Option<&Levels>,
@@ -126,8 +130,9 @@ pub fn explain_levels(
     balance::explain::explain(criteria, levels, &all, &selector.inner, now).targets
 }
 
-/// Whether a client that is bound to a target, by a cookie or by an authenticated connection, stays
-/// there. That takes precedence over sets, steps and the policy, but it opens no standby.
+/// Whether a client stays at the target to which a cookie or an authenticated connection binds it.
+/// The binding takes precedence over sets, steps and the policy, but does not activate a standby
+/// target.
 pub fn keeps_client<'c>(
     levels: Option<&Levels>,
     index: usize,
@@ -150,7 +155,7 @@ fn convert(candidate: Candidate<'_>) -> balance::pick::Candidate<'_> {
         set,
         identity,
         down,
-        // Callers have no other way to ask for the bound.
+        // The load bound is always on, because the released API has no way to enable it.
         has_load_bound: true,
         ..balance::pick::Candidate::new(&cell.inner)
     }

@@ -8,38 +8,39 @@ use super::cell::TargetCell;
 use crate::balance::explain::Explained;
 use crate::balance::handicap::Handicap as Inner;
 
-/// The main reason against a target.
+/// The main reason why a target is avoided.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Handicap {
-    /// It fails its health check.
+    /// The target fails its health check.
     Down,
-    /// It is ejected, or on trial after that.
+    /// The target is ejected, or on trial after an ejection.
     Ejected,
-    /// It has not answered a request yet.
+    /// The target has not answered a request yet.
     Unknown,
-    /// Some of its requests fail.
+    /// Some requests to the target fail.
     Failing,
-    /// It answers many requests with a status 4xx.
+    /// The target answers many requests with a 4xx status.
     Refusing,
-    /// Its last requests took at least so many times as long as usual, or still do.
+    /// The target's recent or pending requests are slower than usual by at least this factor.
     Stalled(f64),
-    /// It has taken so many times as long as the other targets for a while.
+    /// The target has been slower than the other targets by this factor for a while.
     Slower(f64),
-    /// Requests wait there.
+    /// Requests are queueing at the target.
     Queue,
-    /// Nothing is wrong with it, but a farther target is faster.
+    /// The target is healthy, but a more distant target is faster.
     Outrun,
 }
 
 impl Handicap {
-    /// Of a target as all its rules see it; none if it is as good as its distance.
+    /// The handicap of a target across all of its rules. Returns `None` if it performs as well as
+    /// its distance allows.
     pub fn of_target(cell: &TargetCell, now: Moment) -> Option<Handicap> {
         Inner::of_target(&cell.inner, now).map(Handicap::from_inner)
     }
 
-    /// Of each target of a rule that chooses by latency: why it gets no requests while a farther
-    /// one of its set does. `is_rival` says whether two targets share their traffic.
+    /// For each target of a rule that balances by latency, why it gets no requests while a more
+    /// distant target of its set does. `is_rival` returns whether two targets share their traffic.
     pub fn of_rule(
         all: &[Explained],
         is_rival: impl Fn(usize, usize) -> bool,

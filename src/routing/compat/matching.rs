@@ -1,4 +1,5 @@
-//! Matching with a request that has no address of a peer, so that no `peerAddress` is met.
+//! The released matching API. Its requests have no peer address, so `peerAddress` conditions never
+//! match.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,22 +14,23 @@ use crate::matching::matcher;
 use crate::matching::rejected::Rejected;
 use crate::matching::table::{Matched, Route, Table};
 
-/// What matching looks at. Host in lower case, without port and trailing dot.
+/// The parts of a request that rules are matched against.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MatchInput<'a> {
     /// How the client reached the fleet: `http` or `https`.
     pub scheme: &'a str,
-    /// The one authority of the request.
+    /// The host in lower case, without port and trailing dot.
     pub host: &'a str,
-    /// As sent; methods are case-sensitive.
+    /// The method as sent. Methods are case-sensitive.
     pub method: &'a str,
-    /// Without the query, in its normal form, and without `.` segments.
+    /// The normalised path, without the query and without `.` segments.
     pub path: &'a str,
-    /// What follows the question mark.
+    /// The query, without its `?`.
     pub query: Option<&'a str>,
-    /// The client's address, as trusted proxies tell it; without one no condition on it is met.
+    /// The client's address, as reported by trusted proxies. If `None`, no condition on the address
+    /// matches.
     pub client: Option<IpAddr>,
-    /// All headers, for conditions on parts of their texts.
+    /// All request headers, for `headerText` conditions.
     pub headers: Option<&'a HeaderMap>,
 }
 
@@ -61,8 +63,8 @@ pub fn allows<'h>(
     matcher::allows(alternative, &request.current(), header)
 }
 
-/// The rules for the request's host that do not take it, except `taken`, which does: at most `most`,
-/// those that come closest first.
+/// Returns up to `most` rules for the request's host that do not take the request, the closest
+/// matches first. `taken` is the rule that does take it, and is left out.
 pub fn rejected<'t, 'h, T: 't>(
     routes: impl Iterator<Item = &'t Arc<Route<T>>>,
     request: &MatchInput<'_>,
@@ -79,7 +81,7 @@ impl<T> Table<T> {
         self.sites_at(None, host)
     }
 
-    /// The rule that takes a request.
+    /// Finds the rule that matches a request.
     pub fn find<'t, 'h>(
         &'t self,
         request: &MatchInput<'_>,
@@ -88,8 +90,8 @@ impl<T> Table<T> {
         self.find_matched(request, header, &|_| true)
     }
 
-    /// The same among the rules that are `wanted`, which is called only for those that match, with
-    /// the bytes of the path that a prefix took.
+    /// Like `find`, but skips rules that `wanted` rejects. `wanted` is called only for matching
+    /// rules, with the length of the matched path prefix.
     pub fn find_where<'t, 'h>(
         &'t self,
         request: &MatchInput<'_>,
@@ -99,7 +101,7 @@ impl<T> Table<T> {
         self.find_matched(request, header, &|matched| wanted(matched.route, matched.prefix))
     }
 
-    /// The same where more than the rule decides whether it is wanted.
+    /// Like `find_where`, but `wanted` receives the whole match.
     pub fn find_matched<'t, 'h>(
         &'t self,
         request: &MatchInput<'_>,
@@ -111,6 +113,7 @@ impl<T> Table<T> {
             matcher::allows(&route.rule.alternatives[alternative], &request, header)
                 && route.unmet(alternative, &request).is_none()
         };
+
         self.find_meeting(&request, &meets, wanted)
     }
 }
@@ -123,21 +126,22 @@ impl<T> Route<T> {
 }
 
 impl Capturing {
-    /// The parts of a request that this alternative of the rule has taken.
+    /// The parts of a request that this alternative of the rule captures.
     pub fn captured(&self, rule: &Rule, alternative: usize, request: &MatchInput<'_>) -> Captured {
         self.capture(rule, alternative, &request.current())
     }
 }
 
 impl Conditions {
-    /// Whether the request meets one of them.
+    /// Whether the request meets at least one of the conditions.
     pub fn hold(&self, request: &MatchInput<'_>) -> bool {
         self.are_met_by(&request.current())
     }
 }
 
 impl FurtherMatcher {
-    /// The first condition that is not met, in the order in which people look at a request.
+    /// The first condition that the request does not meet, in the order in which a person would
+    /// check them.
     pub fn unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
         self.first_unmet(&request.current())
     }

@@ -1,7 +1,8 @@
 //! The released signatures of matching and target selection, which only the crate `tradewind` exports.
 //!
-//! Each type wraps the one of the same name in the product, and each function forwards
-//! to it, so the product's own types can change. Nothing else in the workspace imports this module.
+//! Each type wraps the internal type of the same name, and each function forwards to its internal
+//! counterpart, so the internals are free to change. Nothing else in the workspace imports this
+//! module.
 
 mod budget;
 mod cell;

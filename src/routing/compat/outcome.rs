@@ -8,24 +8,26 @@ use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 /// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A response head came, and it does not count as a failure.
+    /// A response head arrived, and its status is not a failure.
     Success,
-    /// A 5xx, a reset, no connection. No latency sample: a fast failure is not a fast target.
+    /// A 5xx status, a reset or a failure to connect. It yields no latency sample, because failing
+    /// quickly does not make a target fast.
     ServerFailure {
-        /// What the target asked for.
+        /// The pause that the target requested with `Retry-After`.
         retry_after: Option<Duration>,
     },
-    /// No response head in time.
+    /// No response head arrived in time.
     TimedOut,
-    /// The client went away first.
+    /// The client left before the response head.
     Aborted,
-    /// No response head in the time that the client, or the rest of the exchange, had: less than
-    /// the rule gives a target. A failure only where it usually answers long before that.
+    /// The client's or the request's deadline expired before the rule's timeout. This is a failure
+    /// only if the target usually responds much sooner.
     CutShort,
 }
 
 impl Outcome {
-    /// Only errors of the application are witnessed.
+    /// Converts to the internal outcome. A witnessed failure is an application error, because no
+    /// other failure has a witness.
     pub(super) fn convert(self, is_witnessed: bool) -> RequestOutcome {
         RequestOutcome::Failed(match self {
             Outcome::Success => return RequestOutcome::Good,

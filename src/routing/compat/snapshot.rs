@@ -1,31 +1,32 @@
-//! The mean latency of a target as plain numbers, and the arithmetic that releases had for them.
+//! The released snapshot of a target's mean latency, with the cost formulas of earlier releases.
 //!
-//! Nodes do not choose by a [`Snapshot`]: it lacks the distribution of the rule's times. Times are in
-//! milliseconds and ages in seconds.
+//! Nodes do not select targets by a [`Snapshot`], because it lacks the distribution of the rule's
+//! response times. Times are in milliseconds and ages in seconds.
 
 use crate::balance::Cost;
 use crate::balance::state::cell::address::mean_weight;
 
-/// The numbers of one target at one moment.
+/// The latency, error share and load of one target at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Snapshot {
-    /// The part of the latency that is the wire.
+    /// The network round trip.
     pub net: f64,
     /// The uncongested service time, if it is known.
     pub sb: Option<f64>,
-    /// The time to the response head lately: higher than `slow` while requests are overdue.
+    /// The short-term mean of the time to the response head. It exceeds `slow` while requests are
+    /// overdue.
     pub fast: f64,
     /// Long-term mean of the time to the response head.
     pub slow: f64,
-    /// Error share as last written.
+    /// The share of failed attempts, before `err_decay` is applied.
     pub err: f64,
-    /// How much of the excess over the base still counts.
+    /// The decay factor for the part of the latency above `base`. 1 means no decay.
     pub decay: f64,
-    /// How much of the error share still counts.
+    /// The decay factor for `err`. 1 means no decay.
     pub err_decay: f64,
     /// Attempts without a response head yet.
     pub in_flight: u32,
-    /// Mean age of the most recent of those, in milliseconds.
+    /// The mean age of the most recent attempts in flight, in milliseconds.
     pub outstanding_ms: f64,
 }
 
@@ -46,19 +47,20 @@ impl Snapshot {
         self.slow.max(self.fast)
     }
 
-    /// What a number decays towards: the wire plus a typical service time, or less.
+    /// The value towards which the latency `x` decays: the network round trip plus at most the
+    /// typical service time.
     pub fn base(&self, x: f64, typical: &Typical) -> f64 {
         self.net + (x - self.net).min(typical.svcbar).max(MIN_SVC)
     }
 
-    /// The number after its age: the network part never decays.
+    /// The latency `x` after decay. The network part never decays.
     pub fn eff(&self, x: f64, typical: &Typical) -> f64 {
         let base = self.base(x, typical);
         base + (x - base) * self.decay
     }
 
-    /// The short-term and the long-term mean after another sample, so many seconds after the last
-    /// of those before it.
+    /// Returns the short-term and the long-term mean after a new sample `took`, which arrives
+    /// `idle` seconds after the previous sample.
     pub fn means(&self, took: f64, idle: f64, samples: u64, typical: &Typical) -> (f64, f64) {
         let slow_weight = mean_weight(idle, samples);
         let mean = |old: f64, weight: f64| {
@@ -68,25 +70,25 @@ impl Snapshot {
         (mean(self.fast, (8.0 * slow_weight).min(1.0)), mean(self.slow, slow_weight))
     }
 
-    /// What it costs to send one more request there, by the means alone.
+    /// The cost of sending one more request to the target, based only on the means.
     pub fn cost(&self, typical: &Typical) -> Cost {
         let latency = self.eff(self.est(typical), typical);
         self.priced(latency, ERROR_MS * self.err * self.err_decay, typical)
     }
 
-    /// The same as if it had recovered, from being slow and from failing.
+    /// The `cost` that the target would have after recovering from slowness and failures.
     pub fn optimistic_cost(&self, typical: &Typical) -> Cost {
         self.priced(self.base(self.est(typical), typical), 0.0, typical)
     }
 
-    /// What takes longer than this, in ms, has something wrong with the target. Nothing while no
-    /// service time is known.
+    /// The latency in milliseconds above which a response is late. Returns `None` while no service
+    /// time is known.
     pub fn late(&self, typical: &Typical) -> Option<f64> {
         let usual = typical.svcbar.max(self.sb.unwrap_or(0.0));
         (usual > 0.0).then(|| MIN_LATE_MS.max(LATE * (self.net + usual)))
     }
 
-    /// Whether this is longer, in ms.
+    /// Whether a latency of `took` milliseconds exceeds `late`.
     pub fn is_late(&self, took: f64, typical: &Typical) -> bool {
         self.late(typical).is_some_and(|late| took > late)
     }
@@ -106,7 +108,7 @@ impl Snapshot {
 
 /// What an error share of 1 costs, in milliseconds.
 const ERROR_MS: f64 = 500.0;
-/// A response is late after so many times the usual time, and not before the minimum.
+/// A response is late after this multiple of the usual latency, but not before `MIN_LATE_MS`.
 const LATE: f64 = 10.0;
 const MIN_LATE_MS: f64 = 100.0;
 /// Service times below this many milliseconds are noise.

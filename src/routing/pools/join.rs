@@ -1,10 +1,12 @@
 //! Joins a rule with the targets of its pools, so that selection sees only ordinary targets.
 //!
-//! A set of targets has the share that its weights add up to. A pool must have the share of its entry
-//! however many targets it has, so that weight is divided among them, after all weights of the rule
-//! were multiplied by the same factor. The cost is O(n log n) in the number of targets.
+//! A set of targets gets traffic in proportion to the sum of its weights. A pool must get the share
+//! of its entry in the rule, however many targets it has. The entry's weight is therefore divided
+//! among the pool's targets, after all weights of the rule are scaled up by a common factor.
+//! Joining costs O(n log n) in the number of targets.
 //!
-//! An address is one target of the joined rule. If it is in several pools, it has its part of each.
+//! Each address becomes one target of the joined rule. If it is in several pools, its weights from
+//! these pools are added.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +21,8 @@ use crate::balance::hash;
 use crate::balance::scaling::{MAX_WEIGHT, common_factor};
 use crate::balance::sets::SetName;
 
-/// Set in the places of joined targets, so that they differ from every position in a list.
+/// A bit that is set in every `TargetOrigin::place`, so that the value cannot be mistaken for a
+/// list index.
 const JOINED_INDEX: u32 = 1 << 31;
 
 /// A target of a pool, as one rule uses it.
@@ -27,31 +30,35 @@ struct Member<'p> {
     /// The index of the pool's entry in the rule.
     entry: usize,
     added_by: &'p RuleId,
-    /// Its index in the rule that added it.
+    /// The target's index in the rule that added it.
     index: usize,
     target: &'p Target,
     priority: u8,
-    /// Whether both the entry and the target have a weight.
+    /// Whether both the entry and the target have a weight above 0.
     is_used: bool,
 }
 
-/// The sum of the members' own weights, by the index of the entry and the priority.
+/// The sums of the members' unscaled weights, keyed by entry index and priority.
 type Totals = BTreeMap<(usize, u8), u64>;
 
 impl Pools {
-    /// The rule with the targets of its pools, for a node in `region`; `None` if it uses no pool.
+    /// Returns a copy of the rule with the targets of its pools, for a node in `region`. Returns
+    /// `None` if the rule uses no pool.
     pub fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
         let entries = &rule.pools.as_ref()?.entries;
         let own = rule.targets();
         let (mut members, mut repeated) = self.members(entries, own, region);
+
         let room = TARGETS_PER_RULE.saturating_sub(own.len());
         let omitted = members.len().saturating_sub(room);
         if omitted > 0 {
-            // Ordered by index, every rule that adds targets keeps about as many as the others.
+            // Sorting by index keeps about the same number of targets from each contributing rule.
             members.sort_by_key(|it| (!it.is_used, it.is_remote(region), it.index));
             members.truncate(room);
         }
         members.sort_by_key(|it| (it.entry, it.added_by, it.index));
+
+        // An address that occurs in several pools also gets its weight from the other pools.
         keep_those_with_a_share(&mut repeated, &members, own);
         let totals = totals(members.iter().chain(&repeated));
         let factor = scale_factor(entries, own, &totals);
@@ -61,7 +68,8 @@ impl Pools {
             *sum = sum.saturating_add(member.weight(&entries[member.entry], &totals, factor));
         }
 
-        // A pool's targets stand where its entry does, because the policy `first` goes by order.
+        // A pool's targets take the position of its entry, because the policy `first` depends on
+        // the order.
         let mut joined = Vec::with_capacity(own.len() + members.len());
         let groups: Vec<_> = entries.iter().map(|entry| entry.name.group()).collect();
         for member in &members {
@@ -73,6 +81,7 @@ impl Pools {
             let added_by = Some((entry.name.clone(), member.added_by.clone()));
             joined.push((entry.position, target, added_by));
         }
+
         let scaled = own.iter().map(|target| scaled(target, factor));
         joined.extend(scaled.enumerate().map(|(position, target)| (position, target, None)));
         joined.sort_by_key(|(position, ..)| *position);
@@ -85,6 +94,7 @@ impl Pools {
             origins.push(TargetOrigin { added_by, place });
             targets.push(target);
         }
+
         let pools = Some(Box::new(UsedPools {
             entries: entries.clone(),
             origins,
@@ -94,9 +104,11 @@ impl Pools {
         Some(Rule { action: Action::Forward(targets), pools, ..rule.clone() })
     }
 
-    /// The targets of the pools, each address once, and the occurrences of addresses in further pools.
-    /// The rule's own targets take precedence, then the occurrence in the node's region, then the one
-    /// that gets requests soonest, and then the one in the pool with the largest share.
+    /// Returns the pools' targets in two lists: the preferred occurrence of each address, and its
+    /// repeated occurrences.
+    ///
+    /// The rule's own targets take precedence. Next come occurrences in the node's region, then
+    /// those that get requests soonest, and then those in the pool with the largest weight.
     fn members(
         &self,
         entries: &[PoolEntry],
@@ -116,10 +128,14 @@ impl Pools {
                 }));
             }
         }
+
         members.sort_by_key(|it| {
             let share = Reverse(entries[it.entry].weight);
             (!it.is_used, it.is_remote(region), it.target.leaving, it.priority, share)
         });
+
+        // Duplicates within one pool are dropped, and duplicates across pools go into the second
+        // list.
         let mut in_pool = BTreeSet::new();
         members.retain(|it| in_pool.insert((it.entry, &it.target.address)));
         let mut seen: BTreeSet<_> = own.iter().map(|target| &target.address).collect();
@@ -127,11 +143,13 @@ impl Pools {
     }
 }
 
-/// Keeps the further occurrences of those addresses that get requests at the same priority.
+/// Keeps a repeated occurrence only if both it and the preferred occurrence of its address get
+/// requests, at the same priority.
 fn keep_those_with_a_share(repeated: &mut Vec<Member<'_>>, members: &[Member<'_>], own: &[Target]) {
     if repeated.is_empty() {
         return;
     }
+
     let own = own.iter().filter(|it| it.weight > 0).map(|it| (&it.address, it.priority));
     let members = members.iter().filter(|it| it.is_used);
     let used: BTreeSet<_> =
@@ -148,6 +166,7 @@ impl Member<'_> {
         let total = totals.get(&(self.entry, self.priority)).filter(|_| self.is_used);
         let Some(total) = total else { return 0 };
         let Some(factor) = factor else { return self.target.weight };
+
         let part = u64::from(entry.weight) * factor * u64::from(self.target.weight);
         u32::try_from((part + total / 2) / total).unwrap_or(u32::MAX).max(1)
     }
@@ -162,20 +181,24 @@ fn totals<'m>(members: impl Iterator<Item = &'m Member<'m>>) -> Totals {
     totals
 }
 
-/// The factor for all weights of the rule: the smallest one that needs no rounding, or else the largest
-/// that fits. It is `None` if one pool has all requests, or none has any: then weights stay as written.
+/// The factor by which all weights of the rule are scaled: the smallest that avoids rounding, or
+/// else the largest that fits.
+///
+/// Returns `None` if no scaling is needed, because one pool gets all requests or no pool gets any.
 fn scale_factor(entries: &[PoolEntry], own: &[Target], totals: &Totals) -> Option<u64> {
     let used: BTreeSet<usize> = totals.keys().map(|(entry, _)| *entry).collect();
     let heaviest_own = own.iter().map(|target| target.weight).max().unwrap_or(0);
     if used.is_empty() || used.len() == 1 && heaviest_own == 0 {
         return None;
     }
-    // One address may have the weight of every pool.
+
+    // The limit allows for one address that receives the whole weight of every pool.
     let of_pools: u64 = used.iter().map(|entry| u64::from(entries[*entry].weight)).sum();
     Some(common_factor(totals.values().copied(), MAX_WEIGHT / (of_pools + u64::from(heaviest_own))))
 }
 
-/// One of the rule's own targets. Its set keeps the name that it has with the written weight.
+/// Scales the weight of one of the rule's own targets. The target keeps the set name that it had
+/// before scaling.
 fn scaled(target: &Target, factor: Option<u64>) -> Target {
     let Some(factor) = factor else { return target.clone() };
     let weight = u32::try_from(u64::from(target.weight) * factor).unwrap_or(u32::MAX);

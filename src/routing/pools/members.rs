@@ -1,7 +1,7 @@
 //! The rules that add targets to each pool.
 //!
-//! The contents depend only on the rules, and not on the order in which they arrived. So nodes with
-//! the same rules have the same targets in the same order. A copy is a few pointers.
+//! The contents do not depend on the order in which rules arrived, so nodes with the same rules
+//! have the same targets in the same order. Cloning copies only a few pointers.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Target;
 use tradewind_model::rule::pool::{Pool, PoolName};
 
-/// All pools.
+/// The targets of all pools, indexed by pool name and by contributing rule.
 #[derive(Clone, Debug, Default)]
 pub struct Pools {
     by_name: OrdMap<PoolName, OrdMap<RuleId, Arc<Pool>>>,
@@ -18,12 +18,14 @@ pub struct Pools {
 }
 
 impl Pools {
-    /// Sets what a rule adds, or with `None` that it adds nothing. Returns the pools that changed.
+    /// Sets the targets that a rule adds to a pool. `None` removes them. Returns the names of the
+    /// pools that changed.
     pub fn set(&mut self, id: &RuleId, pool: Option<&Pool>) -> Vec<PoolName> {
         let mut changed = Vec::new();
         if self.by_rule.get(id).map(|held| &**held) == pool {
             return changed;
         }
+
         if let Some(held) = self.by_rule.remove(id) {
             let mut rules = self.by_name.remove(&held.name).unwrap_or_default();
             rules.remove(id);
@@ -32,16 +34,18 @@ impl Pools {
             }
             changed.push(held.name.clone());
         }
+
         if let Some(pool) = pool.cloned().map(Arc::new) {
             self.by_name.entry(pool.name.clone()).or_default().insert(id.clone(), pool.clone());
             changed.push(pool.name.clone());
             self.by_rule.insert(id.clone(), pool);
         }
+
         changed.dedup();
         changed
     }
 
-    /// The rules that add to a pool, by id, each with its targets.
+    /// The rules that add to a pool, in id order, each with its targets.
     pub fn sources(&self, name: &PoolName) -> impl Iterator<Item = (&RuleId, &[Target])> {
         let rules = self.by_name.get(name).into_iter().flatten();
         rules.map(|(id, pool)| (id, pool.targets.as_slice()))

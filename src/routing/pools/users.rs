@@ -1,11 +1,13 @@
-//! The rules that use each pool, so that a change of a pool touches only those.
+//! An index of the rules that use each pool, so that a change to a pool recompiles only those
+//! rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::pool::PoolName;
 
-/// The rules that use pools, each with the `T` from which it is compiled again. `K` names a pool.
+/// An index from pools to the rules that use them. `T` is the source from which a rule is
+/// recompiled, and `K` identifies a pool.
 #[derive(Debug)]
 pub struct PoolUsers<T, K = PoolName> {
     by_pool: BTreeMap<K, BTreeSet<RuleId>>,
@@ -40,7 +42,7 @@ impl<T, K: Clone + Ord> PoolUsers<T, K> {
         self.by_pool.get(name).into_iter().flatten()
     }
 
-    /// What was recorded with a rule.
+    /// The source that `set` recorded for a rule.
     pub fn source(&self, id: &RuleId) -> Option<&T> {
         self.rules.get(id).map(|(_, source)| source)
     }
