@@ -529,17 +529,19 @@ impl NodeSelector {
     /// Whether some node could match both selectors.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn overlaps(&self, other: &NodeSelector) -> bool {
-        let is_other_region =
-            |region: &String| other.regions.iter().any(|it| it.eq_ignore_ascii_case(region));
-        let contradicts = |(name, value): (&String, &String)| {
-            let mut labels = other.labels.iter();
-            labels.any(|it| it.0.eq_ignore_ascii_case(name) && !it.1.eq_ignore_ascii_case(value))
+        let is_shared = |region: &String| {
+            other.regions.iter().any(|theirs| theirs.eq_ignore_ascii_case(region))
         };
-
-        (self.regions.is_empty()
+        let regions_overlap = self.regions.is_empty()
             || other.regions.is_empty()
-            || self.regions.iter().any(is_other_region))
-            && !self.labels.iter().any(contradicts)
+            || self.regions.iter().any(is_shared);
+
+        let contradicts = |(name, value): (&String, &String)| {
+            other.labels.iter().any(|(other_name, other_value)| {
+                other_name.eq_ignore_ascii_case(name) && !other_value.eq_ignore_ascii_case(value)
+            })
+        };
+        regions_overlap && !self.labels.iter().any(contradicts)
     }
 }
 

@@ -158,8 +158,7 @@ pub fn s(seconds: u64) -> Moment {
 
 /// The address of the target with this port in a rule built by `forwarding`.
 pub fn address(port: u16) -> TargetAddress {
-    let (scheme, host) = (Scheme::Http, "10.1.0.10".to_owned());
-    TargetAddress { scheme, host, port, via: None }
+    TargetAddress { scheme: Scheme::Http, host: "10.1.0.10".to_owned(), port, via: None }
 }
 
 /// A rule with one target per weight, from port 8080 on.

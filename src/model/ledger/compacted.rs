@@ -92,11 +92,11 @@ impl Ledger {
         check_branches(&delta.branches, head, trust)?;
         // The branch points must reach back to the first epoch, unless the list is full and the
         // oldest were dropped.
-        let begins = match delta.branches.first() {
+        let is_complete = match delta.branches.first() {
             Some(first) => first.parent == FIRST_EPOCH || delta.branches.len() == limits::BRANCHES,
             None => head.epoch == FIRST_EPOCH,
         };
-        if !begins {
+        if !is_complete {
             return Err(Refusal::Malformed);
         }
 
@@ -107,7 +107,8 @@ impl Ledger {
             if record.body.is_retired() && record.revision <= head.floor {
                 return Err(Refusal::Malformed);
             }
-            if content.insert(record.clone()).is_some() {
+            let duplicate = content.insert(record.clone());
+            if duplicate.is_some() {
                 return Err(Refusal::Malformed);
             }
         }
@@ -154,11 +155,12 @@ impl Ledger {
     /// Whether `head` may be part of this ledger's history: its position is, and no branch point
     /// contradicts its fingerprint.
     pub fn may_pass_through(&self, head: &Head) -> bool {
-        let left = self.branches.iter().find(|branch| branch.parent == head.epoch);
-        let differs = |branch: &Branch| {
+        let closing = self.branches.iter().find(|branch| branch.parent == head.epoch);
+        let is_contradicted = closing.is_some_and(|branch| {
             branch.revision == head.revision && branch.fingerprint != head.fingerprint
-        };
-        self.passes_through(head.position()) && !left.is_some_and(differs)
+        });
+
+        self.passes_through(head.position()) && !is_contradicted
     }
 
     /// Whether replacing `other` by this ledger loses no write. Each rule of `other` must be
@@ -175,15 +177,17 @@ impl Ledger {
 
     /// Whether `position` is part of this ledger's history. Fingerprints are not compared.
     fn passes_through(&self, position: Position) -> bool {
-        let opened = self.branches.iter().find(|branch| branch.epoch == position.epoch);
-        let begun = opened.is_none_or(|branch| position.revision > branch.revision);
-        let left = self.branches.iter().find(|branch| branch.parent == position.epoch);
-        let end = match left {
+        let opening = self.branches.iter().find(|branch| branch.epoch == position.epoch);
+        let is_after_start = opening.is_none_or(|branch| position.revision > branch.revision);
+
+        let closing = self.branches.iter().find(|branch| branch.parent == position.epoch);
+        let epoch_end = match closing {
             Some(branch) => branch.revision,
             None if position.epoch == self.signed.head.epoch => self.signed.head.revision,
             None => return false,
         };
-        begun && position.revision <= end
+
+        is_after_start && position.revision <= epoch_end
     }
 
     /// Verifies `delta` and returns the resulting ledger. `self` is unchanged.
@@ -256,18 +260,19 @@ impl Ledger {
         if !trust.accepts_head(&delta.to) {
             return Err(Refusal::BadSignature);
         }
-        let (known, fresh): (Vec<Branch>, Vec<Branch>) =
+        let (past_branches, new_branches): (Vec<Branch>, Vec<Branch>) =
             delta.branches.iter().partition(|branch| branch.epoch <= mine.epoch);
-        check_branches(&fresh, &to, trust)?;
+        check_branches(&new_branches, &to, trust)?;
 
-        let same = known.iter().all(|branch| self.branches.contains(branch));
-        let covered = match fresh.first() {
+        // The delta must continue this ledger's history without a gap.
+        let shares_history = past_branches.iter().all(|branch| self.branches.contains(branch));
+        let leads_to_epoch = match new_branches.first() {
             Some(branch) => self.stands_before(branch),
             None => to.epoch == mine.epoch,
         };
-        let reaches =
-            from <= mine.position() && from.revision <= mine.revision && mine.revision >= to.floor;
-        if !reaches || !same || !covered {
+        let has_basis = from <= mine.position() && from.revision <= mine.revision;
+        let is_below_floor = mine.revision < to.floor;
+        if !shares_history || !leads_to_epoch || !has_basis || is_below_floor {
             return Err(Refusal::NeedsReplace);
         }
 
@@ -289,7 +294,7 @@ impl Ledger {
         }
         content.top = to.top;
 
-        let branches = self.branches.iter().copied().chain(fresh).collect();
+        let branches = self.branches.iter().copied().chain(new_branches).collect();
         Ok(Ledger { content, signed: delta.to, branches: newest(branches) })
     }
 
@@ -354,20 +359,20 @@ impl Ledger {
 
         let mut seen = std::collections::BTreeSet::new();
         for change in changes {
-            if !seen.insert(&change.id) {
+            let is_duplicate = !seen.insert(&change.id);
+            if is_duplicate {
                 return Err(Refusal::Malformed);
             }
 
-            let held = content.rules.get(&change.id);
-            let lived = held.filter(|record| !record.body.is_retired());
+            let created_at = match content.rules.get(&change.id) {
+                Some(current) if !current.body.is_retired() => current.created,
+                _ => created.get(&change.id).map_or(changed, |at| (*at).min(changed)),
+            };
             let record = Record {
                 id: change.id.clone(),
                 version: change.version,
                 revision,
-                created: lived.map_or_else(
-                    || created.get(&change.id).map_or(changed, |at| (*at).min(changed)),
-                    |record| record.created,
-                ),
+                created: created_at,
                 changed,
                 body: change.body.clone(),
             };
@@ -573,8 +578,11 @@ impl Content {
         } else {
             record.version.get() > held.map_or(self.top, |held| held.version.get())
         };
-        let contradiction = || Refusal::Contradiction(record.id.clone(), record.version);
-        if fits { Ok(()) } else { Err(contradiction()) }
+
+        if !fits {
+            return Err(Refusal::Contradiction(record.id.clone(), record.version));
+        }
+        Ok(())
     }
 
     /// The timestamp of the next commit. It increases with every commit, even if the clock goes

@@ -97,8 +97,11 @@ impl RuleSet {
     /// retired.
     pub fn effective(&self, id: &RuleId) -> Option<Effective> {
         let record = self.serving_ledger().and_then(|ledger| ledger.record(id));
-        let beats = |held: &&Arc<Override>| record.is_none_or(|it| held.version > it.version);
-        match (record, self.overrides.of(id).filter(beats)) {
+        let is_newer =
+            |held: &&Arc<Override>| record.is_none_or(|record| held.version > record.version);
+        let newer_override = self.overrides.of(id).filter(is_newer);
+
+        match (record, newer_override) {
             (record, Some(held)) => Some(Effective {
                 id: id.clone(),
                 version: held.version,

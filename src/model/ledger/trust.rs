@@ -109,22 +109,21 @@ impl Trust {
     /// Adds a key rotation to the chain. Returns `false` if the link is invalid or does not
     /// continue the chain, or if the chain is full.
     pub fn follow(&mut self, link: &KeyLink) -> bool {
-        let known = self.links.iter().any(|held| held == link);
-        if known {
+        if self.links.contains(link) {
             return true;
         }
-        // Who began to trust a later key has no link to it.
-        let next = self.links.last().map_or(link.serial, |last| last.serial + 1);
-        let follows = self.links.last().map_or_else(
-            || self.anchors.contains(&link.old),
-            |last| {
-                last.new == link.old
+
+        let continues_chain = match self.links.last() {
+            Some(last) => {
+                link.serial == last.serial + 1
+                    && last.new == link.old
                     && last.cluster == link.cluster
                     && last.first_epoch <= link.first_epoch
-            },
-        );
-        if self.links.len() >= limits::KEY_LINKS || link.serial != next || !follows || !link.holds()
-        {
+            }
+            // Any serial may start the chain, because the anchor need not be the fleet's first key.
+            None => self.anchors.contains(&link.old),
+        };
+        if self.links.len() >= limits::KEY_LINKS || !continues_chain || !link.holds() {
             return false;
         }
 

@@ -113,7 +113,9 @@ impl WriterCertificate {
 
         for list in [&self.writes, &self.hosts] {
             hasher.update(&(list.len() as u64).to_le_bytes());
-            list.iter().for_each(|one| hash_bytes(&mut hasher, one.as_bytes()));
+            for entry in list {
+                hash_bytes(&mut hasher, entry.as_bytes());
+            }
         }
 
         for time in [self.issued, self.expires] {

@@ -103,7 +103,9 @@ impl CacheRequests {
 
     /// Adds the counts of `more`.
     pub fn add(&mut self, more: &CacheRequests) {
-        self.by_result.iter_mut().zip(more.by_result).for_each(|(sum, count)| *sum += count);
+        for (sum, count) in self.by_result.iter_mut().zip(more.by_result) {
+            *sum += count;
+        }
         self.hidden_failures += more.hidden_failures;
     }
 

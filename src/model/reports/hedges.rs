@@ -22,6 +22,8 @@ pub struct HedgeCounts(pub [u64; HedgeResult::ALL.len()]);
 impl HedgeCounts {
     /// Adds the counts of `more`.
     pub fn add(&mut self, more: HedgeCounts) {
-        self.0.iter_mut().zip(more.0).for_each(|(sum, more)| *sum = sum.saturating_add(more));
+        for (sum, count) in self.0.iter_mut().zip(more.0) {
+            *sum = sum.saturating_add(count);
+        }
     }
 }

@@ -93,7 +93,9 @@ impl Latencies {
 
 impl AddAssign<&Latencies> for Latencies {
     fn add_assign(&mut self, other: &Latencies) {
-        self.0.iter_mut().zip(other.0).for_each(|(mine, more)| *mine += more);
+        for (sum, count) in self.0.iter_mut().zip(other.0) {
+            *sum += count;
+        }
     }
 }
 

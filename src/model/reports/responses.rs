@@ -96,7 +96,9 @@ impl Responses {
 
 impl AddAssign<&Responses> for Responses {
     fn add_assign(&mut self, other: &Responses) {
-        self.0.iter_mut().zip(other.0).for_each(|(mine, more)| *mine += more);
+        for (sum, count) in self.0.iter_mut().zip(other.0) {
+            *sum += count;
+        }
     }
 }
 

@@ -49,7 +49,8 @@ pub struct GivenRetry {
 impl Given {
     /// Fills unset values from the less specific settings in `other`, such as a site's.
     pub fn or(&self, other: &Given) -> Given {
-        let (own, others) = (&self.timeouts, &other.timeouts);
+        let own = &self.timeouts;
+        let others = &other.timeouts;
         let timeouts = GivenTimeouts {
             connect: own.connect.or(others.connect),
             per_try: own.per_try.or(others.per_try),
@@ -58,7 +59,8 @@ impl Given {
             total: own.total.or(others.total),
         };
 
-        let (own, others) = (&self.retry, &other.retry);
+        let own = &self.retry;
+        let others = &other.retry;
         let on = if own.on.is_empty() { &others.on } else { &own.on };
         let retry = GivenRetry {
             attempts: own.attempts.or(others.attempts),

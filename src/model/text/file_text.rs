@@ -29,8 +29,11 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
 fn utf16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, odd) = bytes.as_chunks();
     let words: Vec<u16> = pairs.iter().map(|pair| word(*pair)).collect();
-    let text = String::from_utf16(&words).ok().filter(|_| odd.is_empty());
-    text.ok_or_else(|| "it begins as UTF-16, and goes on otherwise".to_string())
+
+    match String::from_utf16(&words) {
+        Ok(text) if odd.is_empty() => Ok(text),
+        _ => Err("it begins as UTF-16, and goes on otherwise".to_string()),
+    }
 }
 
 /// Returns advice if the text has a copy-and-paste artefact that breaks parsers: a Markdown fence

@@ -111,8 +111,8 @@ pub fn strong_validator(response: &HeaderMap) -> Option<&http::HeaderValue> {
         return Some(tag);
     }
 
-    let is_settled = date(response, &DATE)? > date(response, &LAST_MODIFIED)?;
-    response.get(LAST_MODIFIED).filter(|_| is_settled)
+    let is_strong = date(response, &DATE)? > date(response, &LAST_MODIFIED)?;
+    if is_strong { response.get(LAST_MODIFIED) } else { None }
 }
 
 /// Strips `W/` from an entity tag, for the weak comparison.

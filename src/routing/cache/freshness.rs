@@ -130,10 +130,11 @@ impl Freshness {
         stale_while_revalidate: Option<Duration>,
         error_ttl: Option<Duration>,
     ) -> Freshness {
-        let never = OnError::For(Duration::ZERO);
         if status.as_u16() >= 400 && !matches!(status.as_u16(), 404 | 410) {
+            // An error is cached only briefly, and is never served stale.
             self.lifetime = self.lifetime.min(error_ttl.unwrap_or(DEFAULT_ERROR_TTL));
-            (self.stale_while_revalidate, self.on_error) = (Some(Duration::ZERO), never);
+            self.stale_while_revalidate = Some(Duration::ZERO);
+            self.on_error = OnError::For(Duration::ZERO);
         } else if self.stale_while_revalidate.is_none() {
             self.stale_while_revalidate = stale_while_revalidate;
         }

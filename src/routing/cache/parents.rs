@@ -156,8 +156,10 @@ impl Distances {
         let Some(shortest) = measured.iter().map(|(_, legs)| legs.to_target).min() else {
             let has_ended =
                 |region: &&str| self.regions.get(*region).is_some_and(|it| it.has_ended);
-            let first = regions.first().filter(|_| !regions.iter().any(has_ended));
-            return first.copied().ok_or(NoParent::Unmeasured);
+            if regions.iter().any(has_ended) {
+                return Err(NoParent::Unmeasured);
+            }
+            return regions.first().copied().ok_or(NoParent::Unmeasured);
         };
 
         // The current region is kept unless another is clearly nearer, because a change moves all

@@ -31,35 +31,45 @@ pub fn scopes(
     }
 
     if headers.keys().any(has_tags) {
-        let hard = tags::listed(headers).chain(tags::words(headers, XKEY_PURGE));
-        let mut scopes: BTreeSet<_> = hard.map(|tag| (PurgeScope::Tag(tag), false)).collect();
-        scopes
-            .extend(tags::words(headers, XKEY_SOFT_PURGE).map(|tag| (PurgeScope::Tag(tag), true)));
-        return if scopes.is_empty() {
-            Err("the header for the tags to purge is empty")
-        } else {
-            Ok(scopes)
-        };
+        return tag_scopes(headers);
     }
 
     let scope = scope_of(path, query);
-    // Plugins of WordPress say so when the path is a regular expression.
-    let is_declared = headers.iter().any(|(name, value)| {
-        name.as_str().ends_with("-purge-method") && value.as_bytes().eq_ignore_ascii_case(b"regex")
-    });
-    let is_pattern = match &scope {
-        PurgeScope::Url { .. } => {
-            [".*", "/*", "/.+", "]+", "|"].iter().any(|it| path.contains(it))
-                || is_declared && query.is_none()
-        }
-        PurgeScope::Prefix(folder) => folder.contains(['*', '|', '[', '\\']),
-        PurgeScope::Tag(_) | PurgeScope::All => false,
-    };
-    if is_pattern {
+    if is_pattern(&scope, path, query, headers) {
         return Err("a purge cannot apply this pattern: name a URL, or a prefix that ends with *");
     }
 
     Ok([(scope, false)].into())
+}
+
+/// The tags that a `PURGE` request names, each with whether the purge is soft.
+fn tag_scopes(headers: &HeaderMap) -> Result<BTreeSet<(PurgeScope, bool)>, &'static str> {
+    let hard = tags::listed(headers).chain(tags::words(headers, XKEY_PURGE));
+    let soft = tags::words(headers, XKEY_SOFT_PURGE);
+    let mut scopes: BTreeSet<_> = hard.map(|tag| (PurgeScope::Tag(tag), false)).collect();
+    scopes.extend(soft.map(|tag| (PurgeScope::Tag(tag), true)));
+
+    if scopes.is_empty() {
+        return Err("the header for the tags to purge is empty");
+    }
+    Ok(scopes)
+}
+
+/// Whether the client means the path as a regex or glob, which `scope` cannot express.
+fn is_pattern(scope: &PurgeScope, path: &str, query: Option<&str>, headers: &HeaderMap) -> bool {
+    // WordPress plugins declare in a header that the path is a regular expression.
+    let is_declared = headers.iter().any(|(name, value)| {
+        name.as_str().ends_with("-purge-method") && value.as_bytes().eq_ignore_ascii_case(b"regex")
+    });
+
+    match scope {
+        PurgeScope::Url { .. } => {
+            [".*", "/*", "/.+", "]+", "|"].iter().any(|syntax| path.contains(syntax))
+                || is_declared && query.is_none()
+        }
+        PurgeScope::Prefix(folder) => folder.contains(['*', '|', '[', '\\']),
+        PurgeScope::Tag(_) | PurgeScope::All => false,
+    }
 }
 
 /// Whether a header name looks like an application's own purge selector, such as

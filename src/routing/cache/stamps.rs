@@ -191,9 +191,8 @@ impl Stamps {
         if since < self.floor {
             return Verdict::Gone;
         }
-        let mut verdict = Verdict::Current;
         if since >= self.current {
-            return verdict;
+            return Verdict::Current;
         }
 
         let host = &*subject.resource.host;
@@ -204,6 +203,7 @@ impl Stamps {
         let path = spelling::path(&resource.path);
         let query = spelling::query(resource.query.as_deref().unwrap_or_default());
 
+        let mut verdict = Verdict::Current;
         let mut key = String::new();
         for scopes in tables {
             for (kind, name, query) in scopes_of(subject, &path, &query) {
@@ -298,12 +298,16 @@ fn verdict_of(rows: &[Row], resource: &Resource, since: Stamp) -> Verdict {
 
 /// Checks a resource against purged URLs that differ from it only in parameters of `ignoreQuery`.
 fn verdict_of_other_queries(scopes: &HostRows, resource: &Resource, since: Stamp) -> Verdict {
-    let (path, ignored) = (spelling::path(&resource.path), spelling::query(&resource.ignored));
+    let path = spelling::path(&resource.path);
+    let ignored = spelling::query(&resource.ignored);
     let query = spelling::query(resource.query.as_deref().unwrap_or_default());
 
     // A purged URL with an ignored parameter has at least one parameter more than the resource.
     let kinds: &[char] = if query.is_empty() { &[URL, LONG_URL] } else { &[LONG_URL] };
-    let (mut verdict, mut compared, mut start) = (Verdict::Current, 0, String::new());
+
+    let mut verdict = Verdict::Current;
+    let mut compared = 0;
+    let mut start = String::new();
     for kind in kinds {
         write_key(&mut start, *kind, &path, Some(""));
         for (key, rows) in scopes.range::<str, _>((Bound::Included(&*start), Bound::Unbounded)) {

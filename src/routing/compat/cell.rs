@@ -90,7 +90,8 @@ impl TargetCell {
         outlier: &Outlier,
         unit: f64,
     ) {
-        let (Attempt(attempt, is_spared), mut outlier) = (attempt, outlier.clone());
+        let Attempt(attempt, is_spared) = attempt;
+        let mut outlier = outlier.clone();
         if is_spared {
             outlier.consecutive = u32::MAX;
         }
@@ -101,7 +102,8 @@ impl TargetCell {
 
     /// The target's current latency, error share and load.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
-        let (net, stall) = (self.net_ms(), self.inner.own_estimate(now).cost().stall);
+        let net = self.net_ms();
+        let stall = self.inner.own_estimate(now).cost().stall;
         let slow = self.readings(now).map_or(net, |readings| readings.latency_ms);
         let ages = || self.inner.address.ages.held(now).map(|(age_ms, _)| age_ms);
 

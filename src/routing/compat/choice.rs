@@ -52,7 +52,9 @@ pub fn pick_steered(
     let picked = balance::pick::pick(criteria, steering, &all, &selector.inner, now, rng, tried);
 
     if let (Balance::Latency, Picked::Target(index)) = (criteria.balance, picked) {
-        candidates.iter().for_each(|candidate| candidate.cell.remember(selector, candidate.set));
+        for candidate in candidates {
+            candidate.cell.remember(selector, candidate.set);
+        }
         selector.chose(all[index].cell.own_estimate(now).cost().q);
     }
 

@@ -86,7 +86,8 @@ impl Pools {
         joined.extend(scaled.enumerate().map(|(position, target)| (position, target, None)));
         joined.sort_by_key(|(position, ..)| *position);
 
-        let (mut targets, mut origins) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut origins = Vec::new();
         for (_, mut target, added_by) in joined {
             let further = further_weights.get(&target.address).copied().unwrap_or(0);
             target.weight = target.weight.saturating_add(further);
@@ -163,8 +164,10 @@ impl Member<'_> {
     }
 
     fn weight(&self, entry: &PoolEntry, totals: &Totals, factor: Option<u64>) -> u32 {
-        let total = totals.get(&(self.entry, self.priority)).filter(|_| self.is_used);
-        let Some(total) = total else { return 0 };
+        if !self.is_used {
+            return 0;
+        }
+        let Some(total) = totals.get(&(self.entry, self.priority)) else { return 0 };
         let Some(factor) = factor else { return self.target.weight };
 
         let part = u64::from(entry.weight) * factor * u64::from(self.target.weight);
