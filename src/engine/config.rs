@@ -1,4 +1,4 @@
-//! What a node's engine is given once, at its start.
+//! The configuration, the stored state and the status of a node's engine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,113 +15,115 @@ use tradewind_model::ledger::trust::Trust;
 
 pub use super::times::Pace;
 
-/// Who the node is and whom it is to know.
+/// The identity of a node, and the orchestrators and peers that it starts with.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
-    /// Its name.
+    /// The node's name.
     pub node: NodeId,
-    /// Where it stands; empty when not said.
+    /// The node's region. Empty if none is configured.
     pub region: String,
-    /// What rules may select it by.
+    /// The labels by which rules can select the node.
     pub labels: BTreeMap<String, String>,
-    /// Where peers reach it.
+    /// The address at which peers reach the node.
     pub peer_address: PeerAddr,
-    /// Where clients reach it; shown to people only.
+    /// The addresses at which clients reach the node. They are only displayed.
     pub traffic_addresses: Vec<String>,
-    /// The release of its program.
+    /// The release that the node runs.
     pub program_version: String,
-    /// Its own key, for overrides.
+    /// The key with which the node signs overrides.
     pub key: PrivateKey,
-    /// Cluster keys from configuration; none to learn them.
+    /// The configured cluster keys. If there are none, the node learns the key from the fleet.
     pub trusted: Vec<PublicKey>,
-    /// URLs of the configured orchestrators. They name others, which are used besides.
+    /// The URLs of the configured orchestrators. The node also uses the orchestrators that these
+    /// announce.
     pub orchestrators: Vec<String>,
-    /// Peers to begin with; never forgotten.
+    /// The initial peers, which the node never forgets.
     pub seeds: Vec<PeerAddr>,
-    /// Whom to gossip with.
+    /// How the node chooses its neighbours.
     pub topology: Topology,
-    /// The pace of everything.
+    /// The intervals of the node's periodic work.
     pub pace: Pace,
 }
 
-/// Whom to gossip with.
+/// How a node chooses the neighbours that it gossips with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Topology {
-    /// Find out: this many close ones, and this many random ones.
+    /// The node discovers its neighbours.
     Discover {
-        /// Closest by measured round trip.
+        /// The number of neighbours that are chosen for the shortest round trip.
         near: usize,
-        /// Random, to hold the overlay together.
+        /// The number of random neighbours, which keep the fleet connected.
         far: usize,
     },
-    /// These, always.
+    /// The node always uses exactly these neighbours.
     Fixed(Vec<PeerAddr>),
 }
 
-/// What a node keeps on its disk, and finds there at its start.
+/// The state that a node keeps on disk across restarts.
 #[derive(Clone, Debug, Default)]
 pub struct StoredState {
     /// The fleet's rules.
     pub ledger: Option<Ledger>,
-    /// The ledger that another history replaced, until an orchestrator has seen it.
+    /// A ledger that another history has replaced. It is kept until an orchestrator has seen it.
     pub set_aside: Option<Ledger>,
     /// The highest position ever applied; the ledger may be below it only when it was damaged.
     pub high_water: Option<Position>,
-    /// The winning overrides, verified before they were kept.
+    /// The winning override of each rule. All were verified before they were stored.
     pub overrides: OverrideSet,
     /// This node's own overrides that no orchestrator has acknowledged yet.
     pub authored: OrdMap<(RuleId, Version), Arc<Override>>,
-    /// Why this node may write overrides.
+    /// The certificate that allows this node to write overrides.
     pub certificate: Option<AuthorCertificate>,
-    /// Whose signature counts.
+    /// The cluster keys whose signatures are accepted.
     pub trust: Trust,
-    /// In open mode: which key each author was first seen with.
+    /// The first key that was seen for each author in open mode.
     pub pins: BTreeMap<NodeId, PublicKey>,
     /// The newest beacon seen.
     pub beacon: Option<Beacon>,
-    /// The orchestrators that one of them named last.
+    /// The latest list of orchestrators that an orchestrator has announced.
     pub orchestrators: Option<NamedOrchestrators>,
-    /// The peers that answered last: a node begins with them where nobody names others.
+    /// The neighbours that answered most recently. The node tries them again after a restart.
     pub neighbours: Vec<PeerAddr>,
 }
 
-/// Orchestrators as one of them named them.
+/// A list of orchestrators that an orchestrator has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedOrchestrators {
-    /// The key of the one that did: they count as long as it is trusted.
+    /// The cluster key of the announcing orchestrator. The URLs are used for as long as this key is
+    /// trusted.
     pub key: PublicKey,
-    /// Their URLs.
+    /// The URLs of the orchestrators.
     pub urls: Vec<String>,
 }
 
-/// A look into the engine, for status pages and reports.
+/// A snapshot of the engine's state, for status pages and reports.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// Stored here.
+    /// The position of the ledger that the node has stored.
     pub accepted: Option<Position>,
-    /// In use by requests.
+    /// The position of the ledger that requests use.
     pub active: Option<Position>,
-    /// Which way the accepted position came.
+    /// The path by which the accepted position arrived.
     pub path: tradewind_model::protocol::follow::Path,
     /// The highest position that a valid signature vouches for.
     pub known: Option<Position>,
-    /// How long the node has known of something that it lacks; zero when it lacks nothing.
+    /// How long the node has known of a revision that it lacks. Zero if it is up to date.
     pub behind: Duration,
-    /// Since a higher tick first arrived, by whatever path; none when no beacon ever came.
+    /// The time since the newest beacon arrived by any path. `None` if no beacon has ever arrived.
     pub staleness: Option<Duration>,
-    /// How the node sees its stream.
+    /// The state of the stream from the orchestrator.
     pub feed: tradewind_model::protocol::follow::FeedState,
-    /// URLs of the orchestrators that it knows, with the time to connect where it was measured.
+    /// The URLs of the known orchestrators, each with its connect time if that was measured.
     pub orchestrators: Vec<(Arc<str>, Option<Duration>)>,
     /// Whether the ledger was confirmed by a live beacon or by enough peers.
     pub confirmed: bool,
-    /// Where trust comes from.
+    /// How the node came to trust its cluster key.
     pub trust: tradewind_model::ledger::trust::TrustSource,
-    /// What needs an operator; empty when all is well.
+    /// A problem that needs an operator. Empty if there is none.
     pub alarm: String,
-    /// Rules not in force here at their newest version.
+    /// The rules whose newest version is not active on this node.
     pub rejected: Vec<tradewind_model::protocol::follow::RejectedRule>,
-    /// Everything that is held about rules.
+    /// The ledger, overrides, overlays and rules file of the node.
     pub rule_set: RuleSet,
     /// Whether this node is being taken out of service.
     pub draining: bool,

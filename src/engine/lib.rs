@@ -1,7 +1,7 @@
 //! The decisions of nodes and orchestrators, as deterministic state machines.
 //!
-//! It has no IO, clock or tasks, and its randomness is seeded. The node, the orchestrator and the
-//! simulator pass in what happened and when, and carry out the results.
+//! The crate has no IO, clock or tasks, and its randomness is seeded. The node, the orchestrator
+//! and the simulator pass in what happened and when, and carry out the results.
 //!
 //! Begin with [`Engine`], which keeps the rules of one node current and has an example. For an
 //! orchestrator, begin with [`commits::sequencer::Commits`], which turns writes into history.

@@ -1,10 +1,12 @@
 //! Merges two histories of one cluster, neither of which is a prefix of the other.
 //!
-//! Pure and symmetric: `merge(a, b)` is `merge(b, a)`. Whose ledgers may be merged and when is
-//! decided elsewhere. Invariants of the result: every rule that either side holds stands in it, at
-//! a version that is not below either's; a version that both sides used for different bodies is not
-//! used any more; merging one of the inputs again changes nothing; a body that is not in force
-//! afterwards is archived, unless both sides provably knew it before they went different ways.
+//! The merge is pure and symmetric: `merge(a, b)` equals `merge(b, a)`. `commits::recovery` decides
+//! which ledgers are merged, and when. Invariants of the result:
+//!
+//! - It contains every rule of either side, at a version that is not lower than on either side.
+//! - A version that the two sides used for different bodies is no longer used.
+//! - Merging one of the inputs again changes nothing.
+//! - A losing body is archived, unless both sides provably had it before they diverged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +20,18 @@ use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
 
-/// What two ledgers come to: one of them, and what changes in it.
+/// The result of merging two ledgers: one of them as the base, and the changes to apply to it.
 #[derive(Clone, Debug)]
 pub struct Merge {
-    /// The ledger with the higher position: nodes that hold it continue by a delta.
+    /// The ledger with the higher position. Nodes that hold it can continue with a delta.
     pub base: Ledger,
-    /// The head of the other one.
+    /// The head of the ledger that is merged into the base.
     pub joined: SignedHead,
-    /// What the base takes over, by rule.
+    /// The changes to apply to the base, sorted by rule id.
     pub changes: Vec<Change>,
-    /// When the rules among them that the base lacks began to live.
+    /// The creation times of the changed rules, for those that the base lacks.
     pub created: BTreeMap<RuleId, WallTime>,
-    /// Versions that lost, by rule.
+    /// The versions that lost, sorted by rule id.
     pub archived: Vec<Arc<Record>>,
 }
 
@@ -44,6 +46,7 @@ pub fn merge(one: &Ledger, other: &Ledger) -> Merge {
         created: BTreeMap::new(),
         archived: Vec::new(),
     };
+
     let judge = Judge { base, joined, shared: shared_revision(base, joined) };
     for record in base.records() {
         match joined.record(&record.id) {
@@ -54,6 +57,7 @@ pub fn merge(one: &Ledger, other: &Ledger) -> Merge {
     for record in joined.records().filter(|record| base.record(&record.id).is_none()) {
         judge.only_in_joined(record, &mut merge);
     }
+
     merge.changes.sort_by(|a, b| a.id.cmp(&b.id));
     merge.archived.sort_by(|a, b| a.id.cmp(&b.id));
     merge
@@ -65,10 +69,10 @@ impl Merge {
         self.changes.is_empty() && self.archived.is_empty()
     }
 
-    /// The merged ledger, in a new epoch above the revisions of both.
+    /// Builds the merged ledger, in a new epoch that starts above the revisions of both inputs.
     ///
     /// # Errors
-    /// Together they hold more rules than a ledger can.
+    /// Fails if the merged ledger would hold too many rules.
     pub fn commit(
         &self,
         epoch: Epoch,
@@ -84,22 +88,25 @@ impl Merge {
     }
 }
 
-/// Decides rule by rule.
+/// Decides the outcome of a merge for each rule.
 struct Judge<'a> {
     base: &'a Ledger,
     joined: &'a Ledger,
-    /// Both histories are the same up to here, and perhaps further.
+    /// The latest revision that both histories provably share.
     shared: Revision,
 }
 
 impl Judge<'_> {
-    /// The higher version wins; at equal ones the later revision, then the greater hash.
+    /// Merges a rule that both ledgers contain. The higher version wins, then the later revision,
+    /// and then the greater hash.
     fn both(&self, mine: &Arc<Record>, theirs: &Arc<Record>, merge: &mut Merge) {
         let (earlier, later) =
             if mine.created < theirs.created { (mine, theirs) } else { (theirs, mine) };
         let is_dated = matches!(mine.id.kind(), RecordKind::Revocation | RecordKind::Join);
+
         if is_dated && earlier.created < later.created && earlier.version >= later.version {
-            // Such a record refuses what was issued before its time, so the later time has to stay.
+            // A revocation or join record invalidates credentials that were issued before it, so
+            // the later time must win.
             merge.take(later, earlier.version.next().unwrap_or(earlier.version));
         } else if mine.version != theirs.version {
             let mine_wins = mine.version > theirs.version;
@@ -114,7 +121,8 @@ impl Judge<'_> {
             let rank = |record: &Record| (record.revision, *record.element().finalize().as_bytes());
             let mine_wins = rank(mine) > rank(theirs);
             let (winner, loser) = if mine_wins { (mine, theirs) } else { (theirs, mine) };
-            // Nodes hold this version with two bodies: only a new one says which is meant.
+
+            // Nodes hold this version with two different bodies, so the winner needs a new version.
             merge.take(winner, mine.version.next().unwrap_or(mine.version));
             merge.archive(loser);
         }
@@ -128,7 +136,8 @@ impl Judge<'_> {
             }
             return;
         }
-        // The other side may have retired it and forgotten that.
+
+        // The other side may have retired the rule and forgotten the record since.
         merge.retire(record, self.above_both(record));
         self.archive_unless_shared(record, merge);
     }
@@ -141,7 +150,9 @@ impl Judge<'_> {
             merge.take(record, if free { record.version } else { self.above_both(record) });
             return;
         }
-        // Where the base may have used the version, it has forgotten a later one: its top says so.
+
+        // The base may have retired the rule and forgotten the record since. A new retirement is
+        // only needed if the base's `top` does not cover this version.
         if version > mine.top {
             merge.retire(record, self.above_both(record));
         }
@@ -154,7 +165,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Above this version and above every version that either side has forgotten.
+    /// Returns a version above that of `record`, and above every version that either side has
+    /// forgotten.
     fn above_both(&self, record: &Record) -> Version {
         let top = self.base.head().top.max(self.joined.head().top);
         Version::new(record.version.get().max(top) + 1).unwrap_or(Version::MAX)
@@ -172,7 +184,7 @@ impl Merge {
         self.changes.push(Change { id: record.id.clone(), version, body: Body::Retired });
     }
 
-    /// A retired version has no body that could be lost.
+    /// Archives a losing version, unless it is retired and so has no body to keep.
     fn archive(&mut self, record: &Arc<Record>) {
         if !record.body.is_retired() {
             self.archived.push(record.clone());
@@ -182,9 +194,10 @@ impl Merge {
 
 /// The latest revision that both histories provably share; they may share more.
 ///
-/// A record that both hold comes from one commit, and so does a rule that one side holds as it was
-/// created and the other in a later version: times rise from commit to commit. Histories that
-/// share a commit share all that came before it.
+/// Two things prove a shared commit: a record that both sides hold, and a rule with the same
+/// creation time that one side holds unchanged and the other in a later version. The time
+/// identifies the commit, because it increases with every commit. Histories that share a commit
+/// also share all earlier commits.
 fn shared_revision(one: &Ledger, other: &Ledger) -> Revision {
     let pairs = one.records().filter_map(|mine| Some((mine, other.record(&mine.id)?)));
     let shared = pairs.filter_map(|(mine, theirs)| {

@@ -1,7 +1,10 @@
-//! What goes into the node's engine and what comes out of it: two closed enums.
+//! The interface of a node's engine: every `Input` that it handles and every `Effect` that it
+//! requests.
 //!
-//! Each effect that starts work has an input that ends it, and a timer in the engine for when
-//! neither comes. Nothing here does anything.
+//! The engine does no IO. Its caller, the *driver*, carries out each effect and passes the result
+//! back as an input. For example, `Effect::Pull` ends with `Input::PullAnswered` or
+//! `Input::PullFailed`, and a `Ticket` pairs the effect with its result. Every effect that starts
+//! work has such an input, and the engine has a timer in case that input never arrives.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,390 +27,398 @@ use tradewind_model::protocol::purge_batch::PurgeUpdate;
 
 use super::purges::port::{PurgeEffect, PurgeInput};
 
-/// Pairs an effect with the input that ends it. Never reused in one life of an engine.
+/// Pairs a request with its result. A ticket is never reused during the life of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
 /// Everything that can happen to a node's engine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The deadline has come, or nothing particular.
+    /// Time has passed. The driver sends this when `Engine::deadline` is reached, and may send it
+    /// at any other time.
     Tick,
 
-    /// The stream asked for by `OpenStream` stands; the orchestrator's first word.
+    /// The orchestrator has accepted the stream that `OpenStream` requested.
     StreamOpened {
-        /// Of the `OpenStream`.
+        /// The ticket of the `OpenStream` effect.
         ticket: Ticket,
-        /// What it said.
+        /// The orchestrator's first message.
         welcome: Welcome,
     },
     /// The stream could not be opened, or broke. Ends an `OpenStream`.
     StreamClosed {
-        /// Of the `OpenStream`.
+        /// The ticket of the `OpenStream` effect.
         ticket: Ticket,
     },
-    /// The answer to a `MeasureOrchestrators`, one for each.
+    /// The result of `MeasureOrchestrators` for one orchestrator.
     OrchestratorMeasured {
-        /// Its URL.
+        /// The URL of the orchestrator.
         url: Arc<str>,
-        /// The time to connect to it; none where that failed.
+        /// The connect time, or `None` if connecting failed.
         time: Option<Duration>,
     },
-    /// Something came over the open stream.
+    /// A message has arrived on the open stream.
     Stream {
-        /// Of the `OpenStream`.
+        /// The ticket of the `OpenStream` effect.
         ticket: Ticket,
-        /// What came.
+        /// The orchestrator's message.
         message: StreamMessage,
     },
 
-    /// A peer announced itself; answered by `ReplyDigest` with the same ticket, at once.
+    /// A peer has sent a digest. The engine answers at once with `ReplyDigest`.
     DigestReceived {
-        /// Made by the shell.
+        /// A ticket that the driver chooses, and that `ReplyDigest` repeats.
         ticket: Ticket,
-        /// What it said.
+        /// The peer's digest.
         digest: Digest,
     },
-    /// The answer to a `SendDigest`.
+    /// A peer has replied to `SendDigest`.
     DigestAnswered {
-        /// Whom it was sent to.
+        /// The peer that the digest was sent to.
         to: PeerAddr,
-        /// What it answered.
+        /// The peer's reply.
         reply: DigestReply,
-        /// From the request's first byte to the answer's last.
+        /// The time from the first byte of the request to the last byte of the response.
         rtt: Duration,
     },
-    /// A `SendDigest` came to nothing.
+    /// A `SendDigest` has failed.
     DigestFailed {
-        /// Whom it was sent to.
+        /// The peer that the digest was sent to.
         to: PeerAddr,
     },
-    /// The answer to a `Pull`.
+    /// A peer has answered a `Pull`.
     PullAnswered {
-        /// Of the `Pull`.
+        /// The ticket of the `Pull` effect.
         ticket: Ticket,
-        /// What was pulled.
+        /// The contents of the response.
         pulled: Pulled,
     },
-    /// A `Pull` came to nothing.
+    /// A `Pull` has failed.
     PullFailed {
-        /// Of the `Pull`.
+        /// The ticket of the `Pull` effect.
         ticket: Ticket,
     },
-    /// The answer to a `FetchNeighbours`.
+    /// A peer has answered `FetchNeighbours`.
     NeighboursAnswered {
-        /// Whom it was sent to.
+        /// The peer that was asked.
         from: PeerAddr,
-        /// Who the answerer says it is, if it does.
+        /// The peer's description of itself, if it sent one.
         card: Option<PeerCard>,
-        /// Whom it knows. The shell has taken out what its address policy forbids.
+        /// The peer's neighbours, without the addresses that the driver's policy forbids.
         list: Vec<PeerCard>,
-        /// From the request's first byte to the answer's last.
+        /// The time from the first byte of the request to the last byte of the response.
         rtt: Duration,
     },
-    /// A `FetchNeighbours` came to nothing.
+    /// A `FetchNeighbours` has failed.
     NeighboursFailed {
-        /// Whom it was sent to.
+        /// The peer that was asked.
         from: PeerAddr,
     },
 
-    /// Somebody wrote rules here and no orchestrator could be reached.
+    /// A client writes rules at this node while no orchestrator is reachable. The engine creates
+    /// overrides, and answers with `AnswerWrite`.
     WriteByHand {
-        /// Made by the shell; answered by `AnswerWrite`.
+        /// A ticket that the driver chooses, and that `AnswerWrite` repeats.
         ticket: Ticket,
-        /// All or nothing.
+        /// The writes, which are applied atomically.
         writes: Vec<OverrideWrite>,
-        /// Signs for the person or the program; none where the node writes in its own name.
+        /// The key that signs for the token holder. `None` if the node writes in its own name.
         writer: Option<WriterKey>,
-        /// Now, on the wall clock.
+        /// The current wall-clock time.
         wall: WallTime,
     },
-    /// Somebody set overlays on this node.
+    /// A client sets or removes overlays. The engine answers with an `AnswerWrite` without
+    /// versions.
     SetOverlays {
-        /// Made by the shell; answered by `AnswerWrite`, without versions.
+        /// A ticket that the driver chooses, and that `AnswerWrite` repeats.
         ticket: Ticket,
-        /// All or nothing: the rule's data and when it ends; none ends it now.
+        /// The data and expiry time of each overlay, or `None` to remove it. The changes are
+        /// applied atomically.
         overlays: Vec<(RuleId, Option<(Bytes, Moment)>)>,
     },
-    /// The rules file was read: all that it says now.
+    /// The rules file has been read.
     FileRead {
-        /// Rule data by id.
+        /// The data of all rules that the file now contains.
         rules: BTreeMap<RuleId, Bytes>,
-        /// Now, on the wall clock.
+        /// The current wall-clock time.
         wall: WallTime,
     },
 
-    /// The shell has put in force what `Activate` named, as far as it could.
+    /// The driver has completed an `Activate`.
     Activated {
         /// The ledger position that is in use now.
         position: Option<Position>,
-        /// Every rule that is not in force at its newest version.
+        /// All rules whose newest version could not be activated.
         rejected: Vec<RejectedRule>,
     },
-    /// The disk holds what `Store` with this ticket asked for.
+    /// The driver has completed a `Store` that has a ticket.
     Stored {
-        /// Of the `Store`.
+        /// The ticket of the `Store` effect.
         ticket: Ticket,
-        /// Whether it really does.
+        /// Whether the state was written successfully.
         done: bool,
     },
-    /// Names that the operator gave were looked up: everything that is known of them now.
+    /// The configured names of peers have been resolved. The lists replace all earlier addresses.
     Resolved {
-        /// Peers to begin with.
+        /// The addresses of the seeds.
         seeds: Vec<PeerAddr>,
-        /// Of a fixed topology; not looked at otherwise.
+        /// The addresses of the fixed neighbours. Ignored unless the topology is fixed.
         fixed: Vec<PeerAddr>,
     },
-    /// What a provisional node has read at a seed.
+    /// A provisional node has read rules from a seed.
     Seeded {
-        /// The seed.
+        /// The address of the seed.
         from: PeerAddr,
-        /// The changes of its ledger, and all its overrides.
+        /// The changes of the seed's ledger, and all of the seed's overrides.
         pulled: Pulled,
     },
-    /// A provisional node has got its certificate: orchestrators and peers accept it from now on.
+    /// A provisional node has received its certificate, so orchestrators and peers now accept it.
     Certified,
-    /// The operator takes this node out of service, or back in.
+    /// An operator takes this node out of service (`true`), or puts it back (`false`).
     Drain(bool),
-    /// Requests served since the start, for reports.
+    /// The number of requests served since the start, which the engine includes in its reports.
     Served(u64),
-    /// Something about purges.
+    /// An input that concerns cache purges.
     Purges(PurgeInput),
 }
 
-/// What came over the stream from the orchestrator.
+/// A message on the stream from the orchestrator.
 #[derive(Clone, Debug)]
 pub enum StreamMessage {
-    /// Part of a message, after a while without a whole one.
+    /// Part of a message has arrived after a while without a complete one, so the stream is still
+    /// alive.
     Part,
-    /// The next changes.
+    /// The next changes of the ledger.
     Delta(Delta),
-    /// A sign of life.
+    /// A signed head that proves that the orchestrator is alive.
     Beacon(Beacon),
     /// A key rotation.
     Link(KeyLink),
-    /// What became of overrides that were handed in.
+    /// The outcomes of the overrides that were handed in.
     Settled(Vec<Settled>),
-    /// The orchestrator has lost its ledger and asks for this one.
+    /// The orchestrator requests this node's ledger, in order to recover rules that it lacks.
     LedgerRequest,
-    /// An operator takes this node out of service, or back in.
+    /// An operator takes this node out of service (`true`), or puts it back (`false`).
     Drain(bool),
-    /// gRPC URLs of all orchestrators of the cluster, because some came or went.
+    /// The gRPC URLs of all orchestrators of the cluster. Sent when the list changes.
     Orchestrators(Vec<String>),
     /// Batches of purges, or a request for them.
     Purges(PurgeUpdate),
 }
 
-/// What one pull brought, in the order the answerer sent it.
+/// The contents of the response to a pull. Lists keep the order in which the peer sent them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pulled {
-    /// Key rotations that the rest may need.
+    /// Key rotations that may be needed to verify the other fields.
     pub links: Vec<KeyLink>,
-    /// What changed.
+    /// The changes of the ledger.
     pub delta: Option<Delta>,
-    /// The answerer's newest beacon.
+    /// The peer's newest beacon.
     pub beacon: Option<Beacon>,
-    /// Overrides asked for by id.
+    /// The overrides that were requested by rule id.
     pub overrides: Vec<Override>,
-    /// Rules of a plain peer asked for by id; a body of `Retired` for its 404 with a version.
+    /// The rules that were requested with `PullWhat::Plain`. A 404 with a version becomes a
+    /// `Retired` body.
     pub plain: Vec<(RuleId, Version, Body)>,
 }
 
 /// One override to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverrideWrite {
-    /// Which rule.
+    /// The rule to write.
     pub id: RuleId,
-    /// What it shall say.
+    /// The new body of the rule.
     pub body: Body,
-    /// A version in the body: absent, the current one, or a higher one.
+    /// The version that the request names, if any. It must be the current version or a higher one.
     pub version: Option<Version>,
-    /// What `If-Match` or `If-None-Match` asks for.
+    /// The precondition from `If-Match` or `If-None-Match`.
     pub expected: Expected,
-    /// Rules whose versions, as this node has them after the write, other nodes must have first.
+    /// The prerequisites of the override. Other nodes must first have these rules in the versions
+    /// that this node has after the write.
     pub requires: Vec<RuleId>,
 }
 
 /// A precondition on the effective version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
-    /// None.
+    /// There is no precondition.
     Anything,
-    /// The rule must not live.
+    /// The rule must not exist, or must be retired.
     Absent,
-    /// This version, and where an override is meant, its author.
+    /// The rule must have this version. If a node is given, the version must be that node's
+    /// override.
     Version(Version, Option<NodeId>),
 }
 
-/// Why an override was refused; nothing was touched.
+/// The reason why a write at a node was refused. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteRefused {
-    /// The precondition does not hold; the effective version, if there is one.
+    /// The precondition is not met. Contains the rule's effective version, if it has one.
     Precondition(RuleId, Option<Version>),
-    /// The named version is below the current one.
+    /// The requested version is below the current one.
     VersionTooLow(RuleId, Option<Version>),
-    /// The named version is further ahead than allowed.
+    /// The requested version is too far above the current one.
     VersionTooHigh(RuleId, Option<Version>),
     /// There is no such rule to retire.
     NotFound(RuleId),
     /// This node holds no author certificate, and the fleet has an orchestrator.
     NotCertified,
-    /// Too many overrides or writes at once.
+    /// The node would hold too many overrides, or too many writes are queued.
     TooMany,
-    /// The rules require more of each other than their overrides can name.
+    /// The rules have more prerequisites than fit into their overrides.
     TooManyPrerequisites,
     /// This node would hold too many overlays.
     TooManyOverlays,
-    /// The disk did not take it.
+    /// The overrides could not be written to disk.
     NotStored,
 }
 
-/// A version that an override made.
+/// The result of writing one override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// Its version now.
+    /// The rule's version after the write.
     pub version: Version,
-    /// Whether the write said nothing new; the version is the old one then.
+    /// Whether the rule already had this body, and so keeps its version.
     pub unchanged: bool,
 }
 
-/// Everything that a node's engine can ask for.
+/// An action that the engine asks its driver to carry out.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Open a stream; ends with `StreamClosed`. At most one is open or being opened: it replaces the
-    /// one before.
+    /// Open a stream to an orchestrator, replacing any stream that is open or being opened. Ends
+    /// with `StreamClosed`.
     OpenStream {
-        /// Names the stream.
+        /// Identifies the stream in later inputs.
         ticket: Ticket,
         /// The URL of the orchestrator.
         orchestrator: Arc<str>,
-        /// The first message.
+        /// The first message to send.
         hello: Hello,
     },
-    /// Give the stream up; `StreamClosed` need not follow.
+    /// Close the stream. The driver need not answer with `StreamClosed`.
     CloseStream {
-        /// Of the `OpenStream`.
+        /// The ticket of the `OpenStream` effect.
         ticket: Ticket,
     },
-    /// Measure the time to connect to each of these URLs, and send nothing. Each ends with an
+    /// Measure the connect time of each URL, without sending a request. Each measurement ends with
     /// `OrchestratorMeasured`.
     MeasureOrchestrators(Vec<Arc<str>>),
-    /// Tell the orchestrator; the newest report is enough.
+    /// Send a report to the orchestrator. A newer report supersedes any that is still unsent.
     SendReport(Report),
-    /// Hand overrides in over the stream.
+    /// Send overrides over the stream, for the orchestrator to adopt.
     HandIn(Vec<Override>),
     /// Send the whole ledger over the stream.
     SendLedger(Ledger),
 
-    /// POST a digest; ends with `DigestAnswered` or `DigestFailed`.
+    /// Send a digest to a peer. Ends with `DigestAnswered` or `DigestFailed`.
     SendDigest {
-        /// Whom to.
+        /// The receiving peer.
         to: PeerAddr,
-        /// What to say.
+        /// The digest to send.
         digest: Digest,
     },
     /// Answer a `DigestReceived`.
     ReplyDigest {
-        /// Of the input.
+        /// The ticket of the `DigestReceived` input.
         ticket: Ticket,
-        /// What to say.
+        /// The reply to send.
         reply: DigestReply,
     },
-    /// GET configuration; ends with `PullAnswered` or `PullFailed`.
+    /// Fetch rules from a peer. Ends with `PullAnswered` or `PullFailed`.
     Pull {
-        /// Names the pull.
+        /// Identifies the pull in the input that ends it.
         ticket: Ticket,
-        /// Whom from.
+        /// The peer to ask.
         from: PeerAddr,
-        /// What.
+        /// The rules to request.
         what: PullWhat,
     },
-    /// GET neighbours; ends with `NeighboursAnswered` or `NeighboursFailed`.
+    /// Fetch a peer's list of neighbours. Ends with `NeighboursAnswered` or `NeighboursFailed`.
     FetchNeighbours {
-        /// Whom from.
+        /// The peer to ask.
         from: PeerAddr,
     },
 
-    /// The rule set changed: put these rules in force. Ends with `Activated`.
+    /// Make requests use the changed rule set. Ends with `Activated`.
     Activate {
         /// The rules whose effective version may have changed.
         changed: Changed,
     },
-    /// Put `Engine::stored_state` on the disk; ends with `Stored` where a ticket is given.
+    /// Write `Engine::stored_state` to disk. Ends with `Stored` if there is a ticket.
     Store {
-        /// Given when somebody waits for it to be durable. `extra` is to be kept as well.
+        /// Present if a write is waiting for the state to be durable.
         ticket: Option<Ticket>,
-        /// Overrides that take effect once they are durable.
+        /// New overrides to store along with the state. They take effect once they are durable.
         extra: Vec<Override>,
     },
     /// Answer a `WriteByHand` or a `SetOverlays`.
     AnswerWrite {
-        /// Of the input.
+        /// The ticket of the input that is answered.
         ticket: Ticket,
-        /// Versions in the order of the writes.
+        /// The resulting versions in the order of the writes, or the reason for the refusal.
         result: Result<Vec<Written>, WriteRefused>,
     },
-    /// Something about purges.
+    /// An effect that concerns cache purges.
     Purges(PurgeEffect),
-    /// Something worth telling: for logs, metrics and the event stream.
+    /// Publish an event to the log, the metrics and the event stream.
     Tell(Event),
 }
 
-/// Which rules to look at again.
+/// The rules that have to be activated again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// These.
+    /// Only these rules may have changed.
     Rules(Vec<RuleId>),
-    /// All of them.
+    /// Any rule may have changed.
     Everything,
 }
 
-/// What to GET from a peer.
+/// The data that a pull requests from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PullWhat {
-    /// The changes since a position; none asks for the whole ledger.
+    /// The changes of the ledger since a position. `None` requests the whole ledger.
     Since(Option<Position>),
     /// The overrides of these rules.
     Overrides(Vec<RuleId>),
-    /// These rules, one by one, from a plain peer.
+    /// Single rules from a *plain* peer, which implements only the minimal, unsigned protocol.
     Plain(Vec<RuleId>),
 }
 
-/// Something worth telling.
+/// An event for the log, the metrics and the event stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The ledger moved.
+    /// A delta was applied to the ledger.
     Applied {
-        /// Where to.
+        /// The new position of the ledger.
         position: Position,
         /// How many rules changed.
         rules: usize,
-        /// Which way it came.
+        /// The path by which the delta arrived.
         path: tradewind_model::protocol::follow::Path,
-        /// Whether it replaced the whole ledger.
+        /// Whether the delta replaced the whole ledger.
         replaced: bool,
     },
-    /// Something that arrived failed a check.
+    /// Received data has failed verification.
     Refused {
-        /// A stable word, as in `Refusal::reason`.
+        /// A stable code, as in `Refusal::reason`.
         reason: &'static str,
-        /// Who relayed it, when a peer did.
+        /// The peer that sent the data, if it came from a peer.
         from: Option<PeerAddr>,
     },
     /// An override took effect here.
     OverrideTaken(RuleId, Version, NodeId),
-    /// Overrides that the ledger has overtaken were dropped.
+    /// An override was dropped, because the ledger has overtaken it.
     OverrideVoid(RuleId, Version),
     /// The state of the stream changed.
     Feed(tradewind_model::protocol::follow::FeedState),
-    /// A neighbour was taken on.
+    /// A peer has become a neighbour.
     NeighbourUp(PeerAddr),
-    /// A neighbour was given up.
+    /// A peer is no longer a neighbour.
     NeighbourDown(PeerAddr),
-    /// Two signed histories contradict each other, or the content was damaged; needs a look.
+    /// A problem needs an operator, such as contradicting histories or a damaged ledger.
     Alarm(String),
-    /// A key is trusted now that was not before.
+    /// The node has begun to trust a cluster key.
     Trusted(tradewind_model::ledger::key::PublicKey, tradewind_model::ledger::trust::TrustSource),
 }

@@ -1,10 +1,12 @@
-//! Which nodes pass requests of other regions on, and which of them an orchestrator lists to a node.
+//! Chooses the relays that an orchestrator lists to each node. A relay forwards the requests of
+//! other regions.
 //!
-//! A relay that lost its stream may still serve, so it stays listed until it shuts down, is forgotten or
-//! is revoked. Each node receives a few relays a region, and different nodes different ones: so the load
-//! is spread, and the list is short in any fleet. Cost: O(nodes) a second at the orchestrator,
-//! O(relays log relays) for each node and change. `directory`, `health` and `detours` are the side of
-//! the node.
+//! A relay that has lost its stream may still serve, so it stays listed until it shuts down, is
+//! forgotten or is revoked. Each node receives a different selection of a few relays per region.
+//! This spreads the load, and keeps the list short in any fleet.
+//!
+//! The orchestrator spends O(nodes) each second, and O(relays log relays) for each node and change.
+//! `directory`, `health` and `detours` implement the node's side.
 
 pub mod detours;
 pub mod directory;
@@ -27,7 +29,7 @@ use crate::fleet::followers::{Follower, Followers};
 /// Everything that an orchestrator knows about relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AnnouncedRelays {
-    /// By name of the node.
+    /// The relays, sorted by node name.
     relays: Vec<AnnouncedRelay>,
     removed: Vec<NodeId>,
 }
@@ -36,11 +38,12 @@ pub struct AnnouncedRelays {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AnnouncedRelay {
     relay: RelayNode,
-    /// The address is a guess: others reach it where they reach this orchestrator.
+    /// Whether the relay's IP address is a guess, to be replaced by the address at which each node
+    /// reaches this orchestrator.
     is_here: bool,
     presence: Presence,
     is_draining: bool,
-    /// Whether it may be a parent of the cache.
+    /// Whether the relay can serve as a cache parent.
     caches: bool,
 }
 
@@ -64,13 +67,15 @@ impl AnnouncedRelays {
         AnnouncedRelays { relays, removed: followers.former_relays().cloned().collect() }
     }
 
-    /// The list for a node in this region, which reaches the orchestrator at `here`.
+    /// Returns the relay list for `node`, which is in `region` and reaches the orchestrator at
+    /// `here`.
     pub fn list_for(&self, node: &NodeId, region: &str, here: Option<IpAddr>) -> RelayList {
         let mut relays = for_node(&self.relays, node, region, here);
-        // Targets with `via: fallback` need those of the node's own region.
+        // Targets with `via: fallback` also need the relays of the node's own region.
         let is_sibling = |relay: &RelayNode| relay.region == region && relay.node != *node;
         relays.extend(chosen(&self.relays, node, here, is_sibling));
         relays.truncate(limits::RELAYS);
+
         let is_draining = |node: &NodeId| {
             let found = self.relays.binary_search_by(|one| one.relay.node.cmp(node));
             found.is_ok_and(|at| self.relays[at].is_draining)
@@ -80,7 +85,7 @@ impl AnnouncedRelays {
     }
 }
 
-/// All relays of the fleet that have not shut down, by name of the node.
+/// Returns all relays of the fleet that have not shut down, sorted by node name.
 pub fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
     let relay = |node: &Follower| {
         let at: SocketAddr = node.hello.relay_address.parse().ok()?;
@@ -106,8 +111,8 @@ pub fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
     running.filter_map(relay).collect()
 }
 
-/// The relays for a node in this region, which reaches the orchestrator at `here`. Where a region has
-/// too many, those that are connected and in service take precedence.
+/// Returns the relays of other regions for `node`, which reaches the orchestrator at `here`. If a
+/// region has too many relays, those that are connected and in service take precedence.
 pub fn for_node(
     all: &[AnnouncedRelay],
     node: &NodeId,
@@ -124,20 +129,24 @@ fn chosen(
     is_wanted: impl Fn(&RelayNode) -> bool,
 ) -> Vec<RelayNode> {
     let here = here.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_loopback());
-    // Those that follow the node by name, going round.
+
+    // The list starts after the node's own name and wraps around, so different nodes get different
+    // relays.
     let next = all.partition_point(|one| one.relay.node <= *node);
     let (before, after) = all.split_at(next);
     let wanted = after.iter().chain(before).filter(|one| is_wanted(&one.relay));
     let mut candidates: Vec<_> = wanted.enumerate().collect();
     candidates.sort_by_key(|(_, one)| (one.presence, one.is_draining));
+
     let mut addresses: BTreeMap<&str, BTreeSet<SocketAddr>> = BTreeMap::new();
-    // In the order of names, which does not change when a relay reconnects.
+    // The result keeps the order of names, which does not change when a relay reconnects.
     let mut listed = BTreeMap::new();
     for (index, AnnouncedRelay { relay, is_here, .. }) in candidates {
         let mut address = relay.address;
         if *is_here && let Some(ip) = here {
             address.set_ip(ip);
         }
+
         let of_region = addresses.entry(&relay.region).or_default();
         let has_room = of_region.len() < limits::RELAYS_PER_REGION && listed.len() < limits::RELAYS;
         // A new node may have the address of one that is gone.
@@ -145,6 +154,7 @@ fn chosen(
             listed.insert(index, RelayNode { address, ..relay.clone() });
         }
     }
+
     listed.into_values().collect()
 }
 
@@ -155,7 +165,7 @@ pub fn is_revoked(ledger: &Ledger, node: &NodeId) -> bool {
     written(RuleId::parse(&format!("{JOINED}{node}"))).is_none_or(|joined| joined <= revoked)
 }
 
-/// For so long after the end of its stream, a relay is expected to reconnect.
+/// How long after the end of its stream a relay is still expected to reconnect.
 const RECENT_LOSS: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! The times of the protocol between nodes and orchestrators, in one place.
+//! The intervals and timeouts of the protocol between nodes and orchestrators.
 //!
-//! The test below checks how they relate to each other. Not here: how often a process looks after
-//! itself (its files, its log, the page), and the times of etcd.
+//! The test below checks how they relate to each other. The timers of etcd and of a process's
+//! housekeeping (its files, its log, the dashboard) are defined elsewhere.
 
 use std::time::Duration;
 
@@ -18,26 +18,27 @@ macro_rules! times {
 }
 
 times! {
-    /// The pace of everything that a node does by itself; part of its configuration.
+    /// The intervals of a node's periodic work, which are part of its configuration.
     Pace PACE
 
-    /// Comparison with one neighbour while all is equal.
+    /// The interval between comparisons with a neighbour while nothing differs.
     compare_calm: Duration = secs(5),
-    /// The same while something differs or the stream is not live.
+    /// The interval between comparisons while something differs. Twice this applies if only the
+    /// stream is lost.
     compare_busy: Duration = ms(500),
-    /// How long a lazy announcement may wait.
+    /// The longest delay before a change from a live stream is announced to neighbours.
     lazy: Duration = ms(500),
-    /// After which an unanswered pull is given to another peer.
+    /// The time after which an unanswered pull is retried at another peer.
     pull_deadline: Duration = secs(2),
-    /// Neighbour lists are exchanged and neighbours reconsidered, once settled.
+    /// The interval between exchanges of neighbour lists, once discovery has slowed down.
     explore: Duration = secs(20),
-    /// Far neighbours are drawn anew, at least.
+    /// The shortest interval between two replacements of a far neighbour.
     redraw: Duration = secs(90),
     /// The least time between two returns to the bootstrap addresses.
     bootstrap: Duration = secs(30),
     /// The first and the longest wait before a stream is opened again.
     reopen: (Duration, Duration) = (ms(100), secs(5)),
-    /// From one report to the next while nothing changes.
+    /// The interval between reports while nothing changes.
     report: Duration = secs(1),
 }
 
@@ -48,92 +49,104 @@ impl Default for Pace {
 }
 
 times! {
-    /// The times that are the same everywhere. A pair is the least and the most.
+    /// The intervals and timeouts that are not configurable. A pair is a minimum and a maximum.
     Times TIMES
 
-    /// What a node does by itself, unless its configuration says otherwise.
+    /// The default intervals of a node's periodic work.
     pace: Pace = PACE,
 
-    /// From one beacon to the next, until the orchestrator says otherwise.
+    /// The interval between beacons, until the orchestrator announces another.
     beacon: Duration = secs(1),
-    /// The bounds of what it may say: no node judges faster, or waits longer.
+    /// The range to which a node clamps the announced beacon interval.
     beacon_range: (Duration, Duration) = (ms(50), secs(10)),
-    /// For a stream to open; the orchestrator waits as long for the first message.
+    /// The timeout for opening a stream. The orchestrator waits equally long for the first message.
     open_stream: Duration = secs(10),
-    /// An opening that takes longer gives way to another orchestrator, if one answers.
+    /// A stream that takes longer than this to open is abandoned if another orchestrator answers.
     slow_opening: Duration = secs(1),
-    /// After so long without a whole message, parts of one are a sign of life, as beacons are.
+    /// After this long without a complete message, part of a message is accepted as a sign of life.
     partial_message: Duration = ms(400),
-    /// A deadline that is noticed this much later was missed because the node itself did not run.
+    /// A node that notices a deadline this late assumes that it was suspended.
     halted: Duration = ms(250),
-    /// How long news may lack before that is lag; in between, two round trips to neighbours.
+    /// The bounds on how long a stream may be late with a revision before it is lagging. Between
+    /// them, the limit is two round trips to the farthest neighbour.
     lag: (Duration, Duration) = (ms(50), secs(2)),
-    /// A stream that lagged must keep up for this long to count as live.
+    /// How long a lagging stream must keep up before it is live again.
     keeps_up: Duration = ms(200),
-    /// No beacon for this long, by whatever path: the node may be cut off.
+    /// A node that has received no beacon by any path for this long may be cut off.
     cut_off: Duration = secs(3),
-    /// The longest wait in a small fleet: with the time to connect, a node is back in two seconds.
+    /// The longest backoff in a small fleet. Including the connect time, a node is back within two
+    /// seconds.
     reopen_small_fleet: Duration = ms(1_800),
-    /// Over how long nodes spread their attempts at most, whatever the orchestrator says.
+    /// The limit on the period over which an orchestrator can make its nodes spread their
+    /// reconnects.
     longest_spread: Duration = secs(60),
-    /// For how long a write waits for the next stream: except in large fleets, there is one.
+    /// How long a forwarded write waits for the next stream. This covers a reconnect, except in
+    /// large fleets.
     next_stream: Duration = secs(6),
-    /// How long a node that ends waits for the orchestrator to read its goodbye.
+    /// How long a stopping node waits for the orchestrator to read its goodbye.
     goodbye: Duration = ms(500),
-    /// For one end to notice that the other closes the stream, and why.
+    /// How long the side that closes a stream gives the other side to read the last messages.
     close_stream: Duration = secs(1),
-    /// For an answer that changes the choice of an orchestrator: a handshake between regions.
+    /// How long a node waits for measurements before it chooses an orchestrator. This covers a
+    /// handshake between regions.
     answer: Duration = ms(500),
-    /// How long an answer counts: one that takes longer than `answer` counts at the next attempt.
+    /// How long a measurement stays valid. One that arrives later than `answer` is thus used in the
+    /// next attempt.
     answer_counts: Duration = secs(4),
-    /// From one measurement of the time to connect to the next, on average.
+    /// The average interval between measurements of the orchestrators' connect times.
     measure: Duration = secs(60),
-    /// For how long an orchestrator must have answered before nodes move to it; doubled with each
-    /// failure. Two measurements are enough.
+    /// How long an orchestrator must have answered before nodes move to it. Two measurements span
+    /// this time, which doubles with each failure.
     steady: Duration = secs(20),
-    /// After this long the failures of an orchestrator are forgotten.
+    /// How long an orchestrator must have answered before its failures are forgotten.
     forgiven: Duration = secs(900),
-    /// Over how long nodes spread their switch to another orchestrator: in the smallest fleet, and
-    /// where none said how many they are.
+    /// The period over which nodes spread their switch to another orchestrator. The first value is
+    /// for the smallest fleet, and the second for a fleet of unknown size.
     switch: (Duration, Duration) = (ms(50), ms(500)),
     /// How long a node waits for its own engine before it answers a digest.
     answer_digest: Duration = secs(2),
-    /// The deadline of requests to peers, except pulls: the peer's answer comes first.
+    /// The timeout of requests to peers, except pulls. It is longer than the peer's
+    /// `answer_digest`.
     peer_request: Duration = secs(3),
-    /// A digest whose answer is this late is as good as lost: the request has ended long before.
+    /// The time after which the engine considers a digest lost. The request has timed out long
+    /// before.
     digest_lost: Duration = secs(10),
-    /// The deadline of the request of a pull: after the engine has given up on a whole ledger.
+    /// The timeout of a pull's HTTP request. It is longer than the engine waits for a whole ledger.
     pull_request: Duration = secs(30),
-    /// A peer that failed a pull is not asked again for this long: the next one goes elsewhere.
+    /// How long a peer is avoided after a failed pull, so that the next pull goes elsewhere.
     avoid: Duration = secs(3),
-    /// The same for one that relayed something that does not hold.
+    /// How long a peer is avoided after it has sent invalid data.
     avoid_invalid: Duration = secs(60),
-    /// Overrides that wait for others are forgotten when none has arrived for so long.
+    /// Overrides that wait for prerequisites are dropped if none has been added for this long.
     waiting_overrides: Duration = secs(60),
-    /// The pace at which a new node looks for neighbours; doubles until it reaches `pace.explore`.
+    /// The first interval of a new node's neighbour discovery. It doubles up to `pace.explore`.
     first_explore: Duration = ms(100),
-    /// A request for neighbours that is not answered by then is forgotten.
+    /// The time after which an unanswered request for a neighbour list is forgotten.
     neighbours_answer: Duration = secs(5),
-    /// A peer that chose this node and has said nothing for this long has moved on.
+    /// An inbound neighbour that has been silent for this long is dropped.
     inbound_silence: Duration = secs(180),
-    /// Before an unverified address that did not answer is asked again; doubled each time.
+    /// The wait before another request to an unverified address that did not answer. It doubles
+    /// each time.
     ask_unverified: (Duration, Duration) = (secs(4), secs(256)),
-    /// From one to the next, over all unverified addresses.
+    /// The interval between requests to all unverified addresses together, after the initial burst.
     ask_another: Duration = ms(500),
-    /// From one unverified address that a peer may name to the next, after its first list.
+    /// The interval at which a peer may introduce further unverified addresses, after its first
+    /// list.
     name_address: Duration = secs(10),
-    /// How long an alarm outlives its last reason: peers compare every few seconds.
+    /// How long an alarm lasts after its cause was last seen. This bridges the seconds between
+    /// comparisons.
     alarm: Duration = secs(10),
-    /// How long the first nodes are awaited after a start, before writes are taken.
+    /// How long an orchestrator waits for its first nodes after a start, before it accepts writes.
     first_nodes: Duration = secs(5),
-    /// In which the other nodes hand in overrides after the first did so to an empty ledger, and in
-    /// which the rest of a long hand-in arrives.
+    /// How long overrides of any node are adopted after the first hand-in to an empty ledger. In
+    /// this time, the other nodes' hand-ins and the rest of a long one arrive.
     founding: Duration = secs(60),
     /// How long writes wait for nodes to send their ledgers; then they are refused.
     merge: Duration = secs(10),
-    /// So soon only copies of one machine replace a stream: nodes give up a silent one later.
+    /// A stream that is replaced within this time indicates two copies of one machine, because a
+    /// single node waits longer before it abandons a silent stream.
     replaced_stream: Duration = secs(3),
-    /// For how long a name counts as contested after another node took its stream.
+    /// How long a node name is considered contested after another node has taken over its stream.
     contested: Duration = secs(60),
     /// A node that has been behind for less time is catching up normally.
     catching_up: Duration = secs(1),
@@ -141,9 +154,9 @@ times! {
     first_neighbour: Duration = secs(30),
     /// How long a node may take to report that it is out of service, or back.
     drained: Duration = secs(5),
-    /// Before neighbours that came are stored: a node that has just started finds several.
+    /// The delay before new neighbours are stored, because a starting node finds several in a row.
     remember_neighbours: Duration = secs(10),
-    /// What nodes said of traffic is forgotten after this time.
+    /// How long the traffic reports of nodes are kept.
     traffic_retention: Duration = secs(300),
 }
 
@@ -155,10 +168,13 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-// `Times` is released, and gets no further fields.
-/// A node collects the sightings of others for so long. They must not expire within many hops.
+// These are separate constants, because `Times` is part of the stable API and cannot get new
+// fields.
+/// How long a node collects the sightings of other nodes before it forwards them. It is short, so
+/// that sightings survive many hops.
 pub(crate) const FORWARD_SIGHTINGS: Duration = ms(250);
-/// Overrides that have differed from a peer's for so long are not just on their way.
+/// How long overrides must differ from a peer's before the difference is examined. A shorter
+/// difference may be an edit that is still spreading.
 pub(crate) const LASTING_DIFFERENCE: Duration = ms(350);
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! Which overrides were settled lately: a second hand-in is neither adopted nor a conflict.
+//! Remembers the overrides that were settled recently.
+//!
+//! An override that is handed in a second time is then neither adopted again nor reported as a
+//! conflict.
 
 use imbl::{OrdMap, OrdSet, Vector};
 use tradewind_model::ids::{NodeId, RuleId, Version};
@@ -9,13 +12,14 @@ use tradewind_model::moment::WallTime;
 
 use super::filed::Filed;
 
-/// Hashes of overrides settled lately, so that a second hand-in is not a conflict.
+/// The hashes of recently settled overrides, and the origins of the adopted ones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AdoptedMemory {
     hashes: OrdSet<[u8; 32]>,
-    // Invariant: exactly `hashes`, oldest first.
+    // Invariant: contains exactly the elements of `hashes`, oldest first.
     order: Vector<[u8; 32]>,
-    /// Of each rule adopted lately: at which version, what its author stood on, who that was, and when.
+    /// For each recently adopted rule: the adopted version, and the override's base version, node
+    /// and time of writing.
     bases: OrdMap<RuleId, (Version, u64, NodeId, WallTime)>,
 }
 
@@ -28,15 +32,18 @@ impl AdoptedMemory {
         self.insert_hash(hash_of(offered));
     }
 
-    /// Whether the ledger's version of the rule is the same author's, adopted from the same base.
+    /// Whether `known`, the ledger's version of the rule, was adopted from an override with the
+    /// same node and base as `offered`.
     pub(super) fn stands_on(&self, offered: &Override, known: u64) -> bool {
         self.bases.get(&offered.id).is_some_and(|(version, base, node, _)| {
             version.get() == known && *base == offered.base && *node == offered.node
         })
     }
 
-    /// Whether this and the ledger's version were written at nodes on the same base, and the later one
-    /// has the higher version. The result is then the same as with an orchestrator.
+    /// Whether `offered` and the ledger's version `known` were both written at nodes on the same
+    /// base, and the later write has the higher version.
+    ///
+    /// The result is then the same as if an orchestrator had handled both writes.
     pub(super) fn is_in_sequence(&self, offered: &Override, known: u64) -> bool {
         self.bases.get(&offered.id).is_some_and(|(version, base, _, written)| {
             let order = offered.version.cmp(version);
@@ -52,6 +59,7 @@ impl AdoptedMemory {
         if self.bases.len() >= limits::OVERRIDES {
             self.bases.clear();
         }
+
         let adopted = (record.version, origin.base, node.clone(), origin.written);
         self.bases.insert(record.id.clone(), adopted);
     }
@@ -60,6 +68,7 @@ impl AdoptedMemory {
         if self.hashes.insert(hash).is_some() {
             return;
         }
+
         self.order.push_back(hash);
         if self.order.len() > limits::WRITE_IDS
             && let Some(oldest) = self.order.pop_front()
@@ -73,8 +82,10 @@ fn hash_of(offered: &Override) -> [u8; 32] {
     settled_hash(&offered.id, offered.version, offered.node.as_str(), &offered.body)
 }
 
-/// The name under which an override is remembered. The body is part of it, because two copies of one
-/// machine may write different ones at the same version.
+/// Returns the hash by which a settled override is remembered.
+///
+/// The hash covers the body, because two copies of one machine may write different bodies with the
+/// same version.
 pub(super) fn settled_hash(id: &RuleId, version: Version, node: &str, body: &Body) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(id.as_str().as_bytes());

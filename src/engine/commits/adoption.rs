@@ -1,9 +1,12 @@
-//! Taking overrides into the ledger: what nodes wrote while there was no orchestrator.
+//! Adopts overrides, which nodes wrote while they had no orchestrator, into the ledger.
 //!
-//! An override that is not void goes in at its own version with its own bytes, so that nothing
-//! changes in force. Invariants: what does not hold changes nothing; the same override handed in
-//! twice is adopted once; a body that loses is filed, never dropped in silence; an override is not
-//! adopted without those that it requires.
+//! An override that is not void keeps its version and its bytes, so the rules that nodes use do not
+//! change. Invariants:
+//!
+//! - An invalid override changes nothing.
+//! - An override that is handed in twice is adopted once.
+//! - A body that loses a conflict is filed in the rule's history, and never dropped silently.
+//! - An override is only adopted if the overrides that it requires are.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,35 +26,40 @@ use super::sequencer::{Commits, Filed, FiledKind};
 use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
 
-/// What became of overrides that were handed in.
+/// The result of settling the overrides that a node handed in.
 #[derive(Clone, Debug, Default)]
 pub struct Adoption {
-    /// One per override, in the order of the hand-in.
+    /// The outcome of each override, in the order of the hand-in.
     pub settled: Vec<Settled>,
-    /// For the rules' histories.
+    /// New entries for the rules' histories.
     pub filed: Vec<Filed>,
-    /// An author was pinned.
+    /// Whether the key of an author without a certificate was pinned.
     pub pinned: bool,
-    /// Rules whose history went two ways: for an operator's eyes.
+    /// Rules with conflicting edits, which an operator should review.
     pub conflicts: Vec<RuleId>,
 }
 
 impl Commits {
-    /// Settles what a node handed in. The ledger has moved if anything was adopted.
+    /// Settles the overrides that a node handed in, and commits the adopted ones to the ledger.
     ///
-    /// Of several for one rule the greatest goes first, as at the nodes; rules go in the order in
-    /// which nodes rank them, by the time of the greatest. Behind a fence nothing is settled: an
-    /// answer of any kind would let the author forget what it wrote.
+    /// Overrides are settled in the order in which nodes rank them. Within a rule, the winning
+    /// override comes first. Rules are ordered by the time at which their winning override was
+    /// written.
+    ///
+    /// A fenced orchestrator settles nothing, because any outcome would let the author forget its
+    /// override.
     pub fn adopt(&mut self, handed_in: &[Override], now: WallTime) -> Adoption {
         let mut adoption = Adoption::default();
         if self.fence.is_some() {
             return adoption;
         }
+
         if self.ledger.head().revision.0 == 0 && !handed_in.is_empty() {
             self.founded = Some(now);
         }
         let founding = TIMES.founding.as_secs() * 1_000;
         let is_first = self.founded.is_some_and(|at| now.0 < at.0 + founding);
+
         let mut settled: Vec<Option<Settled>> = vec![None; handed_in.len()];
         let refusals = self.refusals(handed_in, is_first);
         for at in in_order(handed_in) {
@@ -67,11 +75,12 @@ impl Commits {
                     None => self.settle(offered, now, &mut adoption),
                 });
         }
+
         adoption.settled = settled.into_iter().flatten().collect();
         adoption
     }
 
-    /// Remembers what another orchestrator has settled, or this one before its start.
+    /// Remembers an override that was settled by another orchestrator, or before a restart.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn remember_settled(&mut self, filed: &Filed) {
         if let (Some(node), FiledKind::Adopted | FiledKind::Conflict) = (&filed.node, filed.kind) {
@@ -80,20 +89,25 @@ impl Commits {
         }
     }
 
+    /// Adopts one valid override, unless the ledger has overtaken it.
     fn settle(&mut self, offered: &Override, now: WallTime, adoption: &mut Adoption) -> Settled {
         let mark = offered.mark();
         let answer = |outcome, why: &str| Settled { mark, outcome, why: why.to_owned() };
         let held = self.ledger.record(&offered.id).cloned();
         let known = held.as_ref().map_or(0, |record| record.version.get());
-        // Two edits of one author in one outage stand on the same base; the later one replaced the
-        // earlier by intent. Of two authors nobody knows: both are filed.
+
+        // Two edits by one author during one outage have the same base, and the later one
+        // deliberately replaces the earlier. With two authors the intent is unknown, so both edits
+        // are filed.
         let moved_on = known != offered.base && !self.adopted.stands_on(offered, known);
         let is_in_sequence = self.adopted.is_in_sequence(offered, known);
-        // Versions up to `top` may have been used by rules that are forgotten: a new rule among them
-        // goes in above.
+
+        // Forgotten rules may have used any version up to `top`, so the version of a new rule is
+        // raised above `top`.
         let is_new = held.is_none() && offered.base == 0 && !offered.body.is_retired();
         let raised = is_new && !self.adopted.knows(offered);
         let raised = self.ledger.next_version(&offered.id).filter(|_| raised);
+
         match offered.void_beside(Some(&self.ledger)) {
             Some(Void::Overtaken) if raised.is_some() => {}
             Some(Void::Overtaken) => {
@@ -103,6 +117,7 @@ impl Commits {
                 if same || self.adopted.knows(offered) || !moved_on && !is_twin {
                     return answer(SettledOutcome::Void, "");
                 }
+
                 self.adopted.insert(offered);
                 let mut lost = self.filed(offered, FiledKind::Conflict, now);
                 if is_in_sequence {
@@ -114,10 +129,12 @@ impl Commits {
             }
             Some(Void::TooFar) | None => {}
         }
+
         if offered.certificate.is_none() {
             self.pin(offered.node.clone(), offered.key);
             adoption.pinned = true;
         }
+
         let version = raised.map_or(offered.version, |raised| raised.max(offered.version));
         let change = Change { id: offered.id.clone(), version, body: offered.body.clone() };
         let created = BTreeMap::from([(offered.id.clone(), offered.written)]);
@@ -125,6 +142,7 @@ impl Commits {
             Ok(ledger) => self.ledger = ledger,
             Err(_) => return answer(SettledOutcome::Refused, "the ledger cannot hold more rules"),
         }
+
         self.adopted.insert(offered);
         let adopted = self.filed(offered, FiledKind::Adopted, now);
         self.adopted.note_base(&adopted);
@@ -132,8 +150,9 @@ impl Commits {
         if !moved_on {
             return answer(SettledOutcome::Adopted, "");
         }
-        // It is in force at the nodes whatever is said here, so that it has to be adopted; the
-        // version it displaced is filed again as the one that lost.
+
+        // Nodes already use the override, so it had to be adopted despite the conflict. The version
+        // that it displaced is filed again, as the loser.
         if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
             let why =
                 format!("replaced by {version}, which {} wrote without knowing it", offered.node);
@@ -144,11 +163,14 @@ impl Commits {
         answer(SettledOutcome::Adopted, "the ledger had moved on from its base: see its history")
     }
 
-    /// For each override, why it is refused, if so. A node hands in the prerequisites of an override
-    /// before it or together with it: one that is neither here nor in the ledger was refused.
+    /// Returns the reason for refusing each override, or `None` for an acceptable override.
+    ///
+    /// A node hands in the prerequisites of an override before it or together with it. A
+    /// prerequisite that is neither in `handed_in` nor in the ledger has therefore been refused.
     fn refusals(&self, handed_in: &[Override], is_first: bool) -> Vec<Option<&'static str>> {
         let mut refusals: Vec<_> =
             handed_in.iter().map(|one| self.refusal(one, is_first)).collect();
+
         let valid = handed_in.iter().zip(&mut refusals).filter(|(_, refusal)| refusal.is_none());
         let (valid, open): (Vec<&Override>, Vec<_>) = valid.unzip();
         let ready = ready(&valid, |mark| mark.is_void_beside(&self.ledger));
@@ -157,10 +179,11 @@ impl Commits {
                 *refusal = Some("it requires another change of its hosts, which was refused");
             }
         }
+
         refusals
     }
 
-    /// Why an override is not valid by itself, if so.
+    /// Returns why an override is invalid, without looking at its prerequisites.
     fn refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
         if !offered.holds() {
             return Some("its signature does not hold");
@@ -168,6 +191,7 @@ impl Commits {
         if let Some(fault) = offered.writer_fault(&self.trust, Some(&self.ledger)) {
             return Some(fault.text());
         }
+
         let of_author = match &offered.certificate {
             Some(certificate) => self.certificate_refusal(certificate),
             None => self.author_refusal(offered, is_first),
@@ -176,7 +200,7 @@ impl Commits {
         of_author.or(is_too_far.then_some("its version is too far above the ledger"))
     }
 
-    /// Why the certificate of an author is not valid, if so.
+    /// Returns why an author certificate is invalid, or `None` if it is valid.
     fn certificate_refusal(&self, certificate: &AuthorCertificate) -> Option<&'static str> {
         let accepted = self.trust.accepts_certificate(certificate, self.ledger.head().cluster);
         // Who has the former key can certify anybody. Nodes that connected since are known.
@@ -190,11 +214,15 @@ impl Commits {
         }
     }
 
-    /// Why the author of an override without a certificate may not write, if so.
+    /// Returns why the author of an override without a certificate may not write, or `None` if it
+    /// may.
     ///
-    /// One without a certificate was written while its author had no orchestrator. It counts if the
-    /// author has connected since. What is handed in to an empty ledger, and soon after, is the
-    /// configuration of a fleet that had no orchestrator: all its authors count, at their first key.
+    /// Such an override was written before its author had an orchestrator. It is accepted if the
+    /// author has connected since.
+    ///
+    /// `is_first` is set for a hand-in to an empty ledger, and for a short time afterwards. These
+    /// overrides are the configuration of a fleet that had no orchestrator, so every author is
+    /// accepted, with the first key that it presents.
     fn author_refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
         if offered.certificate.is_some() {
             return None;
@@ -205,6 +233,7 @@ impl Commits {
         if self.members.get(&offered.node) == Some(&offered.key) {
             return None;
         }
+
         match self.pinned.get(&offered.node) {
             Some(key) if *key == offered.key => None,
             Some(_) => Some("another key is pinned for its author"),
@@ -216,6 +245,7 @@ impl Commits {
         }
     }
 
+    /// Builds the history entry of an override.
     fn filed(&self, offered: &Override, kind: FiledKind, now: WallTime) -> Filed {
         let adopted = (kind == FiledKind::Adopted).then(|| self.ledger.record(&offered.id));
         let record = match adopted.flatten() {
@@ -229,19 +259,21 @@ impl Commits {
                 body: offered.body.clone(),
             },
         };
+
         let origin = adopted.map(|_| EditOrigin { base: offered.base, written: offered.written });
         let note = CommitNote::new(offered.author(), ADOPTED).with_origin(origin);
         Filed { record, kind, node: Some(offered.node.clone()), note }
     }
 }
 
-/// Indexes of overrides in the order in which they are settled.
+/// Returns the indexes of the overrides, in the order in which they are settled.
 fn in_order(handed_in: &[Override]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..handed_in.len()).collect();
     order.sort_by_cached_key(|at| {
         let offered = &handed_in[*at];
         (&offered.id, Reverse(offered.version), &offered.node, offered.hash())
     });
+
     let mut written: BTreeMap<&RuleId, WallTime> = BTreeMap::new();
     for at in &order {
         written.entry(&handed_in[*at].id).or_insert(handed_in[*at].written);
@@ -250,7 +282,7 @@ fn in_order(handed_in: &[Override]) -> Vec<usize> {
     order
 }
 
-/// The message of what was written at a node.
+/// The commit message in the history entry of an override.
 const ADOPTED: &str = "written at a node while it had no orchestrator";
 
 #[cfg(test)]

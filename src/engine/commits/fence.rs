@@ -1,7 +1,8 @@
-//! Why an orchestrator takes no writes, and which heads of its followers say so.
+//! The reasons for which an orchestrator refuses writes, and the classification of followers'
+//! heads.
 //!
-//! Only the verdicts; who raises a fence and who ends it is decided elsewhere. Invariant: only a
-//! head with a signature that counts ever fences anybody.
+//! Other modules raise and lift fences. Invariant: only a head with a trusted signature can fence
+//! an orchestrator.
 
 use tradewind_model::ids::{Epoch, NodeId, Revision};
 use tradewind_model::ledger::Ledger;
@@ -10,40 +11,40 @@ use tradewind_model::ledger::trust::Trust;
 
 use super::known_heads::{KnownHeads, Line};
 
-/// Why an orchestrator takes no writes.
+/// The reason why an orchestrator refuses all writes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fence {
-    /// The key is there, but the store is not.
+    /// The cluster key exists, but the store is missing.
     #[error(
         "the cluster key is here, but the store is lost; run `tradewind orchestrator recover`, with \
          `--new-fleet` where there is no fleet"
     )]
     LostStore,
-    /// The store that orchestrators share has rules, and they were not read yet.
+    /// The shared store contains rules that this orchestrator has not read yet.
     #[error("the rules have not been read from the shared store yet")]
     Unread,
-    /// A node holds more than this orchestrator; its ledger is to be merged first.
+    /// A node is ahead of this orchestrator, so the node's ledger must be merged first.
     #[error(
         "node {node} holds revision {} of epoch {}, which is beyond this store, and has not sent its \
          rules yet; to go on without them run `tradewind orchestrator recover`",
         position.revision, position.epoch
     )]
     Ahead {
-        /// Which node.
+        /// The node that is ahead.
         node: NodeId,
-        /// Where it stands.
+        /// The position of the node's ledger.
         position: Position,
     },
-    /// A node holds a signed history that is not this one; its ledger is to be merged first.
+    /// A node holds a different signed history, so the node's ledger must be merged first.
     #[error(
         "node {node} holds another history at revision {} of epoch {}, and has not sent its rules \
          yet; to go on without them run `tradewind orchestrator recover`",
         position.revision, position.epoch
     )]
     Forked {
-        /// Which node.
+        /// The node that holds the other history.
         node: NodeId,
-        /// Where it stands.
+        /// The position of the node's ledger.
         position: Position,
     },
     /// Another orchestrator signs with the same key while this one runs.
@@ -53,28 +54,31 @@ pub enum Fence {
         node.as_ref().map_or("(unnamed)", NodeId::as_str), position.revision, position.epoch
     )]
     Twin {
-        /// The node that holds its history, where it said its name.
+        /// The node that holds the other orchestrator's history, if its name is known.
         node: Option<NodeId>,
-        /// Where it stands.
+        /// The position of the node's ledger.
         position: Position,
     },
-    /// Another orchestrator signs with the key that replaced this one's.
+    /// This orchestrator's cluster key was replaced, and another orchestrator signs with the new
+    /// key.
     #[error(
         "the cluster key was replaced: copy cluster.key and authority.key from the orchestrator where \
          that was done, and start this one again"
     )]
     KeyReplaced,
-    /// The store failed, and what it holds is not known.
+    /// The store has failed, so its contents are unknown.
     #[error("the store failed ({0}); mend the disk and start again")]
     StoreFailed(String),
 }
 
 impl Fence {
-    /// Words that `parse` takes; none where a restart begins anew.
+    /// Encodes the fence as text for `parse`. Returns `None` for fences that do not survive a
+    /// restart.
     pub fn words(&self) -> Option<String> {
         let at = |kind: &str, node: &NodeId, position: &Position| {
             Some(format!("{kind} {node} {} {}", position.epoch, position.revision))
         };
+
         match self {
             Fence::LostStore => Some("lost".to_owned()),
             Fence::Ahead { node, position } => at("ahead", node, position),
@@ -83,15 +87,17 @@ impl Fence {
         }
     }
 
-    /// The fence with these words.
+    /// Parses the text that `words` returns.
     pub fn parse(words: &str) -> Option<Fence> {
         let parts: Vec<&str> = words.split(' ').collect();
         let [kind, node, epoch, revision] = parts[..] else {
             return (words == "lost").then_some(Fence::LostStore);
         };
+
         let node = NodeId::parse(node)?;
         let (epoch, revision) = (Epoch(epoch.parse().ok()?), Revision(revision.parse().ok()?));
         let position = Position { epoch, revision };
+
         match kind {
             "ahead" => Some(Fence::Ahead { node, position }),
             "forked" => Some(Fence::Forked { node, position }),
@@ -99,24 +105,25 @@ impl Fence {
         }
     }
 
-    /// Whether it ends by itself, once the ledgers of nodes are merged.
+    /// Whether the fence is lifted automatically once the nodes' ledgers are merged.
     pub fn awaits_merge(&self) -> bool {
         matches!(self, Fence::Ahead { .. } | Fence::Forked { .. })
     }
 }
 
-/// What a follower's head says about this orchestrator.
+/// How a follower's head relates to this orchestrator's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadVerdict {
-    /// It lies on this history, as far as can be told: a delta leads on from there.
+    /// As far as is known, the head is part of this history. The follower can continue with a
+    /// delta.
     Behind,
-    /// It lies on another history, whose content is in this one.
+    /// The head belongs to another history, which has been merged into this one.
     Merged,
-    /// It is not signed by a key that counts, or of another cluster: it says nothing.
+    /// The head is ignored, because it lacks a trusted signature or belongs to another cluster.
     Unfounded,
-    /// It is beyond this history.
+    /// The head is beyond the end of this history.
     Ahead,
-    /// It is on another history.
+    /// The head belongs to another history, which has not been merged.
     Forked,
 }
 
@@ -127,7 +134,7 @@ impl HeadVerdict {
     }
 }
 
-/// Judges a follower's head.
+/// Verifies a follower's head, and classifies it against the orchestrator's history.
 pub fn judge_head(
     signed: &SignedHead,
     ledger: &Ledger,
@@ -141,7 +148,7 @@ pub fn judge_head(
     }
 }
 
-/// The same for a head whose signature counts.
+/// Classifies an already verified head against the orchestrator's history.
 pub(super) fn classify_head(theirs: &Head, ledger: &Ledger, known: &KnownHeads) -> HeadVerdict {
     let own = ledger.head();
     match known.line(theirs) {

@@ -1,56 +1,58 @@
-//! One line in the history of a rule, and how it came there.
+//! The entries in the history of a rule.
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::words;
 
-/// One line in the history of a rule.
+/// One entry in the history of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filed {
-    /// The version, as it was or would have been.
+    /// The record as it was committed, or as it would have been if it had not lost.
     pub record: Record,
-    /// How it came there.
+    /// How the version entered the history.
     pub kind: FiledKind,
-    /// The node that wrote it as an override.
+    /// The node that the version came from, as an override or in a merged ledger.
     pub node: Option<NodeId>,
     /// Who made the commit, and why.
     pub note: CommitNote,
 }
 
 words! {
-    /// How a version came into a rule's history; in the order of their numbers on disk.
+    /// How a version entered a rule's history. The order of the variants is that of their numbers
+    /// on disk.
     pub enum FiledKind {
-        /// By a write.
+        /// A write created or changed the rule.
         Written = "written",
-        /// By a write that retired the rule.
+        /// A write retired the rule.
         Retired = "retired",
-        /// An override that a node wrote.
+        /// An override was adopted from a node.
         Adopted = "adopted",
-        /// It lost against an edit on the other side of a partition: not in force.
+        /// The version lost against an edit on the other side of a partition, and is not in force.
         Conflict = "conflict",
-        /// It lay beyond the point that a recovery went on from.
+        /// The version came after the point from which a recovery continued.
         Orphaned = "orphaned",
-        /// From another history, by a merge.
+        /// A merge took the version from another history.
         Merged = "merged",
-        /// It lost against another history in a merge: not in force.
+        /// The version lost against another history in a merge, and is not in force.
         Archived = "archived",
     }
 }
 
 impl Filed {
-    /// Whether requests were answered by it: neither a merge nor an adoption decided against it.
+    /// Whether the version served requests, which means that it lost in neither a merge nor an
+    /// adoption.
     pub fn was_in_force(&self) -> bool {
         !matches!(self.kind, FiledKind::Conflict | FiledKind::Orphaned | FiledKind::Archived)
     }
 
-    /// Whether it lost a conflict that a person should look at.
+    /// Whether the version lost a conflict that an operator should review.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn needs_decision(&self) -> bool {
         self.kind == FiledKind::Conflict && self.note.message() != SUPERSEDED
     }
 
-    /// A version that a write made.
+    /// Creates the entry for a version that an ordinary write has committed.
     pub fn committed(record: Record, note: CommitNote) -> Filed {
         let retired = record.body.is_retired();
         let kind = if retired { FiledKind::Retired } else { FiledKind::Written };
@@ -58,6 +60,8 @@ impl Filed {
     }
 }
 
-/// The message of an edit that lost against a later one. It is stored, and must not change: earlier
-/// releases could not read a further `FiledKind`.
+/// The commit message that marks an edit as having lost against a later edit.
+///
+/// The text is stored and must not change. It takes the place of a new `FiledKind`, which earlier
+/// releases could not read.
 pub(super) const SUPERSEDED: &str = "replaced by a later edit at another node";

@@ -1,14 +1,15 @@
-//! Heads whose content is in the orchestrator's ledger, or was in its past.
+//! The heads whose content the orchestrator's ledger contains, or once contained.
 //!
-//! Tells a node that is merely behind from one that holds something else. Bounded: the lowest
-//! positions are forgotten first, and a head that is not known is judged by its position.
+//! These heads distinguish a node that is merely behind from a node with a different history. The
+//! set is bounded: the lowest positions are evicted first, and an unknown head is judged by its
+//! position.
 
 use imbl::OrdMap;
 use tradewind_model::ids::{Epoch, Revision};
 use tradewind_model::ledger::fingerprint::Fingerprint;
 use tradewind_model::ledger::head::{Head, Position};
 
-/// Heads whose content is in the orchestrator's ledger, or was in its past.
+/// The heads whose content the orchestrator's ledger contains, or once contained.
 #[derive(Clone, Debug, Default)]
 pub struct KnownHeads {
     heads: OrdMap<(Position, Fingerprint), Line>,
@@ -17,14 +18,14 @@ pub struct KnownHeads {
 /// How a known head relates to the orchestrator's ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// The ledger was there: its holder continues by a delta.
+    /// The ledger once had this head. A node that holds it can continue with a delta.
     Own,
-    /// Its content was merged from another history: its holder needs a replacement.
+    /// The head was merged from another history. A node that holds it needs a replacement.
     Merged,
 }
 
 impl KnownHeads {
-    /// Remembers a head; gives the one that was forgotten for it.
+    /// Remembers a head. Returns the head that was evicted to make room, if any.
     pub fn insert(&mut self, head: &Head, line: Line) -> Option<(Position, Fingerprint)> {
         self.heads.insert((head.position(), head.fingerprint), line);
         let full = self.heads.len() > MAX_HEADS;
@@ -33,13 +34,14 @@ impl KnownHeads {
         Some(lowest)
     }
 
-    /// The orchestrator goes on from another history: what was its own line is merged now.
+    /// Marks all heads as merged, because the orchestrator now continues another history.
     pub fn leave_line(&mut self) {
         let merged = self.heads.keys().map(|key| (*key, Line::Merged));
         self.heads = merged.collect();
     }
 
-    /// Takes over what another orchestrator knew, whose last head is on this line.
+    /// Adds the heads that another orchestrator knew. `last` is how its newest head relates to this
+    /// ledger.
     pub(super) fn join(&mut self, other: &KnownHeads, last: Line) {
         for (key, line) in &other.heads {
             let line = if last == Line::Own { *line } else { Line::Merged };
@@ -47,6 +49,7 @@ impl KnownHeads {
                 self.heads.insert(*key, line);
             }
         }
+
         while self.heads.len() > MAX_HEADS
             && let Some(lowest) = self.heads.get_min().map(|(key, _)| *key)
         {
@@ -54,40 +57,43 @@ impl KnownHeads {
         }
     }
 
-    /// What is known of a head.
+    /// Returns how `head` relates to the ledger, or `None` if the head is unknown.
     pub fn line(&self, head: &Head) -> Option<Line> {
         self.heads.get(&(head.position(), head.fingerprint)).copied()
     }
 
-    /// Whether the orchestrator's own history had other content at this position: every head that
-    /// it published since the lowest of them is known.
+    /// Whether the orchestrator's own history had different content at the position of `head`.
+    ///
+    /// Every head that was published since the lowest `Line::Own` head is known, so an unknown head
+    /// in that range is a contradiction.
     pub fn contradicts(&self, head: &Head) -> bool {
         let lowest = self.heads.iter().find(|(_, line)| **line == Line::Own);
         let covered = lowest.is_some_and(|((position, _), _)| *position <= head.position());
         covered && self.line(head).is_none()
     }
 
-    /// How many there are.
+    /// Returns the number of known heads.
     pub fn len(&self) -> usize {
         self.heads.len()
     }
 
-    /// Whether there are none.
+    /// Whether no head is known.
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
     }
 
-    /// All of them, for the store.
+    /// Iterates over all known heads, so that they can be stored.
     pub fn iter(&self) -> impl Iterator<Item = (Position, Fingerprint, Line)> + '_ {
         self.heads.iter().map(|((position, fingerprint), line)| (*position, *fingerprint, *line))
     }
 
-    /// One from before the start.
+    /// Adds a head that was stored before a restart.
     pub fn restore(&mut self, epoch: u64, revision: u64, fingerprint: [u8; 32], line: Line) {
         let position = Position { epoch: Epoch(epoch), revision: Revision(revision) };
         self.heads.insert((position, Fingerprint(fingerprint)), line);
     }
 }
 
-/// 80 bytes each: enough for a day with a commit every five seconds.
+/// The limit on known heads, which take 80 bytes each. It covers about a day with a commit every
+/// five seconds.
 const MAX_HEADS: usize = 16_384;

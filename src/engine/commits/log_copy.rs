@@ -1,7 +1,7 @@
-//! A copy of the shared log from which no entry leads on: what only the copy has goes into the log.
+//! Merges an orchestrator's local copy into the shared log, when no log entry continues the copy.
 //!
-//! After etcd was restored, emptied or moved, its log and the orchestrators' copies may have gone
-//! different ways. Invariant: nothing that was acknowledged on either way is lost.
+//! The log and the copies can diverge after etcd was restored, emptied or moved. Invariant: no
+//! write that was acknowledged on either side is lost.
 
 use tradewind_model::ids::WriteId;
 use tradewind_model::ledger::delta::Refusal;
@@ -15,25 +15,25 @@ use super::recovery::Offer;
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
 
-/// What a log takes over from a copy, besides its ledger.
+/// The data that the shared log takes over from a local copy, besides the ledger.
 #[derive(Clone, Debug, Default)]
 pub struct TakenOver {
-    /// For the rules' histories.
+    /// New entries for the rules' histories.
     pub filed: Vec<Filed>,
-    /// What repeats of its writes are answered.
+    /// The answers for retries of the copy's writes.
     pub answers: Vec<(WriteId, Remembered)>,
 }
 
 impl Commits {
-    /// Whether a log has everything that is here.
+    /// Whether `log` already contains everything in this ledger.
     pub fn is_contained_in(&self, log: &Commits) -> bool {
         self.ledger.head().revision.0 == 0 || !log.judge(self.ledger.signed()).is_news()
     }
 
-    /// Merges a copy into the log, at whose end this is.
+    /// Merges `copy` into `self`, which is the state at the end of the shared log.
     ///
     /// # Errors
-    /// Together they hold too many rules.
+    /// Fails if the merged ledger would hold too many rules.
     pub fn merge_copy(
         &mut self,
         copy: &Commits,
@@ -42,26 +42,31 @@ impl Commits {
     ) -> Result<TakenOver, Refusal> {
         let offer = Offer { from: None, ledger: copy.ledger.clone() };
         let filed = self.merge(&offer, key, now)?;
-        // Nodes that hold one of its earlier heads go on by a delta if the copy's own head does.
+
+        // If the copy's newest head can be continued with a delta, so can its earlier heads.
         let line = self.known.line(copy.ledger.head()).unwrap_or(Line::Merged);
         self.known.join(&copy.known, line);
+
         for (node, author) in &copy.pinned {
             if !self.pinned.contains_key(node) {
                 self.pin(node.clone(), *author);
             }
         }
+
         let is_new = |(id, _): &(&WriteId, &Remembered)| self.memory.recall(id).is_none();
         let answers = copy.memory.iter().filter(is_new);
         let answers = answers.map(|(id, remembered)| (id.clone(), remembered.clone())).collect();
         Ok(TakenOver { filed, answers })
     }
 
-    /// Goes on from a log that contains everything here, and keeps what only this process knows.
+    /// Returns the state of `log`, combined with the state that only this process has. `log` must
+    /// contain everything in this ledger.
     pub fn go_on_from(&self, log: Commits) -> Commits {
         let mut next =
             Commits { members: self.members.clone(), unmerged: self.unmerged.clone(), ..log };
         next.unmerged.opened = None;
-        // There is a store again.
+
+        // The log replaces a lost store.
         next.fence = self.fence.clone().filter(|fence| *fence != Fence::LostStore);
         next.has_read();
         next.end_fence();
@@ -70,7 +75,8 @@ impl Commits {
 }
 
 impl Commits {
-    /// The rules of the log were read; whether something waited for that.
+    /// Lifts `Fence::Unread` after the log's rules have been read. Returns whether that fence was
+    /// raised.
     pub fn has_read(&mut self) -> bool {
         let waited = self.fence == Some(Fence::Unread);
         if waited {
@@ -79,7 +85,7 @@ impl Commits {
         waited
     }
 
-    /// The log whose rules were to be read is gone.
+    /// Turns `Fence::Unread` into `Fence::LostStore`, because the unread log no longer exists.
     pub fn lose_unread(&mut self) {
         if self.fence == Some(Fence::Unread) {
             self.fence = Some(Fence::LostStore);

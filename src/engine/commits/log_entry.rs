@@ -1,7 +1,7 @@
-//! What one group of commits changes, so that other orchestrators can follow it.
+//! The entries of the shared log, with which orchestrators replay each other's commits.
 //!
-//! Orchestrators that share a store agree on the order of entries and nothing else. Invariant: who
-//! has taken the same entries has the same ledger, the same answers and the same histories.
+//! Orchestrators that share a store agree only on the order of entries. Invariant: orchestrators
+//! that have applied the same entries have the same ledger, answers and histories.
 
 use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::ledger::delta::{Changes, Delta, Refusal};
@@ -13,18 +13,18 @@ use super::known_heads::{KnownHeads, Line};
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
 
-/// What one group of commits changes.
+/// The changes that one group of commits has made.
 #[derive(Clone, Debug, Default)]
 pub struct LogEntry {
-    /// The way from the ledger before; none where it did not move.
+    /// The delta from the previous ledger, or `None` if the ledger is unchanged.
     pub delta: Option<Delta>,
-    /// For the rules' histories.
+    /// New entries for the rules' histories.
     pub filed: Vec<Filed>,
-    /// What repeats of its writes are answered.
+    /// The answers for retries of the group's writes.
     pub answers: Vec<(WriteId, Remembered)>,
     /// Authors that may write without a certificate.
     pub pinned: Vec<(NodeId, PublicKey)>,
-    /// All known heads, where another history was merged.
+    /// All known heads. Present only if another history was merged.
     pub known: Option<KnownHeads>,
     /// Nodes that an operator removed.
     pub dismissed: Vec<NodeId>,
@@ -35,10 +35,12 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// The way from `before` to `after`; the caller adds what neither of them holds.
+    /// Builds the entry that leads from `before` to `after`, with its delta, pinned authors and
+    /// links. The caller fills in the other fields.
     pub fn between(before: &Commits, after: &Commits) -> LogEntry {
         let (from, to) = (before.ledger(), after.ledger());
-        // A merge may go on from the other history, to which no changes lead.
+
+        // A merge may continue the other history, which only a replacement can reach.
         let leads_on = |delta: &Delta| {
             from.head().epoch == to.head().epoch || from.apply(delta, &before.trust).is_ok()
         };
@@ -48,15 +50,18 @@ impl LogEntry {
             }
             _ => None,
         };
+
         let new = after.pinned().filter(|(node, key)| before.pinned.get(*node) != Some(*key));
         let pinned = new.map(|(node, key)| (node.clone(), *key)).collect();
+
         let (left, reached) = (from.head().epoch, to.head().epoch);
         let is_new = |link: &&KeyLink| left < link.first_epoch && link.first_epoch <= reached;
         let links = after.trust.links().iter().filter(is_new).copied().collect();
+
         LogEntry { delta, pinned, links, ..LogEntry::default() }
     }
 
-    /// Whether it changes nothing.
+    /// Whether the entry changes nothing.
     pub fn is_empty(&self) -> bool {
         self.delta.is_none()
             && self.filed.is_empty()
@@ -69,16 +74,18 @@ impl LogEntry {
 }
 
 impl Commits {
-    /// Goes on as another orchestrator did. Gives how many of the oldest answers were forgotten.
+    /// Applies an entry of the shared log. Returns how many old answers were evicted.
     ///
     /// # Errors
-    /// The entry does not continue this ledger. Nothing was touched.
+    /// Fails if the entry does not continue this ledger. The state is then unchanged.
     pub fn take_entry(&mut self, entry: &LogEntry) -> Result<usize, Refusal> {
         let mut trust = self.trust.clone();
         for link in &entry.links {
             trust.follow(link);
         }
-        // A base may hold the same ledger.
+
+        // The delta is skipped if the ledger already has its head, as can happen with a base of the
+        // log.
         if let Some(delta) =
             entry.delta.as_ref().filter(|delta| delta.to.head != *self.ledger.head())
         {
@@ -88,10 +95,12 @@ impl Commits {
             }
             self.ledger = next;
         }
+
         self.trust = trust;
         if self.trust.is_replaced(&self.key, self.ledger.head().epoch) {
             self.fence = Some(Fence::KeyReplaced);
         }
+
         match &entry.known {
             Some(known) => self.restore_known(known.clone()),
             None => drop(self.known.insert(self.ledger.head(), Line::Own)),
@@ -101,6 +110,7 @@ impl Commits {
         }
         entry.dismissed.iter().for_each(|node| self.dismiss(node));
         entry.filed.iter().for_each(|filed| self.remember_settled(filed));
+
         let answers = entry.answers.iter().cloned();
         let forgotten = answers.map(|(id, answer)| self.memory.insert(id, answer)).sum();
         self.end_fence();

@@ -1,9 +1,11 @@
-//! How an orchestrator comes to know what its fleet knows: it merges the ledgers of nodes.
+//! Recovers rules that only the fleet has, by merging the ledgers of nodes into the orchestrator's.
 //!
-//! A node says which head it holds; a head that is news fences the orchestrator until the node's
-//! ledger is merged, so that no write is lost to it. Invariants: each head is merged once; a merge
-//! that changes anything opens a new epoch; nothing that a node was seen to hold is given up
-//! without an operator's consent.
+//! Each node reports its head. A head that is ahead or forked fences the orchestrator until the
+//! node's ledger is merged, so that no new write loses against that ledger. Invariants:
+//!
+//! - Each head is merged once.
+//! - A merge that changes anything opens a new epoch.
+//! - A ledger that a node has reported is only given up with an operator's consent.
 
 use std::sync::Arc;
 
@@ -24,63 +26,64 @@ use super::sequencer::{Commits, unsigned};
 use super::unmerged::NOT_KNOWN;
 use crate::merge::{Merge, merge};
 
-/// A ledger that was handed in, and by which node.
+/// A ledger that is offered for merging.
 #[derive(Clone, Debug)]
 pub struct Offer {
-    /// The node, or where it was asked.
+    /// The node that sent the ledger, if known.
     pub from: Option<NodeId>,
-    /// What it holds.
+    /// The ledger to merge.
     pub ledger: Ledger,
 }
 
-/// What an operator agrees to.
+/// The losses that an operator accepts in a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Consent {
-    /// Where no node has a ledger: begin with no rules.
+    /// Start without rules if no node has a ledger.
     pub new_fleet: bool,
-    /// Go on without what nodes were seen with and have not sent.
+    /// Continue without the ledgers that nodes have reported but not sent.
     pub loss: bool,
 }
 
-/// What was recovered.
+/// The result of a recovery.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// Where the history was left, or begun; the end of it where nothing had to change.
+    /// The position at which the new epoch branches off, or the current position if nothing had to
+    /// change.
     pub branch: Position,
-    /// For the rules' histories: what was taken over, and what lost.
+    /// New entries for the rules' histories: the versions that were merged or archived.
     pub filed: Vec<Filed>,
-    /// What nodes were seen with and have not sent.
+    /// The nodes that have reported a ledger but not sent it, with their positions.
     pub lacking: Vec<(NodeId, Position)>,
 }
 
 impl Recovered {
-    /// Versions that lost.
+    /// Returns the versions that were archived instead of merged.
     pub fn archived(&self) -> impl Iterator<Item = &Filed> {
         self.filed.iter().filter(|filed| filed.kind == FiledKind::Archived)
     }
 }
 
-/// Why nothing was recovered. Nothing was touched.
+/// The reason why a recovery failed. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// No node answered with a ledger that holds.
+    /// No node answered with a valid ledger.
     #[error(
         "no node answered with a ledger of this fleet; name nodes that may hold one with `--from \
          URL`, or say `--new-fleet` where there is no fleet to lose"
     )]
     NothingFound,
-    /// A node was seen with more than was sent.
+    /// A node has reported a head that the offered ledgers do not contain.
     #[error(
         "the best ledger found is at revision {} of epoch {}, but node {node} holds revision {} of \
          epoch {} and has not sent it; name it with `--from URL`, or go on without it with `--yes`",
         .found.revision, .found.epoch, .known.revision, .known.epoch
     )]
     Less {
-        /// The best that was found.
+        /// The position after merging the offered ledgers.
         found: Position,
-        /// What the node was seen with.
+        /// The position that the node has reported.
         known: Position,
-        /// Which node.
+        /// The node that has not sent its ledger.
         node: NodeId,
     },
     /// The new epoch could not be written.
@@ -89,24 +92,24 @@ pub enum RecoverError {
 }
 
 impl Commits {
-    /// What a node's head says about this orchestrator.
+    /// Verifies a node's head, and classifies it against this orchestrator's history.
     pub fn judge(&self, signed: &SignedHead) -> HeadVerdict {
         judge_head(signed, &self.ledger, &self.trust, &self.known)
     }
 
-    /// The heads whose content is here.
+    /// Returns the heads whose content this ledger contains, or once contained.
     pub fn known(&self) -> &KnownHeads {
         &self.known
     }
 
-    /// Knows heads from before the start.
+    /// Replaces the known heads with stored ones, and adds the current head.
     pub fn restore_known(&mut self, known: KnownHeads) {
         self.known = known;
         self.known.insert(self.ledger.head(), Line::Own);
     }
 
-    /// A node holds this head. Where that is news no more writes are taken until its ledger is
-    /// merged; whether it is.
+    /// Records that `node` holds this head. Returns whether the head is ahead or forked, in which
+    /// case writes are refused until the node's ledger is merged.
     pub fn saw(&mut self, node: &NodeId, signed: &SignedHead) -> bool {
         let verdict = self.judge(signed);
         if !verdict.is_news() {
@@ -115,6 +118,7 @@ impl Commits {
         if !self.unmerged.insert(signed.head, node) {
             return true;
         }
+
         let (node, position) = (node.clone(), signed.position());
         self.raise_fence(match verdict {
             HeadVerdict::Ahead => Fence::Ahead { node, position },
@@ -123,10 +127,10 @@ impl Commits {
         true
     }
 
-    /// Merges the ledger that a node sent. Gives what is to be filed.
+    /// Merges the ledger that a node sent. Returns new entries for the rules' histories.
     ///
     /// # Errors
-    /// Together they hold too many rules. Nothing was touched.
+    /// Fails if the merged ledger would hold too many rules. The state is then unchanged.
     pub fn merge(
         &mut self,
         offer: &Offer,
@@ -143,11 +147,13 @@ impl Commits {
             self.fence = Some(Fence::Twin { node, position });
             return Ok(Vec::new());
         }
+
         let merged = merge(&self.ledger, &offer.ledger);
         let mut filed: Vec<Filed> =
             merged.archived.iter().filter_map(|lost| offer.archived(lost)).collect();
+
         let goes_on = merged.base.head() == self.ledger.head();
-        // Nodes of an earlier epoch follow without another one where they add nothing.
+        // Nodes of an earlier epoch that add nothing can follow without a new epoch.
         let same_epoch = theirs.head.epoch == self.ledger.head().epoch;
         if !goes_on || same_epoch || !merged.changes.is_empty() {
             self.commit_merge(&merged, key, now)?;
@@ -159,6 +165,7 @@ impl Commits {
                 note: CommitNote::default(),
             }));
         }
+
         self.known.insert(&theirs.head, if goes_on { Line::Merged } else { Line::Own });
         self.end_fence();
         Ok(filed)
@@ -173,6 +180,7 @@ impl Commits {
         let epoch = self.next_epoch(merged.joined.head.epoch.max(merged.base.head().epoch));
         let branch = |parent: &Head| Branch::sign(parent, epoch, key);
         let ledger = merged.commit(epoch, now, branch, |head| unsigned(head, self.key))?;
+
         if merged.base.head() != self.ledger.head() {
             self.known.insert(self.ledger.head(), Line::Own);
             self.known.leave_line();
@@ -182,7 +190,7 @@ impl Commits {
         Ok(())
     }
 
-    /// Above every epoch that was seen, so that every node follows.
+    /// Returns an epoch above all epochs seen so far, so that every node accepts it.
     fn next_epoch(&self, at_least: Epoch) -> Epoch {
         let seen = self.unmerged.heads().map(|(head, _)| head.epoch);
         let next =
@@ -190,8 +198,9 @@ impl Commits {
         self.first_epoch().map_or(Epoch(next), |first| first.max(Epoch(next)))
     }
 
-    /// Whether another history left this one in the epoch that this process opened last: only an
-    /// orchestrator that runs beside this one, with the same key, can have done that.
+    /// Whether `theirs` branched off this history in the epoch that this process opened last.
+    ///
+    /// Only a second orchestrator that runs with the same key can have caused that.
     fn is_continued_by(&self, theirs: &Ledger) -> bool {
         let mine = self.ledger.branches();
         let left_here = |branch: &&Branch| {
@@ -200,32 +209,34 @@ impl Commits {
             let left = Head { epoch, revision, fingerprint, ..*self.ledger.head() };
             Some(epoch) == self.unmerged.opened && self.known.line(&left) == Some(Line::Own)
         };
+
         theirs.branches().iter().filter(left_here).any(|branch| !mine.contains(branch))
     }
 
-    /// The node that was asked for the ledger with this head has moved on. Another one that holds
-    /// it says so itself.
+    /// Stops waiting for the ledger with this head, because the node that was asked for it has
+    /// moved on. Any other node that holds the head reports it again.
     pub fn forget_head(&mut self, head: &Head) {
         self.unmerged.retain(|held| held != head);
         self.end_fence();
     }
 
-    /// Forgets the heads that are known by now; the fence ends with the last of them.
+    /// Drops the awaited heads that have been merged, and lifts their fence if none remains.
     pub(super) fn end_fence(&mut self) {
         self.unmerged.retain(|head| match head.fingerprint == NOT_KNOWN {
             true => head.position() > self.ledger.position(),
             false => classify_head(head, &self.ledger, &self.known).is_news(),
         });
+
         if self.fence.as_ref().is_some_and(Fence::awaits_merge) {
             let next = self.unmerged.awaited();
             self.fence = next.map(|(node, position)| Fence::Ahead { node, position });
         }
     }
 
-    /// Merges what was offered, and takes writes again.
+    /// Merges the offered ledgers and lifts the fence.
     ///
     /// # Errors
-    /// Says why not. Nothing was touched.
+    /// Fails if a merge fails, or if `consent` does not cover a loss. The state is then unchanged.
     pub fn recover(
         &mut self,
         mut offers: Vec<Offer>,
@@ -238,11 +249,13 @@ impl Commits {
             next.fence = None;
             next.unmerged.opened = None;
         }
+
         offers.sort_by_key(|offer| std::cmp::Reverse(offer.ledger.position()));
         let (mut filed, mut found) = (Vec::new(), false);
         for offer in &offers {
             if next.judge(offer.ledger.signed()) == HeadVerdict::Unfounded {
-                // Of a replaced key or of another cluster: kept for an operator, never merged.
+                // A ledger of a replaced key or another cluster is only archived, for an operator
+                // to review.
                 filed.extend(offer.ledger.records().filter_map(|record| offer.archived(record)));
                 continue;
             }
@@ -250,6 +263,8 @@ impl Commits {
             filed.extend(next.merge(offer, key, now).map_err(RecoverError::Refused)?);
         }
         next.end_fence();
+
+        // Giving up any ledger needs the operator's consent.
         let held = next.unmerged.heads();
         let lacking: Vec<_> = held.map(|(head, node)| (node.clone(), head.position())).collect();
         let furthest = lacking.iter().max_by_key(|(_, position)| *position);
@@ -261,11 +276,13 @@ impl Commits {
         if lost && !consent.new_fleet {
             return Err(RecoverError::NothingFound);
         }
+
         if !lacking.is_empty() {
             next.go_on_without(key);
         }
         next.fence = None;
         next.seal(key);
+
         let left = next
             .ledger
             .branches()
@@ -279,12 +296,13 @@ impl Commits {
         Ok(Recovered { branch, filed, lacking })
     }
 
-    /// Opens an epoch above what nodes hold and did not send. They are merged when they do, but
-    /// don't fence this orchestrator any more.
+    /// Opens an epoch above the ledgers that nodes have reported but not sent. These ledgers no
+    /// longer fence the orchestrator, but are still merged if they arrive.
     fn go_on_without(&mut self, key: &PrivateKey) {
         let epoch = self.next_epoch(self.ledger.head().epoch);
         let heads = self.unmerged.heads().map(|(head, _)| *head);
         let highest = heads.max_by_key(|head| head.revision).unwrap_or(*self.ledger.head());
+
         let branch = |parent: &Head| Branch::sign(parent, epoch, key);
         let sign = |head| unsigned(head, self.key);
         self.ledger = self.ledger.open_epoch_after(&highest, epoch, branch, sign);
@@ -294,8 +312,8 @@ impl Commits {
 }
 
 impl Offer {
-    /// A version that is not in force; it was this ledger's or the orchestrator's. A retired one has
-    /// no body to keep.
+    /// Builds the history entry for a losing version from either ledger. Returns `None` for a
+    /// retired record, which has no body to keep.
     fn archived(&self, record: &Arc<Record>) -> Option<Filed> {
         let theirs = self.ledger.record(&record.id) == Some(record);
         let node = self.from.clone().filter(|_| theirs);
@@ -305,20 +323,20 @@ impl Offer {
     }
 }
 
-/// Reads a ledger that an operator named or that a node stored, whoever signed it: what it holds is
-/// what its own head says.
+/// Reads a ledger that an operator named or that a node stored. Any signer is accepted, so this
+/// only verifies that the content matches the ledger's own head.
 ///
 /// # Errors
-/// It does not hold.
+/// Fails if the ledger is invalid.
 pub fn named_ledger(offered: &Delta) -> Result<Ledger, Refusal> {
     let signers = offered.branches.iter().map(|branch| branch.key).chain([offered.to.key]);
     Ledger::from_replace(offered, &Trust::configured(signers.collect()))
 }
 
-/// Reads a ledger that somebody offered.
+/// Reads an offered ledger, and verifies it against the trusted keys.
 ///
 /// # Errors
-/// It does not hold, or is not of this cluster.
+/// Fails if the ledger is invalid or belongs to another cluster.
 pub fn offered_ledger(
     offered: &Delta,
     cluster: ClusterId,

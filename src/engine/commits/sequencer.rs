@@ -1,9 +1,12 @@
-//! The single point where writes become history: preconditions, versions, write ids.
+//! Turns writes into commits: checks preconditions, assigns versions and recognises retries.
 //!
-//! Holds the ledger and what was answered lately. Does not sign each commit (a group is sealed
-//! once, by its last head), does not store, does not know what a body says. Invariants: a refused
-//! write changes nothing; a repeat of a write gets the first answer; a copy is cheap, so that a
-//! group that could not be stored is taken back whole.
+//! `Commits` holds the ledger and the answers to recent writes. It neither stores commits nor
+//! interprets rule bodies. Only the last head of a group of commits is signed, by `seal`.
+//! Invariants:
+//!
+//! - A refused write changes nothing.
+//! - A retry of a write receives the original answer.
+//! - Cloning is cheap, so a group that could not be stored can be rolled back as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,9 +38,9 @@ pub struct Commits {
     pub(super) trust: Trust,
     pub(super) fence: Option<Fence>,
     pub(super) memory: WriteMemory,
-    // Authors that handed in without a certificate while there was no history.
+    // The keys of the authors whose overrides are accepted without a certificate.
     pub(super) pinned: OrdMap<NodeId, PublicKey>,
-    // Nodes that connected, by their last key.
+    // The latest key of each node that has connected.
     pub(super) members: OrdMap<NodeId, PublicKey>,
     // When the first overrides were adopted into an empty ledger.
     pub(super) founded: Option<WallTime>,
@@ -47,11 +50,12 @@ pub struct Commits {
 }
 
 impl Commits {
-    /// An engine that goes on from a ledger. `key` is the public half of what signs.
+    /// Creates a sequencer that continues `ledger`. `key` is the public half of the signing key.
     pub fn new(ledger: Ledger, key: PublicKey, fence: Option<Fence>) -> Commits {
         let mut known = KnownHeads::default();
         known.insert(ledger.head(), Line::Own);
         let unmerged = Unmerged::from_fence(fence.as_ref(), ledger.head());
+
         Commits {
             ledger,
             key,
@@ -67,55 +71,58 @@ impl Commits {
         }
     }
 
-    /// The same with the keys that came before its own.
+    /// Replaces the trusted keys, so that they include earlier cluster keys.
     #[must_use]
     pub fn trusting(self, trust: Trust) -> Commits {
         Commits { trust, ..self }
     }
 
-    /// Opens the first epoch that this key signs, where the ledger is still in one of the key before it.
-    /// Whether it did.
+    /// Opens the first epoch that `key` may sign, if the ledger is still in an epoch of the
+    /// previous key. Returns whether an epoch was opened.
     pub fn begin_epoch_of_key(&mut self, key: &PrivateKey) -> bool {
         let Some(first) = self.first_epoch().filter(|_| self.fence.is_none()) else { return false };
         if self.ledger.head().epoch >= first {
             return false;
         }
+
         let branch = |parent: &Head| Branch::sign(parent, first, key);
         self.ledger = self.ledger.open_epoch(first, branch, |head| unsigned(head, self.key));
         self.unmerged.opened = Some(first);
         true
     }
 
-    /// The first epoch that the own key signs; none for the first key of a cluster.
+    /// Returns the first epoch that this orchestrator's key may sign, or `None` for a cluster's
+    /// first key.
     pub(super) fn first_epoch(&self) -> Option<Epoch> {
         self.trust.first_epoch(&self.key)
     }
 
-    /// Remembers an answer from before the start; oldest first.
+    /// Restores a stored answer. Answers must be restored oldest first.
     pub fn remember(&mut self, id: WriteId, remembered: Remembered) {
         self.memory.insert(id, remembered);
     }
 
-    /// Pins an author from before the start.
+    /// Pins the key with which `node` may write overrides without a certificate.
     pub fn pin(&mut self, node: NodeId, key: PublicKey) {
         if self.pinned.len() < limits::PINNED_AUTHORS {
             self.pinned.insert(node, key);
         }
     }
 
-    /// A node has connected: it may hand in what it wrote before it had a certificate.
+    /// Records that a node has connected, so that it may hand in overrides from before it had a
+    /// certificate.
     pub fn admit(&mut self, node: NodeId, key: PublicKey) {
         if self.members.len() < limits::FOLLOWERS || self.members.contains_key(&node) {
             self.members.insert(node, key);
         }
     }
 
-    /// A node was forgotten: it has to connect again before it may hand anything in.
+    /// Reverses `admit` for a node that was removed from the fleet.
     pub fn dismiss(&mut self, node: &NodeId) {
         self.members.remove(node);
     }
 
-    /// Remembers that this version by this node was settled before the start.
+    /// Remembers that `record`, an override written by `node`, has already been settled.
     pub fn settled_before(&mut self, record: &Record, node: &str) {
         self.adopted.insert_hash(settled_hash(&record.id, record.version, node, &record.body));
     }
@@ -125,33 +132,34 @@ impl Commits {
         self.pinned.iter()
     }
 
-    /// The ledger; its head is signed only after `seal`.
+    /// Returns the ledger. Its head is only signed after `seal`.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Whose signatures count here.
+    /// Returns the cluster keys whose signatures are accepted.
     pub fn trust(&self) -> &Trust {
         &self.trust
     }
 
-    /// Why no writes are taken, if so.
+    /// Returns the reason for refusing writes, if the orchestrator is fenced.
     pub fn fence(&self) -> Option<&Fence> {
         self.fence.as_ref()
     }
 
-    /// Takes no more writes. The first reason stands.
+    /// Stops accepting writes. Returns `false` if there already is a fence, which is then kept.
     pub fn raise_fence(&mut self, fence: Fence) -> bool {
         let fresh = self.fence.is_none();
         self.fence.get_or_insert(fence);
         fresh
     }
 
-    /// Decides one write; on success the ledger has moved, if there was anything to change.
+    /// Accepts or refuses one write, and commits its changes to the ledger.
     ///
     /// # Errors
-    /// Says why the write was refused; nothing changed then.
+    /// Returns why the write was refused. The state is then unchanged.
     pub fn decide(&mut self, write: &Write, now: WallTime) -> Result<Decision, WriteError> {
+        // A retry receives the original answer, even from a fenced orchestrator.
         let print = write.write_id.is_some().then(|| WritePrint::of(&write.intents));
         if let Some(id) = &write.write_id
             && let Some(before) = self.memory.recall(id)
@@ -162,6 +170,7 @@ impl Commits {
             let answer = before.answer.clone();
             return Ok(Decision { answer, repeated: true, ..Decision::default() });
         }
+
         if let Some(fence) = &self.fence {
             return Err(WriteError::Fenced(fence.clone()));
         }
@@ -172,6 +181,7 @@ impl Commits {
         if write.unmarked_since.is_some_and(is_marked) {
             return Err(WriteError::Marked);
         }
+
         let (mut changes, results) = match write.marks.is_empty() || !write.intents.is_empty() {
             true => self.plan(&write.intents)?,
             false => (Vec::new(), Vec::new()),
@@ -180,6 +190,7 @@ impl Commits {
             let version = self.ledger.next_version(id)?;
             Some(Change { id: id.clone(), version, body: Body::Retired })
         }));
+
         let ledger = match changes.is_empty() {
             true => self.ledger.clone(),
             // The plan was checked against the same ledger: only the number of rules is left.
@@ -191,14 +202,17 @@ impl Commits {
                 ledger.map_err(|_| WriteError::TooMany)?
             }
         };
+
         let answer = Answer { results, position: ledger.position() };
         if write.dry_run {
             return Ok(Decision { answer, repeated: true, ..Decision::default() });
         }
+
         let written = changes.iter().filter_map(|change| ledger.record(&change.id));
         let filed = written.map(|record| Filed::committed((**record).clone(), write.note.clone()));
         let filed = filed.collect();
         self.ledger = ledger;
+
         let mut decision = Decision { answer, filed, ..Decision::default() };
         if let Some(id) = write.write_id.clone() {
             let remembered = Remembered { answer: decision.answer.clone(), print };
@@ -208,7 +222,7 @@ impl Commits {
         Ok(decision)
     }
 
-    /// Signs the head of the last commit; before anybody sees it.
+    /// Signs the head of the last commit. Must be called before the ledger is published.
     pub fn seal(&mut self, key: &PrivateKey) {
         assert!(key.public() == self.key, "the key that this ledger was opened with");
         if self.ledger.signed().signature == UNSIGNED {
@@ -217,8 +231,8 @@ impl Commits {
         }
     }
 
-    /// Where a commit makes the ledger forget old records: those of them that must not be forgotten,
-    /// written again. `created` gets when they were written first.
+    /// Returns changes that write the still needed marks again, if this commit could make the
+    /// ledger forget old retired records. Adds the marks' original creation times to `created`.
     fn kept_marks(
         &self,
         changes: &[Change],
@@ -228,10 +242,12 @@ impl Commits {
         if self.ledger.retired_count() + changes.len() <= limits::RETIRED {
             return Vec::new();
         }
+
         let marks = self.ledger.records_from("", "tradewind.");
         let kept = marks.filter(|record| {
             marks::is_needed(record, now) && !changes.iter().any(|change| change.id == record.id)
         });
+
         let again = kept.take(limits::KEPT_MARKS).filter_map(|record| {
             created.insert(record.id.clone(), record.created);
             let (id, version) = (record.id.clone(), self.ledger.next_version(&record.id)?);
@@ -240,15 +256,15 @@ impl Commits {
         again.collect()
     }
 
-    /// When rules with new ids were created under their former ones.
+    /// Returns the original creation time of each renamed rule, by its new id.
     fn created_before(&self, renamed: &BTreeMap<RuleId, RuleId>) -> BTreeMap<RuleId, WallTime> {
         let live = |id| self.ledger.record(id).filter(|record| !record.body.is_retired());
         let created = renamed.iter().map(|(id, former)| Some((id.clone(), live(former)?.created)));
         created.flatten().collect()
     }
 
-    /// The ledger after these changes, with an empty signature; for rules that began to live
-    /// elsewhere, `created` says when.
+    /// Returns the unsigned ledger that results from `changes`. `created` has the creation times of
+    /// rules that existed elsewhere before.
     pub(super) fn commit_created(
         &self,
         changes: &[Change],
@@ -258,7 +274,7 @@ impl Commits {
         self.ledger.commit_created(changes, created, now, |head| unsigned(head, self.key))
     }
 
-    /// What would change and what the writer would be told, or everything that is wrong.
+    /// Returns the changes and results of `intents` without committing them, or all their faults.
     fn plan(&self, intents: &[Intent]) -> Result<(Vec<Change>, Vec<IntentResult>), WriteError> {
         if intents.is_empty() {
             return Err(WriteError::Empty);
@@ -266,6 +282,7 @@ impl Commits {
         if intents.len() > limits::COMMIT_RULES {
             return Err(WriteError::TooMany);
         }
+
         let mut seen = BTreeSet::new();
         let mut faults = Vec::new();
         let mut changes = Vec::new();
@@ -279,13 +296,14 @@ impl Commits {
                 results.push(result);
             }
         }
+
         match Faults::found(faults) {
             Some(faults) => Err(WriteError::Faults(faults)),
             None => Ok((changes, results)),
         }
     }
 
-    /// Nothing where there is a fault.
+    /// Plans the change of one rule. Returns `None` if it has reported a fault through `fault`.
     fn plan_one(
         &self,
         intent: &Intent,
@@ -294,6 +312,7 @@ impl Commits {
         let id = intent.id.clone();
         let live = self.ledger.record(&id).filter(|record| !record.body.is_retired());
         let current = live.map_or(0, |record| record.version.get());
+
         let mismatch = intent.expected.filter(|expected| *expected != current);
         if let Some(expected) = mismatch {
             fault(FaultKind::Mismatch { expected, current });
@@ -301,12 +320,14 @@ impl Commits {
             fault(FaultKind::NotFound);
             return None;
         }
+
         let same = live.is_some_and(|record| record.body == intent.body);
         if same && intent.version.is_none_or(|named| named.get() == current) {
             let outcome = Outcome::Unchanged;
             let result = IntentResult { id, version: current, previous: current, outcome };
             return mismatch.is_none().then_some((None, result));
         }
+
         let Some(next) = self.ledger.next_version(&id) else {
             fault(FaultKind::Exhausted);
             return None;
@@ -318,6 +339,7 @@ impl Commits {
             fault(FaultKind::VersionRange { named, lowest, highest });
             return None;
         }
+
         let retired = intent.body.is_retired();
         let outcome = if retired { Outcome::Retired } else { Outcome::Written };
         let result =
@@ -327,18 +349,18 @@ impl Commits {
     }
 }
 
-/// What a decided write leads to.
+/// The result of an accepted write: its answer, and the data to store.
 #[derive(Clone, Debug)]
 pub struct Decision {
-    /// For the writer, once everything is stored.
+    /// The answer to send once the commit is stored.
     pub answer: Answer,
-    /// For the rules' histories.
+    /// New entries for the rules' histories.
     pub filed: Vec<Filed>,
-    /// There is nothing to store: the answer was given before, or it was a dry run.
+    /// Whether the write was a retry or a dry run, which leaves nothing to store.
     pub repeated: bool,
-    /// What a repeat will be answered.
+    /// The answer to store for retries, if the write has an id.
     pub remembered: Option<(WriteId, Remembered)>,
-    /// How many of the oldest remembered answers were dropped for this one.
+    /// The number of old answers that were evicted to make room.
     pub forgotten: usize,
 }
 
@@ -355,6 +377,7 @@ pub(super) fn unsigned(head: Head, key: PublicKey) -> SignedHead {
     SignedHead { head, key, signature: UNSIGNED }
 }
 
+/// The placeholder signature of a head that has not been sealed yet.
 const UNSIGNED: Signature = Signature([0; 64]);
 
 #[cfg(test)]

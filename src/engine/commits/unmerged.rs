@@ -1,7 +1,7 @@
 //! Heads that nodes hold and whose content the orchestrator lacks.
 //!
-//! Only a list: who puts a head on it and who takes it off is `recovery`'s business. Bounded;
-//! beyond that a node is judged anew when it comes again.
+//! The module `recovery` adds and removes the heads. The list is bounded: a head that does not fit
+//! is judged again when its node reports it next.
 
 use imbl::{OrdMap, OrdSet};
 use tradewind_model::ids::{Epoch, NodeId};
@@ -14,7 +14,7 @@ use super::fence::Fence;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unmerged {
     heads: OrdMap<Key, (Head, NodeId)>,
-    /// Those that an operator agreed to go on without.
+    /// The heads that an operator has agreed to continue without.
     excused: OrdSet<Key>,
     /// The epoch that this process opened last.
     pub(super) opened: Option<Epoch>,
@@ -23,7 +23,7 @@ pub(super) struct Unmerged {
 type Key = (Position, Fingerprint);
 
 impl Unmerged {
-    /// A fence from before the start stands for a head of which only the position is known.
+    /// Restores the awaited head from a stored fence, which records only the head's position.
     pub(super) fn from_fence(fence: Option<&Fence>, own: &Head) -> Unmerged {
         let mut unmerged = Unmerged::default();
         if let Some(Fence::Ahead { node, position } | Fence::Forked { node, position }) = fence {
@@ -33,7 +33,7 @@ impl Unmerged {
         unmerged
     }
 
-    /// A node holds this head. Whether writes have to wait for its ledger.
+    /// Records that `node` holds `head`. Returns whether writes must wait for the node's ledger.
     pub(super) fn insert(&mut self, head: Head, node: &NodeId) -> bool {
         let key = (head.position(), head.fingerprint);
         if self.heads.len() < MAX_HEADS {
@@ -42,12 +42,11 @@ impl Unmerged {
         !self.excused.contains(&key)
     }
 
-    /// Every head with a node that holds it.
     pub(super) fn heads(&self) -> impl Iterator<Item = (&Head, &NodeId)> {
         self.heads.values().map(|(head, node)| (head, node))
     }
 
-    /// The first head that writes wait for.
+    /// Returns the node and position of the first head that writes are waiting for.
     pub(super) fn awaited(&self) -> Option<(NodeId, Position)> {
         let mut awaited = self.heads.iter().filter(|(key, _)| !self.excused.contains(*key));
         awaited.next().map(|((position, _), (_, node))| (node.clone(), *position))
@@ -58,13 +57,13 @@ impl Unmerged {
         self.heads = heads.into_iter().filter(|(_, (head, _))| keeps(head)).collect();
     }
 
-    /// Writes don't wait for any of these any more.
+    /// Stops writes from waiting for any of the current heads.
     pub(super) fn excuse(&mut self) {
         self.excused = self.heads.keys().copied().collect();
     }
 }
 
-/// Stands for the content of a head of which only the position is known.
+/// The placeholder fingerprint of a head of which only the position is known.
 pub(super) const NOT_KNOWN: Fingerprint = Fingerprint([0; 32]);
-/// A fleet has a few.
+/// The limit on unmerged heads. A real fleet has only a few.
 const MAX_HEADS: usize = 1_024;

@@ -9,68 +9,69 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
 use tradewind_model::words;
 
-/// A write as somebody asked for it: all or nothing.
+/// A request to change rules atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
-    /// What a repeat is known by.
+    /// The id by which a retry is recognised.
     pub write_id: Option<WriteId>,
-    /// One per rule.
+    /// The requested change of each rule.
     pub intents: Vec<Intent>,
-    /// New ids of rules, with the former ones: such a rule keeps its age.
+    /// Maps the new id of each renamed rule to its former id, so that the rule keeps its age.
     pub renamed: BTreeMap<RuleId, RuleId>,
-    /// Answer as if, and change nothing.
+    /// Whether to compute the answer without changing anything.
     pub dry_run: bool,
-    /// Who asked for it, and why.
+    /// The author and message of the commit.
     pub note: CommitNote,
-    /// Records to add that are no rules: they are retired from the start, and spread like rules.
+    /// The ids of marks to add. A mark is a record that spreads like a rule, but is retired from
+    /// the start.
     pub marks: Vec<RuleId>,
     /// Refuse the write if one of the marks was added at this time or later.
     pub unmarked_since: Option<WallTime>,
 }
 
-/// What should become of one rule.
+/// The requested change of one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Intent {
-    /// Which rule.
+    /// The rule to change.
     pub id: RuleId,
-    /// What it should say.
+    /// The new body of the rule.
     pub body: Body,
-    /// Only if this is its live version; 0 means that it must not exist.
+    /// The live version that the rule must have. 0 means that the rule must not exist.
     pub expected: Option<u64>,
-    /// A version at or above the next one.
+    /// The version to assign, which must be at least the rule's next version.
     pub version: Option<Version>,
 }
 
 /// The answer to a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// One per intent, in order.
+    /// The result of each intent, in order.
     pub results: Vec<IntentResult>,
-    /// Where the ledger stood after it.
+    /// The ledger's position after the write.
     pub position: Position,
 }
 
-/// What became of one rule.
+/// The result of a write for one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IntentResult {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// Its version after the commit.
+    /// The rule's version after the commit.
     pub version: u64,
-    /// Its live version before; 0 when there was none.
+    /// The rule's live version before the commit, or 0 if it had none.
     pub previous: u64,
-    /// What happened.
+    /// How the write affected the rule.
     pub outcome: Outcome,
 }
 
 words! {
-    /// What happened to one rule.
+    /// How a write affected one rule.
     pub enum Outcome {
-        /// It has a new version.
+        /// The rule has a new version.
         Written = "written",
-        /// It said so already.
+        /// The rule already had this body.
         Unchanged = "unchanged",
-        /// It is gone.
+        /// The rule was deleted.
         Retired = "retired",
     }
 }

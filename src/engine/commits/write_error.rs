@@ -1,7 +1,7 @@
-//! Why a write was refused: everything that is wrong with it, rule by rule.
+//! The errors of a refused write, with the faults of each rule.
 //!
-//! Only words; what is judged stands in `commits`. Invariant: `Faults` are never empty and name at
-//! most `limits::PROBLEMS`; the rest are counted.
+//! The checks themselves are in `sequencer`. Invariant: `Faults` is never empty. It lists at most
+//! `limits::PROBLEMS` faults, and only counts the rest.
 
 use std::fmt;
 
@@ -10,25 +10,25 @@ use tradewind_model::limits;
 
 use super::fence::Fence;
 
-/// Why a write was refused. Nothing was touched.
+/// The reason why a write was refused. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// The orchestrator takes no writes.
+    /// The orchestrator refuses all writes.
     #[error("no writes are taken: {0}")]
     Fenced(Fence),
-    /// The write id stands for other changes already.
+    /// The write id was already used for different changes.
     #[error(
         "write id {0} was used for other changes: a repeat says the same, and another write has an \
          id of its own"
     )]
     OtherWrite(WriteId),
-    /// Some of its rules cannot be written as asked.
+    /// Some rules cannot be written as requested.
     #[error("{0}")]
     Faults(Faults),
-    /// A mark that must be new is there already.
+    /// A mark that must be new already exists.
     #[error("this was written already")]
     Marked,
-    /// Nothing is asked for.
+    /// The write contains no changes.
     #[error("there is nothing to write")]
     Empty,
     /// More rules than one commit, or the ledger, can hold.
@@ -36,7 +36,7 @@ pub enum WriteError {
     TooMany,
 }
 
-/// All that is wrong with the rules of one write, in their order.
+/// The faults of one write, in the order of its rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Faults {
     first: Fault,
@@ -44,46 +44,46 @@ pub struct Faults {
     more: usize,
 }
 
-/// One thing that is wrong with one rule of a write.
+/// A reason why one rule of a write was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Which of the write's rules, from 0.
+    /// The index of the rule in the write.
     pub at: usize,
-    /// Its id.
+    /// The id of the rule.
     pub id: RuleId,
-    /// What is wrong.
+    /// What is wrong with the rule.
     pub kind: FaultKind,
 }
 
 /// What is wrong with one rule of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// It is not at the version that the writer expected.
+    /// The rule does not have the version that the writer expected.
     Mismatch {
-        /// What the writer thought.
+        /// The version that the writer expected.
         expected: u64,
-        /// Its live version; 0 when there is none.
+        /// The rule's live version, or 0 if it has none.
         current: u64,
     },
     /// There is no such rule to retire.
     NotFound,
-    /// The version named cannot be taken.
+    /// The requested version is outside the allowed range.
     VersionRange {
-        /// What was named.
+        /// The requested version.
         named: u64,
-        /// The least that can be.
+        /// The lowest allowed version.
         lowest: u64,
-        /// The most that can be.
+        /// The highest allowed version.
         highest: u64,
     },
-    /// It is at the end of the numbers.
+    /// The rule has reached the highest possible version.
     Exhausted,
-    /// It stands in the write already.
+    /// The rule occurs more than once in the write.
     Duplicate,
 }
 
 impl Faults {
-    /// All that was found, if anything was.
+    /// Collects the faults of a write. Returns `None` if `faults` is empty.
     pub(super) fn found(faults: Vec<Fault>) -> Option<Faults> {
         let all = faults.len();
         let mut faults = faults.into_iter().take(limits::PROBLEMS);
@@ -93,24 +93,24 @@ impl Faults {
         Some(Faults { first, others, more })
     }
 
-    /// The first one.
+    /// Returns the first fault.
     pub fn first(&self) -> &Fault {
         &self.first
     }
 
-    /// Those that are named.
+    /// Iterates over the listed faults, of which there are at most `limits::PROBLEMS`.
     pub fn iter(&self) -> impl Iterator<Item = &Fault> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
-    /// How many there are, named or not.
+    /// Returns the number of faults, including those that are not listed.
     pub fn count(&self) -> usize {
         1 + self.others.len() + self.more
     }
 }
 
 impl FaultKind {
-    /// As it stands in answers.
+    /// Returns the code of the fault in API responses.
     pub fn as_str(&self) -> &'static str {
         match self {
             FaultKind::Mismatch { .. } => "version_mismatch",

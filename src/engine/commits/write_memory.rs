@@ -1,7 +1,7 @@
-//! What was answered to whom lately: a repeat of a write gets the first answer.
+//! Remembers the answers to recent writes, so that a retry receives the original answer.
 //!
-//! Only in memory, as large as the limits; the shell keeps the same lines on disk. Invariant: the
-//! oldest are forgotten first, here and there.
+//! The memory is bounded, and the orchestrator keeps the same answers on disk. Invariant: both
+//! evict the oldest answers first.
 
 use imbl::{OrdMap, Vector};
 use tradewind_model::ids::WriteId;
@@ -9,43 +9,45 @@ use tradewind_model::limits;
 
 use super::write::{Answer, Intent};
 
-/// Answers by write id, the oldest forgotten first.
+/// The answers to recent writes, by write id. The oldest are evicted first.
 #[derive(Clone, Debug, Default)]
 pub struct WriteMemory {
     answers: OrdMap<WriteId, Remembered>,
     // Invariant: exactly the keys of `answers`, oldest first.
     order: Vector<WriteId>,
-    // Invariant: the results of all answers.
+    // Invariant: equals the total number of results in `answers`.
     results: usize,
 }
 
-/// An answer, and to what.
+/// The answer to a write, with a hash of the requested changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
-    /// The first answer.
+    /// The original answer.
     pub answer: Answer,
-    /// What was asked for; none where an earlier release did not keep it.
+    /// The hash of the requested changes. `None` if an earlier release stored the answer without
+    /// it.
     pub print: Option<WritePrint>,
 }
 
-/// What a write changes, as a hash: which rules, and what they shall say.
+/// A hash of the rule ids and bodies in a write.
 ///
-/// Preconditions and named versions are not in it. A node that repeats a write on somebody's
-/// behalf works them out anew, and may by then know the outcome of the first try.
+/// Preconditions and requested versions are not hashed. A node that retries a write for a client
+/// computes them again, possibly after it has received the result of the first attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WritePrint(pub [u8; 32]);
 
 impl WritePrint {
-    /// Of these changes, in this order.
+    /// Hashes `intents`, in their order.
     pub fn of(intents: &[Intent]) -> WritePrint {
         let mut hasher = blake3::Hasher::new();
         let mut part = |bytes: &[u8]| {
             hasher.update(&(bytes.len() as u64).to_le_bytes());
             hasher.update(bytes);
         };
+
         for intent in intents {
             part(intent.id.as_str().as_bytes());
-            // A body that is gone is not the same as an empty one.
+            // A retired body must not have the same hash as an empty body.
             part(&[u8::from(intent.body.is_retired())]);
             part(intent.body.data().map_or(&[], |data| data));
         }
@@ -58,12 +60,12 @@ impl WriteMemory {
         self.answers.get(id)
     }
 
-    /// All of them, oldest first.
+    /// Iterates over the answers, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&WriteId, &Remembered)> {
         self.order.iter().filter_map(|id| self.answers.get_key_value(id))
     }
 
-    /// Gives how many of the oldest were forgotten for it.
+    /// Remembers an answer. Returns how many old answers were evicted to make room.
     pub(super) fn insert(&mut self, id: WriteId, remembered: Remembered) -> usize {
         let results = remembered.answer.results.len();
         if let Some(old) = self.answers.insert(id.clone(), remembered) {
@@ -71,8 +73,10 @@ impl WriteMemory {
             self.results -= old.answer.results.len();
             return 0;
         }
+
         self.results += results;
         self.order.push_back(id);
+
         let mut forgotten = 0;
         while self.order.len() > limits::WRITE_IDS
             || (self.results > limits::WRITE_RESULTS && self.order.len() > 1)

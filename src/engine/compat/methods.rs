@@ -14,28 +14,30 @@ use crate::traffic::cache_figures::CacheSums;
 use crate::traffic::overview::Overview;
 
 impl CacheSums {
-    /// The rules whose targets fail while their clients get stale responses, the worst first.
+    /// Returns a problem for each rule whose targets fail while clients receive stale responses,
+    /// worst first.
     pub fn problems(&self) -> Vec<Problem> {
         Problem::list(self.findings())
     }
 }
 
 impl Clocks {
-    /// What is wrong: the own clock, where it differs from most others in the same direction.
+    /// Returns a problem if the local clock differs from most other clocks in the same direction.
     pub fn problem(&self, now: Moment) -> Option<Problem> {
         self.finding(now).map(Problem::of)
     }
 }
 
 impl Colleagues {
-    /// What needs attention.
+    /// Returns the problems that concern the other orchestrators.
     pub fn problems(&self, now: Moment) -> Vec<Problem> {
         Problem::list(self.findings(now))
     }
 }
 
 impl Group<'_> {
-    /// The error that running nodes use a token which one of these retired cluster keys has signed.
+    /// Returns an error if running nodes use a token that was signed by one of the `retired`
+    /// cluster keys.
     pub fn retired_token(&self, retired: &[PublicKey]) -> Option<Problem> {
         self.retired_token_finding(retired).map(Problem::of)
     }

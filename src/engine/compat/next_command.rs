@@ -1,11 +1,11 @@
 //! Finds the command in the text of a next step, for `Problem::command`.
 //!
-//! A command stands at the beginning of the text, after a colon, or between backticks.
+//! A command is recognised at the start of the text, after a colon, or between backticks.
 
 use crate::fleet::next_step::quoted;
 
-/// The command of a next step, ready for a shell. There is none if the step has several commands, or
-/// one with a placeholder such as `NAME`.
+/// Extracts the command from the text of a next step, quoted for a shell. Returns `None` if the
+/// text has several commands, or if the command has a placeholder such as `NAME`.
 pub(super) fn next_command(next: &str) -> Option<String> {
     let mut starts = next.match_indices("tradewind ").map(|(start, _)| start);
     let start = starts.next()?;
@@ -13,10 +13,12 @@ pub(super) fn next_command(next: &str) -> Option<String> {
     if starts.next().is_some() {
         return None;
     }
-    // As in "a token of `tradewind join-token`", which names a command without its arguments.
+
+    // A text such as "a token of `tradewind join-token`" names a command without its arguments.
     if before.ends_with(" of `") {
         return None;
     }
+
     let command = if before.ends_with('`') {
         rest.split('`').next()?
     } else if before.is_empty() || before.ends_with(": ") {
@@ -25,11 +27,12 @@ pub(super) fn next_command(next: &str) -> Option<String> {
     } else {
         return None;
     };
+
     let words: Option<Vec<String>> = command.split_whitespace().map(shell_word).collect();
     Some(words?.join(" "))
 }
 
-/// The word as a shell needs it; none for a placeholder.
+/// Quotes a word for a shell. Returns `None` for a placeholder.
 fn shell_word(word: &str) -> Option<String> {
     let has_capitals = word.contains(|it: char| it.is_ascii_uppercase());
     if has_capitals && word.chars().all(|it| it.is_ascii_uppercase() || "_:/".contains(it)) {

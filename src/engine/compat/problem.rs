@@ -12,30 +12,30 @@ use crate::problems::assessment::presentation::shown;
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// How much it matters.
+    /// How serious the problem is.
     pub severity: Severity,
-    /// A stable word, such as `node_gone`.
+    /// A stable identifier, such as `node_gone`.
     pub kind: &'static str,
-    /// The node, where it is about one.
+    /// The affected node, if any.
     pub node: Option<NodeId>,
-    /// The region, where it is about one.
+    /// The affected region, if any.
     pub region: Option<String>,
-    /// The rule, where it is about one.
+    /// The affected rule, if any.
     pub rule: Option<RuleId>,
-    /// The URL of the target, where it is about one.
+    /// The URL of the affected target, if any.
     pub target: Option<String>,
-    /// The commit that caused it, where that is known.
+    /// The commit that caused the problem, if known.
     pub revision: Option<Revision>,
-    /// Since when, where that is known.
+    /// When the problem began, if known.
     pub since: Option<Moment>,
-    /// Subject, cause and evidence, for people.
+    /// A human-readable description with subject, cause and evidence.
     pub text: String,
-    /// What to do about it, for people; may be empty.
+    /// The suggested next step, as human-readable text. May be empty.
     pub next: String,
 }
 
 impl Problem {
-    /// One that is about nothing in particular; fields say more.
+    /// Creates a problem whose optional fields are all `None`.
     pub fn new(severity: Severity, kind: &'static str, text: String, next: String) -> Problem {
         let (node, region, rule, target, since) = (None, None, None, None, None);
         Problem { severity, kind, node, region, rule, target, revision: None, since, text, next }
@@ -46,7 +46,7 @@ impl Problem {
         next_command(&self.next)
     }
 
-    /// Text and next step on one line.
+    /// Formats the description and the next step as one line.
     pub fn line(&self) -> String {
         self.to_finding().line()
     }

@@ -1,4 +1,4 @@
-//! The released functions that return a `Problem`, where the engine returns a `Finding`.
+//! Released wrappers that convert the engine's `Finding`s into `Problem`s.
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::certificate::{FleetCertificate, ManagedName, Upload};
@@ -39,7 +39,7 @@ pub fn expiry_problems(
     Problem::list(uploads::expiry_problems(uploads, ordered, now))
 }
 
-/// The uploads for these names have private keys that somebody else may know.
+/// Reports that the private keys of the uploaded certificates for `names` may be exposed.
 pub fn exposed_problem(names: &[&str]) -> Option<Problem> {
     uploads::exposed_problem(names).map(Problem::of)
 }
@@ -49,17 +49,17 @@ pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Problem> {
     Problem::list(level_problems::level_problems(overview, rules))
 }
 
-/// Credentials that a former cluster key has certified, by who uses them.
+/// Reports the `holders` of credentials that a former cluster key has certified.
 pub fn former_key_problem(holders: &[String]) -> Option<Problem> {
     credentials::former_key_problem(holders).map(Problem::of)
 }
 
-/// Tokens of releases that did not sign what their holders write at nodes.
+/// Reports the `holders` of tokens from earlier releases, which do not sign writes at nodes.
 pub fn old_token_problems(holders: &[String]) -> Vec<Problem> {
     Problem::list(credentials::old_token_problems(holders))
 }
 
-/// What needs attention in these groups. `written` gives the time of a record of the ledger.
+/// Returns the problems of these node groups. `written` returns the time of a ledger record.
 pub fn group_problems(
     groups: &[Group<'_>],
     written: impl Fn(&RuleId) -> Option<WallTime>,
@@ -69,7 +69,7 @@ pub fn group_problems(
     Problem::list(groups::group_problems(groups, written, now, wall))
 }
 
-/// The certificates that nodes report.
+/// Returns the expiry problems of the certificates that nodes report.
 pub fn certificate_problems<'a>(
     nodes: impl Iterator<Item = (&'a NodeId, &'a [Expiry])>,
     now: WallTime,
@@ -77,7 +77,7 @@ pub fn certificate_problems<'a>(
     Problem::list(expiry::certificate_problems(nodes, now))
 }
 
-/// The tokens that callers used lately.
+/// Returns the expiry problems of recently used tokens.
 pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Problem> {
     Problem::list(expiry::token_problems(tokens, now))
 }
@@ -118,7 +118,7 @@ pub fn ordered_certificate_problems<'a>(
     Problem::list(fleet_certificates::certificate_problems(names, orders, now))
 }
 
-/// Certificates that are not yet replaced by those of the CA with this directory.
+/// Reports certificates that have not been replaced yet by the CA with this ACME directory.
 pub fn of_other_ca<'a>(
     names: impl Iterator<Item = &'a ManagedName>,
     directory: &str,
@@ -126,7 +126,8 @@ pub fn of_other_ca<'a>(
     fleet_certificates::of_other_ca(names, directory).map(Problem::of)
 }
 
-/// The problems that nodes have reported lately, the worst first. A node has no `regions`.
+/// Returns the relay problems that nodes have reported recently, worst first. `regions` is `None`
+/// when the caller is a node.
 pub fn relay_problems(
     traffic: &FleetTraffic,
     regions: Option<&RelayRegions<'_>>,
@@ -135,7 +136,7 @@ pub fn relay_problems(
     Problem::list(relay_problems::relay_problems(traffic, regions, now))
 }
 
-/// The problems on the way to the targets of one rule, named for that rule.
+/// Returns the relay problems on the paths to one rule's targets, attributed to that rule.
 pub fn relay_problems_of_rule(
     traffic: &FleetTraffic,
     regions: &RelayRegions<'_>,
@@ -151,28 +152,29 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Problem> 
     Problem::list(node_problems::node_problems(followers, seen))
 }
 
-/// The problems that nodes have reported lately.
+/// Returns the authentication problems that nodes have reported recently.
 pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
     Problem::list(auth_problems::auth_problems(traffic, now))
 }
 
-/// Nodes that would still send the cluster token itself to a peer, though none needs that any more.
+/// Reports nodes that would still send the cluster token itself to a peer, although no peer needs
+/// it any more.
 pub fn peer_auth_problem(nodes: &Followers) -> Option<Problem> {
     credentials::peer_auth_problem(nodes).map(Problem::of)
 }
 
-/// The account cannot be moved to another CA, or cannot get a new key.
+/// Reports that the ACME account cannot move to another CA, or cannot get a new key.
 pub fn account_failure(why: &str) -> Problem {
     Problem::of(fleet_certificates::account_failure(why))
 }
 
-/// Another orchestrator has moved the fleet from this one's CA to another.
+/// Reports that another orchestrator has moved the fleet from the CA `own` to the CA `of_fleet`.
 pub fn superseded(own: &str, of_fleet: &str) -> Problem {
     Problem::of(fleet_certificates::superseded(own, of_fleet))
 }
 
-/// Hosts of rules for which `--acme-rules` orders nothing, each with its cause. That may be intended, as
-/// for a host behind a CDN, so it is a notice.
+/// Reports the hosts for which `--acme-rules` orders no certificate, each with its cause. This is
+/// only a notice because it may be intended, as for a host behind a CDN.
 pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Problem> {
     fleet_certificates::skipped_hosts(causes).map(Problem::of)
 }
@@ -202,18 +204,19 @@ pub fn refused_check_problems(
     Problem::list(readiness::refused_check_problems(ready, traffic, now))
 }
 
-/// Those with the most requests beyond a limit, at all nodes together.
+/// Reports the clients with the most requests beyond a limit, summed over all nodes.
 pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
     Problem::list(refused_clients::refused_clients(traffic, now))
 }
 
-/// A notice if the connected nodes and the orchestrator, which runs `own`, differ in their releases.
+/// Returns a notice if the connected nodes and the orchestrator run different releases. `own` is
+/// the orchestrator's release.
 pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Problem> {
     releases::mixed_releases(own, followers).map(Problem::of)
 }
 
-/// The names for which a Secret is served in place of a valid certificate of the operator. Its issuer
-/// may be one that clients do not trust.
+/// Reports the names for which a Secret is served instead of the operator's valid certificate.
+/// Clients may not trust the issuer of the Secret's certificate.
 pub fn displaced_problem(
     uploads: &[&Upload],
     ordered: &[&FleetCertificate],
@@ -240,7 +243,7 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
     Problem::list(older_nodes::open_hosts(rules, followers))
 }
 
-/// Everything that is wrong with traffic, what affects most requests first.
+/// Returns all traffic problems, starting with those that affect the most requests.
 pub fn traffic_problems(
     overview: &Overview,
     traffic: &FleetTraffic,

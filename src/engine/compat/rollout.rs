@@ -1,4 +1,5 @@
-//! The released functions that judge a rollout by sums, where the engine has the figures of each node.
+//! The released functions that judge a rollout by summed figures. The engine itself uses the
+//! figures of each node.
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
@@ -10,13 +11,14 @@ use crate::rollout::comparison::{Comparison, Verdict};
 use crate::rollout::decision::{self, Decision, Situation};
 use crate::rollout::figures::{Group, Groups, NodeFigures, RolloutTraffic, Single};
 
-/// Decides on one rollout.
+/// Decides the next step of a rollout.
 pub fn decide(rollout: &Rollout, situation: &Situation) -> Decision {
     let nodes: Vec<_> = situation.rules.iter().map(|(_, groups)| groups.nodes()).collect();
     decision::decide(rollout, situation, &nodes)
 }
 
-/// Why a new version is worse, for people; none where it is not, or too little is known.
+/// Describes why the new version is worse. Returns `None` if it is not, or if there is too little
+/// data.
 pub fn worse(groups: &Groups) -> Option<String> {
     match judge(groups, 1, true) {
         Verdict::Worse(why) => Some(why),
@@ -24,33 +26,36 @@ pub fn worse(groups: &Groups) -> Option<String> {
     }
 }
 
-/// Judges by how responses ended. With so many `rules` judged at once, each may be wrong less often.
+/// Judges the new version by the outcomes of its responses. The more `rules` are judged at once,
+/// the lower the error rate that each verdict is allowed.
 ///
-/// No node decides alone where others contradict it: one with which the others of its region disagree
-/// is left out, also while they may still do so, unless it is `late`. If one has most of the requests,
-/// the others count by themselves, too.
+/// The worst node is left out if the other nodes of its region contradict it. Unless `late` is set,
+/// it is also left out while they may still do so. If one node has most of the requests, the other
+/// nodes are also judged without it.
 pub fn judge(groups: &Groups, rules: usize, late: bool) -> Verdict {
     Comparison::of(&groups.nodes()).endings(groups, rules, late)
 }
 
-/// Why the requests of a new version take longer, if they do.
+/// Describes how the new version is slower. Returns `None` if it is not.
 pub fn slower(groups: &Groups) -> Option<String> {
     Comparison::of(&groups.nodes()).slower()
 }
 
 impl RolloutTraffic {
-    /// A node sent a summary.
+    /// Records a node's traffic summary.
     pub fn heard(&mut self, node: &NodeId, summary: &TrafficSummary, now: Moment) {
         self.add_summary(node, summary, None, now);
     }
 
-    /// What all nodes report of this version of a rule.
+    /// Sums the figures that all nodes report for this version of a rule.
     pub fn of(&self, rule: &RuleId, version: Version) -> Groups {
         self.among(rule, version, |_, _| Some(""))
     }
 
-    /// The same of some nodes: `region` says where a node is, and none if it is not known to use the
-    /// version that it says it uses, the new one or the old one.
+    /// Sums the figures that selected nodes report for this version of a rule.
+    ///
+    /// `region` receives a node and whether it claims to use the new version. It returns the node's
+    /// region, or `None` to leave out a node whose claim is not confirmed.
     pub fn among<'a>(
         &self,
         rule: &RuleId,
@@ -62,13 +67,14 @@ impl RolloutTraffic {
 }
 
 impl Groups {
-    /// Takes the sums apart as far as possible.
+    /// Splits the sums into the figures of single nodes, as far as possible.
     fn nodes(&self) -> Vec<NodeFigures> {
         let one = |node: Option<&NodeId>, uses_new, [now, before]: [Figures; 2]| {
             let [now, before] =
                 [now, before].map(|figures| Observed { figures, ..Observed::default() });
             NodeFigures { node: node.cloned(), uses_new, now, before, ..NodeFigures::default() }
         };
+
         let (mut nodes, mut rest) = (Vec::<NodeFigures>::new(), self.new.clone());
         for single in self.worst.iter().chain(&self.busiest) {
             if nodes.iter().all(|known| known.node.as_ref() != Some(&single.node)) {
@@ -76,6 +82,7 @@ impl Groups {
                 rest.remove(single);
             }
         }
+
         for (group, uses_new) in [(&rest, true), (&self.old, false)] {
             let none = Figures::default();
             let mut parts =
@@ -84,12 +91,13 @@ impl Groups {
             parts.resize(group.nodes.max(parts.len()), [none; 2]);
             nodes.extend(parts.into_iter().map(|part| one(None, uses_new, part)));
         }
+
         nodes
     }
 }
 
 impl Group {
-    /// Leaves out one of its nodes.
+    /// Subtracts the figures of one node from the group.
     fn remove(&mut self, one: &Single) {
         self.nodes = self.nodes.saturating_sub(1);
         self.now = self.now.since(&one.now);

@@ -17,18 +17,18 @@ use crate::traffic::rule_row::RuleSums;
 use crate::traffic::rule_target::TargetPlace;
 use crate::traffic::window::{STEP, step};
 
-/// What happened in a time, at all nodes.
+/// The traffic of all nodes during a period.
 #[derive(Clone, Debug, Default)]
 pub struct Sums {
     /// All requests.
     pub requests: Requests,
-    /// Until the heads of their responses.
+    /// The times until the response heads.
     pub latencies: Latencies,
-    /// By region of the nodes.
+    /// The requests and latencies of each region's nodes.
     pub regions: BTreeMap<String, (Requests, Latencies)>,
-    /// By rule.
+    /// The traffic of each rule.
     pub rules: BTreeMap<RuleId, RuleSums>,
-    /// By region of the nodes, and target.
+    /// The attempts and latencies from each region to each target.
     pub flows: BTreeMap<(String, TargetPlace), (Attempts, Latencies)>,
 }
 
@@ -41,7 +41,7 @@ pub struct RefusalFigures(());
 pub struct RefusalHistory(());
 
 impl FleetTraffic {
-    /// A node sent a summary.
+    /// Records a node's traffic summary.
     pub fn heard(&mut self, node: &NodeId, region: &str, summary: &TrafficSummary, now: Moment) {
         let begins_step =
             self.seconds.newest().is_some_and(|last| last / STEP.as_secs() < step(now));
@@ -60,7 +60,7 @@ impl FleetTraffic {
         self.released_medians = medians;
     }
 
-    /// The median latency of each target from each region, where it had requests lately.
+    /// Returns the median latency from each region to each target with recent requests.
     pub fn medians(&self) -> impl Iterator<Item = (&(String, TargetPlace), &Median)> {
         self.released_medians.iter()
     }
@@ -78,7 +78,8 @@ impl FleetTraffic {
         &RefusalHistory(())
     }
 
-    /// Since when too many requests of a rule fail, if they do.
+    /// Returns when too many of the rule's requests began to fail, or `None` if the rule is not
+    /// failing.
     pub fn failing_since(&self, rule: &RuleId) -> Option<Moment> {
         let mut incidents = self.watch(rule)?.incidents(self.seconds.newest()? + 1);
         let (_, incident) = incidents.find(|(symptom, _)| *symptom == Symptom::Failed)?;

@@ -1,8 +1,13 @@
-//! How a node sees its stream from the orchestrator: live, lagging or lost; when to open the next
-//! one, and when to move to a nearer orchestrator.
+//! The state machine of a node's stream from its orchestrator.
 //!
-//! Decides only; opening and closing is the engine's and the shell's business, and `orchestrators`
-//! knows whom to follow. Invariant: at most one stream is open or being opened.
+//! The stream is *live* while it delivers beacons and changes in time. It is *lagging* when it is
+//! late with a revision that the node knows to exist, and *lost* when it breaks or is silent for
+//! three beacon intervals. A broken stream is reopened after a random backoff. A node that knows
+//! several orchestrators also measures their connect times regularly, and moves to a clearly nearer
+//! one.
+//!
+//! This module only decides. `stream` emits the effects, and `orchestrators` ranks the
+//! orchestrators. Invariant: at most one stream is open or being opened.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,49 +21,54 @@ use super::super::port::Ticket;
 use super::super::times::TIMES;
 use super::orchestrators::{Choice, Orchestrators};
 
-/// The stream and what is thought of it.
+/// The stream from the orchestrator, its state, and the timers for replacing it.
 pub(super) struct Feed {
     pub(super) state: FeedState,
     pub(super) orchestrators: Orchestrators,
     stream: Option<Stream>,
-    /// When all orchestrators were asked, to open a stream to one of them.
+    /// When the measurement began that chooses the orchestrator for the next stream.
     choosing: Option<Moment>,
-    /// When to ask them again.
+    /// When to measure the orchestrators next, while there is a stream.
     ask_at: Moment,
-    /// An orchestrator has answered since it was last looked for a nearer one.
+    /// Whether a measurement has arrived since the last search for a nearer orchestrator.
     has_news: bool,
     reopen_at: Moment,
+    /// The latest backoff, from which the next one is drawn.
     wait: Duration,
+    /// The shortest and the longest backoff.
     pace: (Duration, Duration),
-    /// Over how long the nodes of the fleet spread their attempts; none until an orchestrator says.
+    /// The period over which the fleet's nodes spread their reconnects, once an orchestrator has
+    /// sent it.
     spread: Option<Duration>,
-    /// Lag must have been over for this long before the stream counts as live again.
+    /// Since when the stream has been neither silent nor behind.
     calm_since: Option<Moment>,
 }
 
 struct Stream {
     ticket: Ticket,
     url: Arc<str>,
+    /// When the node began to open the stream.
     asked: Moment,
     open: bool,
-    /// It replaces one that worked, whose last beacon still counts.
+    /// Whether this stream replaces a working stream, whose last beacon then remains valid.
     replaces: bool,
     last_beacon: Moment,
     /// Whether any beacon came over this stream.
     proven: bool,
-    /// When anything arrived at all.
+    /// When the last sign of life arrived: the welcome, a beacon or part of a message.
     last_received: Moment,
-    /// This node was late itself: what it missed may wait to be read until then.
+    /// The end of a grace period in which the node reads what arrived while it was suspended.
     excused: Option<Moment>,
+    /// The interval between beacons.
     interval: Duration,
 }
 
-/// What to do about the stream now.
+/// An action that the feed requests from the engine.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Measure the time to connect to these.
+    /// Measure the connect time of these orchestrators.
     Ask(Vec<Arc<str>>),
-    /// Open a stream to this one. It replaces the one that is open, if there is one.
+    /// Open a stream to this orchestrator, replacing any open stream.
     Open(Arc<str>),
 }
 
@@ -79,7 +89,7 @@ impl Feed {
         }
     }
 
-    /// What to do now, if it is time for anything.
+    /// Returns the action that is due now, if any.
     pub(super) fn step(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<Step> {
         let several = self.orchestrators.are_several();
         let Some(stream) = &self.stream else {
@@ -95,6 +105,7 @@ impl Feed {
         if !several {
             return None;
         }
+
         if now >= self.ask_at {
             let pause = if stream.open {
                 TIMES.measure.mul_f64(rng.random_range(0.75..1.25))
@@ -104,18 +115,20 @@ impl Feed {
             self.ask_at = now + pause;
             return Some(Step::Ask(self.orchestrators.ask()));
         }
+
         if stream.open && self.state == FeedState::Live && std::mem::take(&mut self.has_news) {
             return self.orchestrators.nearer(&stream.url, now).map(Step::Open);
         }
         None
     }
 
-    /// Asks all orchestrators, and takes the nearest that answers.
+    /// Measures all orchestrators, and then chooses the nearest one that answers.
     fn choose(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<Step> {
         let Some(asked) = self.choosing else {
             self.choosing = Some(now);
             return Some(Step::Ask(self.orchestrators.ask()));
         };
+
         match self.orchestrators.choose(asked, now) {
             Choice::Open(url) => Some(Step::Open(url)),
             Choice::Wait => None,
@@ -127,11 +140,13 @@ impl Feed {
         }
     }
 
+    /// Records that a stream to `url` is being opened, in place of the current stream.
     pub(super) fn opening(&mut self, ticket: Ticket, url: Arc<str>, now: Moment) {
         let former = self.stream.take().filter(|former| former.open);
         let (last_beacon, interval) = former
             .as_ref()
             .map_or((now, TIMES.beacon), |former| (former.last_beacon, former.interval));
+
         self.choosing = None;
         self.ask_at = now + TIMES.slow_opening;
         self.stream = Some(Stream {
@@ -148,6 +163,8 @@ impl Feed {
         });
     }
 
+    /// Records that the stream is open. Returns `false` if `ticket` is not that of the current
+    /// stream.
     pub(super) fn opened(
         &mut self,
         ticket: Ticket,
@@ -159,44 +176,50 @@ impl Feed {
         let Some(stream) = self.stream.as_mut().filter(|stream| stream.ticket == ticket) else {
             return false;
         };
+
         stream.open = true;
         (stream.last_beacon, stream.last_received) = (now, now);
         stream.interval = interval.clamp(TIMES.beacon_range.0, TIMES.beacon_range.1);
+
         if several {
-            // Nodes that came at the same time measure at different ones, and move so, too.
+            // The jitter keeps nodes that connected together from measuring and moving together.
             self.ask_at = now + TIMES.measure.mul_f64(rng.random_range(0.25..1.25));
         }
         true
     }
 
-    /// The orchestrator says over how long its nodes shall spread their attempts.
+    /// Sets the period over which the orchestrator wants its nodes to spread their reconnects.
     pub(super) fn spread_over(&mut self, spread: Duration) {
         self.spread = Some(spread.min(TIMES.longest_spread)).filter(|spread| !spread.is_zero());
     }
 
-    /// The orchestrator that is followed.
+    /// Returns the URL of the orchestrator whose stream is open.
     pub(super) fn followed(&self) -> Option<&Arc<str>> {
         self.stream.as_ref().filter(|stream| stream.open).map(|stream| &stream.url)
     }
 
-    /// An orchestrator has answered, or not.
+    /// Records an orchestrator's connect time, which is `None` if it was unreachable.
     pub(super) fn measured(&mut self, url: &str, time: Option<Duration>, now: Moment) {
         self.orchestrators.answered(url, time, now);
         self.has_news = true;
     }
 
-    /// The stream is gone. Another orchestrator is tried soon, the same one after a longer wait.
+    /// Records the end of the stream and schedules the next attempt, which comes sooner if another
+    /// orchestrator can take over. Returns `false` if `ticket` is not that of the current stream.
     pub(super) fn closed(&mut self, ticket: Ticket, now: Moment, rng: &mut ChaCha8Rng) -> bool {
         let Some(stream) = self.stream.take_if(|stream| stream.ticket == ticket) else {
             return false;
         };
+
         self.orchestrators.failed(&stream.url);
         let several = self.orchestrators.are_several();
         if stream.proven || stream.open && !several {
             self.wait = self.pace.0;
         }
+
         if several && (stream.proven || self.orchestrators.has_better(&stream.url, now)) {
-            // Half the time of a reconnect: the silence before it takes as long again.
+            // A switch gets half the time of a reconnect, because the silence before it takes the
+            // other half.
             let upto =
                 self.spread.map_or(TIMES.switch.1, |spread| (spread / 2).max(TIMES.switch.0));
             self.reopen_at = now + upto.mul_f64(rng.random_range(0.0..1.0));
@@ -206,8 +229,10 @@ impl Feed {
         true
     }
 
-    /// Decorrelated jitter decides when to try again. Where the size of the fleet is known, its nodes
-    /// come back at a bounded rate, and those of a small one soon.
+    /// Schedules the next attempt with decorrelated jitter.
+    ///
+    /// Once the orchestrator has sent a spread, the nodes of a large fleet reconnect at a bounded
+    /// rate, and those of a small fleet reconnect quickly.
     fn back_off(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         let (least, usual) = self.pace;
         let soon = if self.orchestrators.are_several() {
@@ -219,6 +244,7 @@ impl Feed {
             Some(spread) => (spread, spread.max(soon.min(usual))),
             None => (least, usual),
         };
+
         let upto = (self.wait * 3).max(soonest).min(most).max(least);
         self.wait = least + (upto - least).mul_f64(rng.random_range(0.0..1.0));
         self.reopen_at = now + self.wait;
@@ -228,6 +254,7 @@ impl Feed {
         self.stream.as_ref().filter(|stream| stream.open).map(|stream| stream.ticket)
     }
 
+    /// Records that a valid, new beacon has arrived on the stream.
     pub(super) fn beacon(&mut self, now: Moment) {
         if let Some(stream) = &mut self.stream {
             (stream.last_beacon, stream.last_received) = (now, now);
@@ -236,14 +263,16 @@ impl Feed {
         }
     }
 
-    /// Part of a message has arrived: the orchestrator sends, whatever it takes.
+    /// Records that part of a message has arrived, so that a slow transfer is not mistaken for
+    /// silence.
     pub(super) fn receiving(&mut self, now: Moment) {
         if let Some(stream) = &mut self.stream {
             stream.last_received = now;
         }
     }
 
-    /// The stream that has been silent, or unanswered, for so long that a new one is due.
+    /// Returns the stream's ticket if the stream has been silent or unanswered for too long, and
+    /// should be closed.
     pub(super) fn given_up(&mut self, now: Moment) -> Option<Ticket> {
         let several = self.orchestrators.are_several();
         let stream = self.stream.as_mut()?;
@@ -254,16 +283,17 @@ impl Feed {
                 && self.orchestrators.has_alternative(&stream.url, now);
             return (leaves || waited >= TIMES.open_stream).then_some(stream.ticket);
         }
+
         let at = stream.silent_at(several);
         if now >= at + TIMES.halted && stream.excused.is_none() {
-            // A node that was halted has yet to read what arrived meanwhile.
+            // This node was suspended, and has yet to read what arrived meanwhile.
             stream.excused = Some(now + TIMES.halted);
             return None;
         }
         (now >= at).then_some(stream.ticket)
     }
 
-    /// Judges anew; returns the state when it changed.
+    /// Updates the state of the stream. Returns the new state if it has changed.
     pub(super) fn judge(
         &mut self,
         now: Moment,
@@ -279,6 +309,7 @@ impl Feed {
         let lagging = behind_since.is_some_and(|since| now.since(since) >= allowance);
         let calm = !silent && !lagging && behind_since.is_none();
         self.calm_since = if calm { self.calm_since.or(Some(now)) } else { None };
+
         let state = if silent {
             FeedState::Lost
         } else if lagging {
@@ -288,18 +319,21 @@ impl Feed {
         } else {
             self.state
         };
+
         let changed = state != self.state;
         self.state = state;
         changed.then_some(state)
     }
 
+    /// Whether the stream has kept up for long enough to be live again.
     fn settled(&self, now: Moment) -> bool {
         let patience =
             if self.state == FeedState::Lagging { TIMES.keeps_up } else { Duration::ZERO };
         self.calm_since.is_some_and(|since| now.since(since) >= patience)
     }
 
-    /// When `judge`, `given_up` or `step` may next say something new.
+    /// Returns the next time at which the state can change, the stream can time out, or an action
+    /// is due.
     pub(super) fn deadline(
         &self,
         behind_since: Option<Moment>,
@@ -313,6 +347,7 @@ impl Feed {
             Some(stream) => Some(stream.silent_at(several)),
         };
         let mut sooner = |at: Moment| next = Some(next.map_or(at, |held| held.min(at)));
+
         if let Some(stream) = &self.stream {
             if several {
                 sooner(self.ask_at);
@@ -321,19 +356,23 @@ impl Feed {
                 sooner(stream.last_beacon + stream.interval * 3);
             }
         }
+
         if let (Some(since), FeedState::Live) = (behind_since, self.state) {
             sooner(since + allowance);
         }
         if let (Some(since), FeedState::Lagging) = (self.calm_since, self.state) {
             sooner(since + TIMES.keeps_up);
         }
+
         next
     }
 }
 
 impl Stream {
-    /// When the open stream counts as broken, if nothing more arrives. Sooner where there is another
-    /// orchestrator; but the first beacon may come after much else.
+    /// Returns when the open stream is considered broken, if nothing more arrives.
+    ///
+    /// The timeout is shorter if there are `several` orchestrators, but only after the first
+    /// beacon, which may be queued behind a lot of data.
     fn silent_at(&self, several: bool) -> Moment {
         let patience =
             if several && self.proven { self.interval * 5 / 2 } else { self.interval * 6 };

@@ -1,4 +1,9 @@
-//! The engine and its peers: digests out and in, pulls, comparisons.
+//! Gossip between neighbours, which delivers the rules that no stream delivers.
+//!
+//! A node announces a change with a *digest*, which describes its ledger and overrides but contains
+//! no rule data. The reply describes the neighbour in the same way. Each side then *pulls* what it
+//! lacks: overrides at once, and the ledger only if its own stream is not live. Announcements can
+//! be lost, so a node also exchanges a digest with one neighbour at regular intervals.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -20,7 +25,8 @@ use super::override_comparison::Question;
 use super::replica::HeadNews;
 
 impl Engine {
-    /// Takes the details of a digest or a reply that has this head, before that itself is handled.
+    /// Records the details that accompany a peer's digest or reply, whose head is `head`. Call this
+    /// before passing the message itself to `handle`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn hear_details(
         &mut self,
@@ -36,8 +42,8 @@ impl Engine {
         self.hear_sightings(from, head, details.sightings, now);
     }
 
-    /// The details of the digest or the reply that `poll` has just returned. `has_alarm` is for what
-    /// only the caller knows.
+    /// Returns the details to send with the digest or reply that `poll` has just returned.
+    /// `has_alarm` adds an alarm that only the caller knows about.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_details(&mut self, has_alarm: bool) -> DigestDetails {
         let mut details = self.polled_details.take().unwrap_or_default();
@@ -46,11 +52,13 @@ impl Engine {
         details
     }
 
+    /// Queues the effect that sends a digest or a reply, and its details for `take_details`.
     fn send(&mut self, effect: Effect, peer: PeerAddr, mut details: DigestDetails) {
         let is_live = self.feed.state == FeedState::Live && self.replica.path != Path::Peer;
         details.is_live = Some(is_live && self.replica.position().is_some());
         details.is_short = self.peers.link(peer).is_live.is_some();
         details.sightings.get_or_insert_default();
+
         self.details.push_back(details);
         self.effects.push_back(effect);
     }
@@ -58,7 +66,8 @@ impl Engine {
     pub(super) fn digest_received(&mut self, ticket: Ticket, digest: Digest, now: Moment) {
         let peer = digest.from.address;
         self.neighbourhood.received_from(&digest.from, now);
-        // A digest says what an answer to one says.
+
+        // A digest describes its sender just as a reply does, so both are processed as replies.
         let said = DigestReply {
             head: digest.head,
             beacon: digest.beacon,
@@ -71,6 +80,7 @@ impl Engine {
         };
         let (want, newer) = self.receive(peer, &said, now);
         let Question { marks, buckets } = self.answer_comparison(peer, &said);
+
         let is_news = |own: &Beacon| said.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
         let reply = DigestReply {
             head: self.replica.set.ledger.as_ref().map(|ledger| *ledger.signed()),
@@ -97,13 +107,16 @@ impl Engine {
         self.neighbourhood.measured(to, rtt, now);
         let again = self.peers.end_digest(to);
         self.receive(to, &reply, now);
+
         if self.continue_comparison(to, &reply, now) || again {
             self.announce_to(to, &[], now);
         }
     }
 
-    /// Takes in what a peer holds, and pulls single rules that this node lacks. Gives what is
-    /// wanted from the peer, and what the peer lacks.
+    /// Records the state that a peer has described, and pulls the single rules that this node
+    /// lacks.
+    ///
+    /// Returns the rules that this node wants from the peer, and the versions that the peer lacks.
     fn receive(
         &mut self,
         peer: PeerAddr,
@@ -117,6 +130,7 @@ impl Engine {
         if self.is_foreign(peer, said.head.as_ref()) {
             return Default::default();
         }
+
         self.receive_beacon(said.beacon.as_ref(), peer, now);
         self.purges_stated(peer, said.purges, now);
         if said.overrides.is_some() {
@@ -124,25 +138,30 @@ impl Engine {
             link.overrides = said.overrides;
             link.comparison.agrees |= said.overrides == Some(self.replica.set.overrides.summary());
         }
+
         let (mut want, mut newer) = match &said.head {
             Some(head) => self.compare_heads(peer, head, &said.newer, now),
             None => Default::default(),
         };
+
         let is_ahead = said.head.map(|head| head.position()) > self.replica.position();
         if is_ahead && self.replica.behind_since().is_some() && self.replica.may_pull() {
-            // Its ledger comes first: that may have the sites which protect its overrides.
+            // The peer's ledger is pulled first, because it may contain the sites that protect the
+            // peer's overrides.
             return (want, newer);
         }
+
         let mut what: fn(Vec<RuleId>) -> PullWhat = PullWhat::Overrides;
         if said.head.is_none() && said.overrides.is_none() {
-            // A plain peer knows rules and versions only.
+            // A plain peer implements only the minimal protocol, with unsigned rules and versions.
             newer = self.newer_than(&said.newer);
             if !self.replica.open_mode() {
                 return (want, newer);
             }
             what = PullWhat::Plain;
         }
-        // The versions that a newer ledger brings are wanted already.
+
+        // Versions that come with a newer ledger are already in `want`.
         let versions = if want.is_empty() { &said.newer[..] } else { &[] };
         let lacking = self.lacking(versions, said);
         want.extend(self.pull_rules(peer, &lacking, what, now));
@@ -159,13 +178,15 @@ impl Engine {
                 }
             }
             Ok(false) => {}
-            // A new node that trusts no key yet cannot verify it. That is no fault of the peer.
+            // A new node trusts no key yet and cannot verify the beacon, which is not the peer's
+            // fault.
             Err(()) if self.replica.open_mode() => {}
             Err(()) => self.refused("bad_beacon", Some(from)),
         }
     }
 
-    /// Compares the two ledgers. Gives what is wanted from the peer, and what it lacks.
+    /// Compares a peer's head with the local ledger. Returns the rules that this node wants from
+    /// the peer, and the versions that the peer lacks.
     fn compare_heads(
         &mut self,
         peer: PeerAddr,
@@ -192,11 +213,13 @@ impl Engine {
         Default::default()
     }
 
-    /// Whether the peer belongs to another cluster: nothing that it says counts. Reported once.
+    /// Whether the peer belongs to another cluster, so that its messages must be ignored. Emits an
+    /// event when this is first detected.
     fn is_foreign(&mut self, peer: PeerAddr, head: Option<&SignedHead>) -> bool {
         let theirs = head.map(|signed| signed.head.cluster);
         let own = self.replica.cluster();
         let is_foreign = theirs.is_some() && own.is_some() && theirs != own;
+
         let link = self.peers.link(peer);
         let is_news = is_foreign && !link.is_foreign;
         link.is_foreign = is_foreign;
@@ -206,7 +229,8 @@ impl Engine {
         is_foreign
     }
 
-    /// The versions held here of the rules that a plain peer has at lower ones.
+    /// Returns the local versions of the rules for which a plain peer has announced a lower
+    /// version.
     fn newer_than(&self, versions: &[(RuleId, Version)]) -> Vec<(RuleId, Version)> {
         let named = versions.iter().take(limits::DIGEST_VERSIONS);
         let held = named.filter_map(|(id, theirs)| {
@@ -216,7 +240,8 @@ impl Engine {
         held.collect()
     }
 
-    /// The rules that this node lacks of these versions and of the peer's overrides.
+    /// Returns the rules for which `versions` or the peer's override marks name something that this
+    /// node lacks.
     fn lacking(&self, versions: &[(RuleId, Version)], said: &DigestReply) -> Vec<RuleId> {
         let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
         let mine = |id| in_force(id).max(self.replica.waiting.version(id));
@@ -225,16 +250,19 @@ impl Engine {
         let marks = said.marks.iter().take(limits::OVERRIDE_MARKS);
         let overrides = marks.filter(|mark| self.lacks(mark)).map(|mark| &mark.id);
         let lacking: Vec<RuleId> = rules.chain(overrides).cloned().collect();
+
         let mine = self.replica.set.overrides.summary();
         let differs = |theirs: OverrideSummary| theirs.count == mine.count && theirs != mine;
         if lacking.is_empty() && said.overrides.is_some_and(differs) {
-            // The same names, and yet another content: copies of one machine wrote both.
+            // Equal marks with different content mean that two copies of one machine wrote the
+            // overrides.
             return said.marks.iter().map(|mark| mark.id.clone()).collect();
         }
         lacking
     }
 
-    /// Pulls single rules from a peer, as far as it may be asked now. Gives those that it pulls.
+    /// Pulls single rules from a peer, as far as the limits on pulls allow. Returns the ids that
+    /// were requested.
     pub(super) fn pull_rules(
         &mut self,
         from: PeerAddr,
@@ -247,6 +275,7 @@ impl Engine {
         if !may_ask || !self.neighbourhood.may_pull(from, now) {
             return Vec::new();
         }
+
         let ticket = self.ticket();
         let until = now + self.config.pace.pull_deadline;
         self.peers.begin_pull(ticket, from, ids.clone(), until);
@@ -254,7 +283,8 @@ impl Engine {
         ids
     }
 
-    /// Whether an override of which only the name is known would beat what is held or waits.
+    /// Whether the override that `mark` identifies would win over both the active and the waiting
+    /// version of its rule.
     fn lacks(&self, mark: &OverrideMark) -> bool {
         !self.replica.set.has(mark) && !self.replica.waiting.has(mark)
     }
@@ -264,11 +294,12 @@ impl Engine {
         self.feed.followed().map_or_else(String::new, ToString::to_string)
     }
 
-    /// Sends a digest to a peer, now or as soon as the one under way is answered.
+    /// Sends a digest to a peer, either now or once the digest in flight has been answered.
     pub(super) fn announce_to(&mut self, peer: PeerAddr, ids: &[RuleId], now: Moment) {
         if !self.peers.queue_digest(peer, ids) {
             return;
         }
+
         let ids = self.peers.begin_digest(peer, now);
         let Question { marks, buckets } =
             std::mem::take(&mut self.peers.link(peer).comparison.next);
@@ -277,6 +308,7 @@ impl Engine {
             .filter_map(|id| self.replica.set.effective(&id).map(|rule| (id, rule.version)))
             .take(limits::DIGEST_VERSIONS)
             .collect();
+
         let digest = Digest {
             from: self.neighbourhood.own.clone(),
             cluster: self.replica.cluster(),
@@ -288,12 +320,13 @@ impl Engine {
             orchestrator: self.followed_url(),
             purges: Some(self.purges.logs.hash()),
         };
+
         let sightings = Some(self.sightings_for(peer, now));
         let details = DigestDetails { sightings, buckets, ..DigestDetails::default() };
         self.send(Effect::SendDigest { to: peer, digest }, peer, details);
     }
 
-    /// Tells every neighbour but the one it came from.
+    /// Sends a digest to every neighbour but `except`, which is the source of the change.
     pub(super) fn announce(&mut self, ids: &[RuleId], except: Option<PeerAddr>, now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         for peer in neighbours.into_iter().filter(|peer| Some(*peer) != except) {
@@ -301,7 +334,8 @@ impl Engine {
         }
     }
 
-    /// Tells those who are not known to have this ledger already, or to get it by themselves.
+    /// Sends a digest to the neighbours that may lack this ledger and have no live stream, and to
+    /// those whose purges differ.
     pub(super) fn announce_ledger(&mut self, ids: &[RuleId], now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         for peer in neighbours {
@@ -311,6 +345,7 @@ impl Engine {
         }
     }
 
+    /// Sends the announcement that was delayed until `lazy_at`.
     pub(super) fn announce_lazily(&mut self, now: Moment) {
         self.lazy_at = None;
         let ids: Vec<RuleId> = std::mem::take(&mut self.lazy_ids).into_iter().collect();
@@ -321,7 +356,8 @@ impl Engine {
         self.peers.holds(peer).0 < self.replica.position() && !self.peers.has_stream(peer)
     }
 
-    /// Compares with one neighbour, one that seems to differ if there is any.
+    /// Exchanges a digest with one neighbour, preferably one that seems to differ, and schedules
+    /// the next comparison.
     pub(super) fn compare(&mut self, now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         let (position, overrides) = (self.replica.position(), self.replica.set.overrides.summary());
@@ -333,10 +369,13 @@ impl Engine {
                 || self.purges_differ(*peer)
         };
         let differing: Vec<PeerAddr> = neighbours.iter().copied().filter(differs).collect();
+
         let one = if self.rng.random_bool(0.75) { differing.choose(&mut self.rng) } else { None };
         if let Some(peer) = one.or_else(|| neighbours.choose(&mut self.rng)).copied() {
             self.announce_to(peer, &[], now);
         }
+
+        // Comparisons are more frequent while something differs or the stream is lost.
         let busy = !differing.is_empty()
             || self.replica.behind_since().is_some()
             || self.is_contact_overdue(now);
@@ -348,13 +387,15 @@ impl Engine {
             (false, false) => pace.compare_calm,
         };
         self.compare_at = now + wait.mul_f64(self.rng.random_range(0.8..1.2));
+
+        // A node without beacons or without neighbours may be cut off from the fleet.
         let stale = self.replica.staleness(now).is_none_or(|age| age > TIMES.cut_off);
         if alone && stale || neighbours.is_empty() {
             self.neighbourhood.return_to_seeds(now, &mut self.rng);
         }
     }
 
-    /// Pulls the ledger from a peer when something newer exists and the stream does not bring it.
+    /// Pulls the ledger from a peer if a newer revision exists and the stream is not live.
     pub(super) fn pull_if_behind(&mut self, now: Moment) {
         let behind = self.replica.behind_since().is_some() || self.replica.resync;
         let stream_will = self.feed.state == FeedState::Live;
@@ -363,16 +404,18 @@ impl Engine {
             return;
         }
         let Some(from) = self.best_source(now) else { return };
+
         let since = self.replica.position().filter(|_| !self.replica.resync);
         let ticket = self.ticket();
-        // A whole ledger takes its time; a delta that does is better asked for elsewhere.
+        // A whole ledger needs more time, whereas a slow delta is better pulled from another peer.
         let deadline =
             self.config.pace.pull_deadline * if since.is_none() { WHOLE_LEDGER } else { 1 };
+
         self.peers.begin_pull(ticket, from, Vec::new(), now + deadline);
         self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Since(since) });
     }
 
-    /// The peer that has the most, and of those the closest.
+    /// Returns the peer with the newest ledger. Among equal peers, the nearest wins.
     fn best_source(&self, now: Moment) -> Option<PeerAddr> {
         let mine = self.replica.position();
         let resync = self.replica.resync;
@@ -386,28 +429,32 @@ impl Engine {
             .map(|(peer, _)| peer)
     }
 
+    /// Verifies and applies the response to a pull.
     pub(super) fn pulled(&mut self, ticket: Ticket, pulled: Pulled, now: Moment) {
         let Some(from) = self.peers.end_pull(ticket) else { return };
         self.neighbourhood.pulled(from);
+
         for link in &pulled.links {
             self.replica.follow(link);
         }
         self.receive_beacon(pulled.beacon.as_ref(), from, now);
+
         match &pulled.delta {
             Some(delta) => self.apply(delta, Path::Peer, Some(from), now),
-            // It has nothing after all: whoever says so is not asked again at once.
+            // The peer has nothing new after all, so it is avoided for a while.
             None if pulled.overrides.is_empty() && pulled.plain.is_empty() => {
                 self.peers.link(from).known = None;
                 self.peers.avoid(from, now + TIMES.avoid);
             }
             None => {}
         }
+
         self.take_overrides(pulled.overrides, Some(from), now);
         self.take_plain(pulled.plain, from, now);
     }
 }
 
-/// How much longer a whole ledger may take than a delta.
+/// How many times longer the pull of a whole ledger may take than that of a delta.
 const WHOLE_LEDGER: u32 = 10;
-/// Stands for a round trip that was not measured.
+/// The round trip that is assumed for a peer that has not been measured.
 const FAR: Duration = Duration::from_secs(1);

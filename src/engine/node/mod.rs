@@ -1,9 +1,16 @@
-//! The node's engine: takes inputs, keeps what is trusted, asks for effects.
+//! The engine of a node: a state machine that keeps the node's rules up to date.
 //!
-//! Deterministic: the same configuration, seed, moments and inputs give the same effects. After
-//! each `handle`, drain `poll` to `None`, then read `deadline` and hand in `Tick` when it comes.
-//! Cost: an input costs O(what it changes + neighbours); an idle node of a large fleet wakes for
-//! its beacon, its comparison and its report, a few times a second at most.
+//! Rules normally arrive on the `stream` from an orchestrator, whose health `feed` tracks. If the
+//! stream fails, they arrive by `gossip` with the peers that `neighbourhood` has chosen. Either
+//! way, `replica` verifies them, and `rules` has them activated, stored and announced. While no
+//! orchestrator is reachable, `override_writes` accepts writes at the node itself.
+//!
+//! The engine is deterministic: the same configuration, seed, times and inputs produce the same
+//! effects. After each `handle`, call `poll` until it returns `None`. Then read `deadline`, and
+//! pass in `Tick` at that time.
+//!
+//! An input costs O(its changes + neighbours). Even in a large fleet, an idle node wakes only a few
+//! times a second, for its beacon, its comparison and its report.
 
 mod gossip;
 mod override_comparison;
@@ -45,7 +52,8 @@ use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;
 
-/// The engine of one node: it decides whom to ask for rules, which to accept, and whom to pass them to.
+/// The state machine that decides where a node gets its rules, which it accepts, and which peers it
+/// announces them to.
 ///
 /// Its caller does all IO in a loop. It passes each [`Input`] to [`handle`](Engine::handle), carries
 /// out each [`Effect`] of [`poll`](Engine::poll) until there is none, and then waits for the next
@@ -115,10 +123,12 @@ pub struct Engine {
     rng: ChaCha8Rng,
     replica: Replica,
     feed: Feed,
-    /// What the orchestrator names counts once it has proven its key.
+    /// The orchestrator URLs that the stream has announced. They are only used after a beacon has
+    /// proven the orchestrator's key.
     offered: Option<Vec<String>>,
-    /// The newest beacon before this stream, then the last one that came over it. Those of another
-    /// orchestrator, whose clock is ahead, come from peers and do not count here.
+    /// The last beacon on this stream, or the newest beacon from before the stream was opened.
+    /// Later beacons from peers are excluded, because they may come from an orchestrator whose
+    /// clock is ahead.
     last_streamed: Option<Beacon>,
     peers: Peers,
     neighbourhood: Neighbourhood,
@@ -126,14 +136,19 @@ pub struct Engine {
     purges: Purges,
     sightings: sightings::Sightings,
     effects: VecDeque<Effect>,
-    /// One for each digest and each reply among the effects, and for the one that was polled last.
+    /// The details of each digest and reply in `effects`, in the same order.
     details: VecDeque<DigestDetails>,
+    /// The details of the digest or reply that `poll` returned last.
     polled_details: Option<DigestDetails>,
+    /// The number of tickets issued so far.
     tickets: u64,
+    /// When to compare with a neighbour next.
     compare_at: Moment,
+    /// When to send the delayed announcement of changes that came from the stream.
     lazy_at: Option<Moment>,
+    /// The rules that the delayed announcement names.
     lazy_ids: BTreeSet<RuleId>,
-    /// When the state is to be stored, because of new neighbours or a much newer beacon.
+    /// When to store the state because of new neighbours or a much newer beacon.
     remember_at: Option<Moment>,
     report_at: Moment,
     report_due: bool,
@@ -141,16 +156,17 @@ pub struct Engine {
     rejected: Vec<RejectedRule>,
     draining: bool,
     served: u64,
-    /// No overlay ends before this; looking at all of them each time would make a change cost the
-    /// more the more there are.
+    /// No overlay expires before this time. It saves scanning all overlays after every input.
     overlays_at: Option<Moment>,
-    /// When there last was a reason for the alarm.
+    /// When a cause for the alarm was last seen.
     alarm_at: Moment,
 }
 
 impl Engine {
-    /// An engine with what its disk held; everything on the disk was verified when it was kept, and
-    /// signatures are checked against today's trust once more.
+    /// Creates an engine from the state on the node's disk.
+    ///
+    /// That state was verified before it was stored. Its signatures are checked again, against the
+    /// keys that are trusted now.
     pub fn new(config: EngineConfig, keep: StoredState, seed: u64, now: Moment) -> Engine {
         let card = PeerCard {
             address: config.peer_address,
@@ -168,6 +184,7 @@ impl Engine {
         );
         let mut feed = Feed::new(&config.orchestrators, config.pace.reopen, now);
         feed.orchestrators.learn(replica.named_orchestrators());
+
         let mut engine = Engine {
             rng: ChaCha8Rng::seed_from_u64(seed),
             replica,
@@ -198,17 +215,19 @@ impl Engine {
             once_certified: None,
             config,
         };
+
         if engine.replica.set.former.is_some() {
             let alarm = "the rules of the former fleet stay active until an orchestrator of the \
                          trusted one sends rules";
             engine.emit(Event::Alarm(alarm.to_string()));
         }
+
         engine.effects.push_back(Effect::Activate { changed: Changed::Everything });
         engine.settle(now);
         engine
     }
 
-    /// Takes in what happened at `now`. Moments never go back.
+    /// Processes one input. `now` must never decrease between calls.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
             Input::Tick => {}
@@ -261,10 +280,11 @@ impl Engine {
             Input::Served(requests) => self.served = requests,
             Input::Purges(input) => self.purge_input(input, now),
         }
+
         self.settle(now);
     }
 
-    /// The next thing to do, until there is none.
+    /// Returns the next effect to carry out, or `None` if there are no more.
     pub fn poll(&mut self) -> Option<Effect> {
         let effect = self.effects.pop_front()?;
         if matches!(effect, Effect::SendDigest { .. } | Effect::ReplyDigest { .. }) {
@@ -273,7 +293,7 @@ impl Engine {
         Some(effect)
     }
 
-    /// When to hand in `Tick` if nothing else happens before.
+    /// Returns when to pass in `Tick`, unless another input arrives first.
     pub fn deadline(&self) -> Option<Moment> {
         let behind = self.replica.behind_since();
         let report = self.feed.open_ticket().map(|_| self.report_at);
@@ -294,27 +314,27 @@ impl Engine {
         .min()
     }
 
-    /// What the disk shall hold; shares everything large with the engine.
+    /// Returns the state to write to disk. Its large parts are shared with the engine, not copied.
     pub fn stored_state(&self) -> StoredState {
         StoredState { neighbours: self.neighbourhood.known(), ..self.replica.stored_state() }
     }
 
-    /// Everything that is held about rules.
+    /// Returns the node's ledger, overrides, overlays and rules file.
     pub fn rule_set(&self) -> &RuleSet {
         &self.replica.set
     }
 
-    /// Whom this node gossips with, by address.
+    /// Returns the peers that this node gossips with, sorted by address.
     pub fn neighbours(&self) -> Vec<Neighbour> {
         self.neighbourhood.neighbours()
     }
 
-    /// Who this node is to its peers.
+    /// Returns the address, name and region that this node presents to its peers.
     pub fn card(&self) -> &PeerCard {
         &self.neighbourhood.own
     }
 
-    /// A look inside.
+    /// Returns a snapshot of the engine's state.
     pub fn status(&self, now: Moment) -> Status {
         let behind = self.replica.behind_since();
         Status {
@@ -335,14 +355,16 @@ impl Engine {
         }
     }
 
-    /// What follows from the passing of time and from whatever was just handled.
+    /// Does the work that has become due, through the passing of time or through the last input.
     fn settle(&mut self, now: Moment) {
         self.expire(now);
         self.judge_feed(now);
+
         for from in self.neighbourhood.tick(now, &mut self.rng) {
             self.effects.push_back(Effect::FetchNeighbours { from });
         }
         self.turn_over(now);
+
         self.pull_if_behind(now);
         self.tell_witnesses(now);
         self.settle_purges(now);
@@ -352,28 +374,32 @@ impl Engine {
         if self.lazy_at.is_some_and(|at| now >= at) {
             self.announce_lazily(now);
         }
+
         if self.remember_at.is_some_and(|at| now >= at) {
             self.remember_at = None;
             self.effects.push_back(Effect::Store { ticket: None, extra: Vec::new() });
         }
         self.write_next();
+
         if self.feed.open_ticket().is_some() && (self.report_due || now >= self.report_at) {
             self.report(now);
         }
     }
 
-    /// Goes out of service or back in; the next report says so.
+    /// Takes the node out of service or back into it, and schedules a report.
     fn drain(&mut self, draining: bool) {
         self.draining = draining;
         self.report_due = true;
     }
 
+    /// Drops the waiting overrides, requests and overlays whose time is up.
     fn expire(&mut self, now: Moment) {
         self.replica.waiting.expire(now);
         for slow in self.peers.expire(now) {
             self.peers.avoid(slow, now + TIMES.avoid);
             self.peer_failed(slow);
         }
+
         if self.overlays_at.is_some_and(|at| now >= at) {
             let overlays = &self.replica.set.overlays;
             let ended = overlays.iter().filter(|(_, overlay)| now >= overlay.until);
@@ -387,6 +413,7 @@ impl Engine {
     fn report(&mut self, now: Moment) {
         self.report_due = false;
         self.report_at = now + self.config.pace.report.mul_f64(self.rng.random_range(0.9..1.1));
+
         self.effects.push_back(Effect::SendReport(Report {
             accepted: self.replica.position(),
             active: self.active,
@@ -402,6 +429,8 @@ impl Engine {
         }));
     }
 
+    /// Applies the newly resolved addresses of seeds and fixed neighbours. A provisional node only
+    /// saves them for later.
     fn resolved(&mut self, seeds: Vec<PeerAddr>, fixed: Vec<PeerAddr>, now: Moment) {
         if let Some(config) = &mut self.once_certified {
             config.seeds = seeds;
@@ -410,16 +439,18 @@ impl Engine {
             }
             return;
         }
+
         self.neighbourhood.resolved(seeds, fixed, now, &mut self.rng);
         self.turn_over(now);
     }
 
     /// Offers a beacon to the replica, and returns whether it is new.
     ///
-    /// The first beacon of each hour is stored, also in a fleet in which nothing changes. After a
-    /// restart, the stored tick decides which expired certificates could have been renewed.
+    /// The first beacon of each hour is stored, even if nothing changes in the fleet. After a
+    /// restart, the stored tick shows which expired certificates could have been renewed.
     fn offer_beacon(&mut self, beacon: &Beacon, now: Moment) -> Result<bool, ()> {
         const TICKS_PER_HOUR: u64 = 3_600_000;
+
         let held_hour = self.replica.beacon().map(|held| held.tick / TICKS_PER_HOUR);
         let is_new = self.replica.offer_beacon(beacon, now)?;
         if is_new && held_hour != Some(beacon.tick / TICKS_PER_HOUR) {
@@ -428,11 +459,13 @@ impl Engine {
         Ok(is_new)
     }
 
+    /// Forgets the neighbours that were removed, and sends a digest to those that were added.
     fn turn_over(&mut self, now: Moment) {
         let turnover = self.neighbourhood.take_turnover();
         for peer in turnover.down {
             self.neighbour_down(peer);
         }
+
         if !turnover.up.is_empty() {
             self.remember_at.get_or_insert(now + TIMES.remember_neighbours);
         }
@@ -465,7 +498,7 @@ impl Engine {
         Ticket(self.tickets)
     }
 
-    /// How long news may be known before its lack counts as lag.
+    /// Returns how long the node may lack a known revision before its stream is considered lagging.
     fn allowance(&self) -> Duration {
         if self.feed.state == FeedState::Lost {
             return Duration::ZERO;
@@ -473,7 +506,8 @@ impl Engine {
         TIMES.lag.0.max(self.neighbourhood.longest_rtt() * 2).min(TIMES.lag.1)
     }
 
-    /// Whether what was just learnt came while the stream works: the neighbours have theirs too.
+    /// Whether the announcement of a change can be delayed. If the change came over a live stream,
+    /// the neighbours normally receive it over theirs too.
     fn is_lazy(&self, path: Path) -> bool {
         path == Path::Stream && self.feed.state == FeedState::Live
     }

@@ -1,8 +1,13 @@
-//! Whom to gossip with: a few close peers, a few random ones, and those that chose this node.
+//! Chooses the neighbours that a node gossips with.
 //!
-//! Keeping only the closest splits a fleet into islands as soon as a site has more nodes than
-//! that; the random ones hold it together. Decides from measured round trips; sends nothing
-//! itself. Invariant: at most `limits::NEIGHBOURS` neighbours, `limits::PASSIVE_VIEW` candidates.
+//! A node learns of *candidates* from its seeds, its orchestrator and the neighbour lists of other
+//! peers. Fetching a candidate's list also measures its round trip. The closest peers become *near*
+//! neighbours. These alone would split the fleet into islands once a location has more nodes than
+//! that, so a few random *far* neighbours keep it connected. Peers that have chosen this node are
+//! its *inbound* neighbours.
+//!
+//! This module only decides, and sends nothing. Invariant: there are at most `limits::NEIGHBOURS`
+//! neighbours and `limits::PASSIVE_VIEW` candidates.
 
 mod carriers;
 
@@ -21,22 +26,25 @@ use super::super::config::{Pace, Topology};
 use super::super::times::TIMES;
 use super::unverified_addresses::UnverifiedAddresses;
 
-/// Neighbours, candidates, and when to look again.
+/// A node's neighbours, the candidates to replace them, and the timers of discovery.
 pub(super) struct Neighbourhood {
-    /// This node.
+    /// The card that this node presents to its peers.
     pub(super) own: PeerCard,
     topology: Topology,
     seeds: Vec<PeerAddr>,
-    /// Nodes that the orchestrator named.
+    /// The peers that the orchestrator listed in its `Welcome`.
     introduced: Vec<PeerAddr>,
-    /// Neighbours from before the start.
+    /// The neighbours that were stored before the restart.
     remembered: Vec<PeerAddr>,
     pace: Pace,
+    /// The current neighbours.
     active: BTreeMap<PeerAddr, Active>,
+    /// The known peers that are not neighbours.
     passive: BTreeMap<PeerAddr, Candidate>,
+    /// When each unanswered request for a neighbour list was sent.
     asking: BTreeMap<PeerAddr, Moment>,
     unverified: UnverifiedAddresses,
-    /// Neighbours and candidates whose release carries no purges.
+    /// Neighbours and candidates whose release does not support purges.
     without_purges: BTreeSet<PeerAddr>,
     explore_at: Moment,
     explore_wait: Duration,
@@ -60,7 +68,7 @@ struct Candidate {
     failures: u32,
 }
 
-/// Who came and who went.
+/// The neighbours that were added (`up`) and removed (`down`).
 #[derive(Default)]
 pub(super) struct Turnover {
     pub(super) up: Vec<PeerAddr>,
@@ -82,11 +90,13 @@ impl Neighbourhood {
                 active.insert(*address, Active::new(card, NeighbourKind::Fixed, None, now));
             }
         }
+
         let seeds: Vec<PeerAddr> = seeds.into_iter().filter(|at| *at != own.address).collect();
         let mut passive = BTreeMap::new();
         for seed in seeds.iter().take(limits::PASSIVE_VIEW) {
             passive.insert(*seed, Candidate::new(PeerCard::unknown(*seed)));
         }
+
         Neighbourhood {
             topology,
             seeds,
@@ -119,7 +129,7 @@ impl Neighbourhood {
         self.active.get(&address).and_then(|active| active.rtt)
     }
 
-    /// The longest round trip to a neighbour: what news from here may take to arrive.
+    /// Returns the longest round trip to a neighbour, which bounds how long an announcement takes.
     pub(super) fn longest_rtt(&self) -> Duration {
         self.active.values().filter_map(|active| active.rtt).max().unwrap_or_default()
     }
@@ -136,24 +146,27 @@ impl Neighbourhood {
             .collect()
     }
 
-    /// The neighbours that answered last: those from before the start until there are others.
+    /// Returns the neighbours to store: those that answer or, if none does, those from before the
+    /// restart.
     pub(super) fn known(&self) -> Vec<PeerAddr> {
         let answers = self.active.iter().filter(|(_, one)| one.rtt.is_some() && one.failures == 0);
         let now: Vec<PeerAddr> = answers.map(|(at, _)| *at).take(INTRODUCED).collect();
         if now.is_empty() { self.remembered.clone() } else { now }
     }
 
-    /// Where this node may begin to look for others.
+    /// Returns the addresses at which discovery starts.
     fn beginning(&self) -> Vec<PeerAddr> {
         [&self.seeds[..], &self.introduced, &self.remembered].concat()
     }
 
-    /// How many neighbours answer; none where the operator wants no neighbours.
+    /// Returns the number of neighbours that answer, or `None` if the node is configured to have no
+    /// neighbours.
     pub(super) fn answering(&self) -> Option<u32> {
         if self.topology == (Topology::Discover { near: 0, far: 0 }) {
             return None;
         }
-        // Those that the operator named stay neighbours while they don't answer.
+
+        // Fixed neighbours stay in `active` even while they do not answer.
         let answers =
             |active: &&Active| active.kind != NeighbourKind::Fixed || active.failures == 0;
         u32::try_from(self.active.values().filter(answers).count()).ok()
@@ -165,17 +178,21 @@ impl Neighbourhood {
         if self.discovers().is_some() { explore.min(self.redraw_at) } else { explore }
     }
 
-    /// A digest of a peer arrived, with its card.
+    /// Records that a digest has arrived from a peer. A new peer becomes an inbound neighbour if
+    /// there is room.
     pub(super) fn received_from(&mut self, card: &PeerCard, now: Moment) {
         if card.address == self.own.address {
             return;
         }
+
         if let Some(active) = self.active.get_mut(&card.address) {
-            // Anybody can speak in its name: only its own answers undo failures.
+            // Any sender can claim this address, so only answers to this node's requests reset
+            // `failures`.
             active.last_received = now;
             active.card = card.clone();
             return;
         }
+
         if self.discovers().is_none() {
             return;
         }
@@ -189,17 +206,18 @@ impl Neighbourhood {
         }
     }
 
-    /// Whether what a peer announced may be pulled from it.
+    /// Whether this node may pull from `address` now. Pulls from unverified addresses are
+    /// rate-limited.
     pub(super) fn may_pull(&mut self, address: PeerAddr, now: Moment) -> bool {
         self.is_given(address) || self.unverified.may_pull(address, now)
     }
 
-    /// A pull was answered.
+    /// Marks an address as verified, because it has answered a pull.
     pub(super) fn pulled(&mut self, address: PeerAddr) {
         self.unverified.answered(address);
     }
 
-    /// A peer answered a digest or a question in this time.
+    /// Records the round trip of a request that a peer has answered.
     pub(super) fn measured(&mut self, address: PeerAddr, rtt: Duration, now: Moment) {
         self.unverified.answered(address);
         if let Some(active) = self.active.get_mut(&address) {
@@ -212,7 +230,7 @@ impl Neighbourhood {
         }
     }
 
-    /// A peer did not answer. Returns whether it is given up as a neighbour.
+    /// Records a failed request to a peer. Returns whether the peer was dropped as a neighbour.
     pub(super) fn failed(&mut self, address: PeerAddr) -> bool {
         if let Some(active) = self.active.get_mut(&address) {
             active.failures += 1;
@@ -222,6 +240,7 @@ impl Neighbourhood {
             self.active.remove(&address);
             return true;
         }
+
         if let Some(candidate) = self.passive.get_mut(&address) {
             candidate.failures += 1;
             candidate.rtt = None;
@@ -232,7 +251,7 @@ impl Neighbourhood {
         false
     }
 
-    /// A peer sent its neighbours.
+    /// Adds the unknown peers in the neighbour list of `from` as candidates.
     pub(super) fn answered(
         &mut self,
         from: PeerAddr,
@@ -243,6 +262,7 @@ impl Neighbourhood {
     ) {
         self.asking.remove(&from);
         self.measured(from, rtt, now);
+
         let mut fresh = 0;
         for card in list.into_iter().take(limits::NEIGHBOUR_LIST) {
             let known = card.address == self.own.address || self.knows(&card.address);
@@ -252,12 +272,13 @@ impl Neighbourhood {
             fresh += 1;
             self.remember(Candidate::new(card), rng);
         }
+
         if fresh > 0 {
             self.explore_anew(now + TIMES.first_explore);
         }
     }
 
-    /// A peer said who it is.
+    /// Updates the card of a neighbour or candidate.
     pub(super) fn introduce(&mut self, card: &PeerCard) {
         if let Some(active) = self.active.get_mut(&card.address) {
             active.card = card.clone();
@@ -266,12 +287,15 @@ impl Neighbourhood {
         }
     }
 
+    /// Records a failed request for a neighbour list. Returns whether the peer was dropped as a
+    /// neighbour.
     pub(super) fn unanswered(&mut self, from: PeerAddr) -> bool {
         self.asking.remove(&from);
         self.failed(from)
     }
 
-    /// The operator's names were looked up: these are the seeds now, and the fixed neighbours.
+    /// Replaces the seeds and the fixed neighbours, after their configured names have been
+    /// resolved.
     pub(super) fn resolved(
         &mut self,
         seeds: Vec<PeerAddr>,
@@ -282,11 +306,13 @@ impl Neighbourhood {
         let own = self.own.address;
         let others = |list: Vec<PeerAddr>| list.into_iter().filter(move |at| *at != own);
         self.seeds = others(seeds).take(limits::PASSIVE_VIEW).collect();
+
         if let Topology::Fixed(list) = &mut self.topology {
             let fixed: Vec<PeerAddr> = others(fixed).collect();
             for gone in list.iter().filter(|at| !fixed.contains(at)) {
                 self.turnover.down.extend(self.active.remove(gone).map(|_| *gone));
             }
+
             for come in &fixed {
                 if self.active.contains_key(come) {
                     continue;
@@ -295,9 +321,11 @@ impl Neighbourhood {
                 self.active.insert(*come, Active::new(card, NeighbourKind::Fixed, None, now));
                 self.turnover.up.push(*come);
             }
+
             *list = fixed;
             return;
         }
+
         for seed in self.seeds.clone() {
             if !self.knows(&seed) {
                 self.remember(Candidate::new(PeerCard::unknown(seed)), rng);
@@ -311,11 +339,14 @@ impl Neighbourhood {
         self.active.contains_key(address) || self.passive.contains_key(address)
     }
 
-    /// The orchestrator named nodes of the fleet. They become candidates even if this node has
-    /// neighbours, because those may know only each other, such as the seeds of one region.
+    /// Adds the peers that the orchestrator has listed as candidates.
+    ///
+    /// This happens even if the node has neighbours, because these may know only each other, like
+    /// the seeds of one region.
     pub(super) fn introduced(&mut self, peers: Vec<PeerAddr>, now: Moment, rng: &mut ChaCha8Rng) {
         let own = self.own.address;
         self.introduced = peers.into_iter().filter(|at| *at != own).take(INTRODUCED).collect();
+
         let is_new = |at| !self.knows(at);
         let should_explore = self.active.is_empty() || self.introduced.iter().any(is_new);
         if should_explore && self.discovers().is_some() {
@@ -324,13 +355,13 @@ impl Neighbourhood {
         }
     }
 
-    /// Looks for neighbours at the pace of a new node, from `at` on.
+    /// Restarts discovery at the fast pace of a new node, no later than `at`.
     fn explore_anew(&mut self, at: Moment) {
         self.explore_wait = TIMES.first_explore;
         self.explore_at = self.explore_at.min(at);
     }
 
-    /// Makes every address that this node may begin with a candidate again.
+    /// Makes every bootstrap address a candidate, unless it is already known.
     fn return_to_beginning(&mut self, rng: &mut ChaCha8Rng) {
         for at in self.beginning() {
             if !self.knows(&at) {
@@ -339,13 +370,15 @@ impl Neighbourhood {
         }
     }
 
-    /// This node may be cut off: ask where it began, but not too often.
+    /// Contacts the bootstrap addresses again, because this node may be cut off. Does so at most
+    /// once in `pace.bootstrap`.
     pub(super) fn return_to_seeds(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         let jitter = self.pace.bootstrap.mul_f64(rng.random_range(0.0..0.5));
         let soon = self.bootstrapped_at.is_some_and(|at| now.since(at) < self.pace.bootstrap);
         if soon || self.discovers().is_none() {
             return;
         }
+
         self.bootstrapped_at = Some(now + jitter);
         for at in self.beginning() {
             if !self.active.contains_key(&at) {
@@ -355,12 +388,12 @@ impl Neighbourhood {
         self.explore_anew(now + jitter);
     }
 
-    /// Who came and went since the last call.
+    /// Returns the neighbours that were added and removed since the last call.
     pub(super) fn take_turnover(&mut self) -> Turnover {
         std::mem::take(&mut self.turnover)
     }
 
-    /// Looks around when it is time, and gives whom to ask now.
+    /// Reconsiders the neighbours. Returns the peers whose neighbour lists should be fetched now.
     pub(super) fn tick(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Vec<PeerAddr> {
         self.asking.retain(|_, asked| now.since(*asked) < TIMES.neighbours_answer);
         if let Some((near, far)) = self.discovers() {
@@ -369,6 +402,7 @@ impl Neighbourhood {
             self.fill_far(far, now, rng);
             self.fill_carriers(far, now, rng);
         }
+
         if now < self.explore_at {
             return Vec::new();
         }
@@ -381,6 +415,7 @@ impl Neighbourhood {
         ask
     }
 
+    /// Draws a few unmeasured candidates and one neighbour.
     fn whom_to_ask(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Vec<PeerAddr> {
         if self.discovers().is_none() {
             return Vec::new();
@@ -388,6 +423,7 @@ impl Neighbourhood {
         if self.active.is_empty() {
             self.return_to_beginning(rng);
         }
+
         let (asking, unverified) = (&self.asking, &self.unverified);
         let unmeasured: Vec<PeerAddr> = self
             .passive
@@ -398,6 +434,7 @@ impl Neighbourhood {
             .collect();
         let mut ask: Vec<PeerAddr> = unmeasured.sample(rng, ASK_AT_ONCE).copied().collect();
         ask.retain(|at| self.seeds.contains(at) || self.unverified.may_ask(*at, now));
+
         let known: Vec<PeerAddr> =
             self.active.keys().filter(|at| !asking.contains_key(at)).copied().collect();
         ask.extend(known.choose(rng));
@@ -412,13 +449,15 @@ impl Neighbourhood {
             .filter(|(_, a)| a.kind == NeighbourKind::Inbound && now.since(a.last_received) > limit)
             .map(|(at, _)| *at)
             .collect();
+
         for address in gone {
             self.active.remove(&address);
             self.turnover.down.push(address);
         }
     }
 
-    /// Keeps the closest, but moves only for a clear gain.
+    /// Makes the closest peers the near neighbours. An existing near neighbour is only replaced for
+    /// a clear gain.
     fn fill_near(&mut self, near: usize, now: Moment) {
         loop {
             let best = self
@@ -429,10 +468,12 @@ impl Neighbourhood {
                 .chain(self.passive.iter().filter_map(|(at, c)| c.rtt.map(|rtt| (rtt, *at))))
                 .min();
             let Some((rtt, address)) = best else { return };
+
             if self.count(NeighbourKind::Near) < near {
                 self.promote(address, NeighbourKind::Near, now);
                 continue;
             }
+
             let worst = self
                 .active
                 .iter()
@@ -443,12 +484,14 @@ impl Neighbourhood {
             if rtt + STICKY > worst_rtt.mul_f64(0.8) {
                 return;
             }
+
             self.demote(worst);
             self.promote(address, NeighbourKind::Near, now);
         }
     }
 
-    /// Random ones, in other regions first, one of them drawn anew from time to time.
+    /// Fills the places for far neighbours with random candidates, and regularly replaces one of
+    /// them.
     fn fill_far(&mut self, far: usize, now: Moment, rng: &mut ChaCha8Rng) {
         if now >= self.redraw_at {
             self.redraw_at = now + self.pace.redraw.mul_f64(rng.random_range(1.0..1.5));
@@ -458,6 +501,7 @@ impl Neighbourhood {
                 self.demote(*old);
             }
         }
+
         while self.count(NeighbourKind::Far) < far {
             let regions: Vec<&str> = self
                 .active
@@ -472,6 +516,7 @@ impl Neighbourhood {
                 .map(|(at, _)| *at)
                 .collect();
             let anywhere: Vec<PeerAddr> = usable().map(|(at, _)| *at).collect();
+
             let drawn = elsewhere.choose(rng).or_else(|| anywhere.choose(rng)).copied();
             let Some(address) = drawn else { return };
             self.promote(address, NeighbourKind::Far, now);
@@ -488,7 +533,7 @@ impl Neighbourhood {
         }
     }
 
-    /// Back among the candidates, its round trip remembered.
+    /// Turns a neighbour back into a candidate, which keeps its measured round trip.
     fn demote(&mut self, address: PeerAddr) {
         if let Some(active) = self.active.remove(&address) {
             let candidate = Candidate { card: active.card, rtt: active.rtt, failures: 0 };
@@ -499,7 +544,7 @@ impl Neighbourhood {
         }
     }
 
-    /// Takes a candidate in; a random one makes room.
+    /// Adds a candidate, and evicts a random one if the list is full.
     fn remember(&mut self, candidate: Candidate, rng: &mut ChaCha8Rng) {
         if self.passive.len() >= limits::PASSIVE_VIEW {
             let held: Vec<PeerAddr> = self.passive.keys().copied().collect();
@@ -510,6 +555,7 @@ impl Neighbourhood {
         self.passive.insert(candidate.card.address, candidate);
     }
 
+    /// Returns the wanted numbers of near and far neighbours, or `None` if the topology is fixed.
     fn discovers(&self) -> Option<(usize, usize)> {
         match self.topology {
             Topology::Discover { near, far } => Some((near, far)),
@@ -517,7 +563,7 @@ impl Neighbourhood {
         }
     }
 
-    /// Named by the operator.
+    /// Whether the operator has configured `address`, as a seed or as a fixed neighbour.
     fn is_given(&self, address: PeerAddr) -> bool {
         self.seeds.contains(&address)
             || matches!(&self.topology, Topology::Fixed(list) if list.contains(&address))
@@ -549,18 +595,19 @@ impl Candidate {
     }
 }
 
-/// An eighth of the new sample, as TCP smooths its round trips (RFC 6298, section 2).
+/// Updates a smoothed round trip. The new sample has a weight of one eighth, as in TCP (RFC 6298,
+/// section 2).
 fn smooth(old: Option<Duration>, sample: Duration) -> Duration {
     old.map_or(sample, |old| (old * 7 + sample) / 8)
 }
 
-/// Nodes that the orchestrator may name, and neighbours that are remembered.
+/// The limit on the peers that are taken from a `Welcome`, and on the neighbours that are stored.
 const INTRODUCED: usize = 16;
-/// Unmeasured candidates asked in one go.
+/// The number of unmeasured candidates that one round of discovery contacts.
 const ASK_AT_ONCE: usize = 4;
-/// Failures in a row after which a peer is given up.
+/// The number of consecutive failures after which a peer is dropped.
 const FAILURES: u32 = 3;
-/// Round trips closer than this are equal.
+/// Round trips that differ by less than this are treated as equal.
 const STICKY: Duration = Duration::from_micros(200);
-/// Stands for "not measured yet": farther than anything.
+/// The round trip that is assumed for an unmeasured neighbour. It is longer than any real one.
 const UNMEASURED: Duration = Duration::from_secs(60);

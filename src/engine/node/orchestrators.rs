@@ -1,7 +1,11 @@
-//! The orchestrators that a node knows, how near each of them is, and which one to follow.
+//! Ranks the orchestrators that a node knows, to choose the one to follow.
 //!
-//! Decides only; `feed` has the stream. Invariant: those of the configuration come first and are
-//! never forgotten, whatever an orchestrator says.
+//! The node measures the connect time of all orchestrators at once. Among those that answer, it
+//! prefers the fewest failed streams, and then the shortest time. Failures are disregarded once an
+//! orchestrator has answered steadily for a while.
+//!
+//! The stream itself belongs to `feed`. Invariant: the configured orchestrators come first in the
+//! list, and no announcement removes them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,35 +14,36 @@ use tradewind_model::moment::Moment;
 
 use super::super::times::TIMES;
 
-/// The orchestrators that a node knows.
 pub(super) struct Orchestrators {
     known: Vec<Known>,
+    /// The number of leading entries in `known` that come from the configuration.
     configured: usize,
 }
 
-/// What is known of one.
+/// The measurements and failures of one orchestrator.
 struct Known {
     url: Arc<str>,
-    /// The usual time to connect to it.
+    /// The smoothed connect time.
     distance: Option<Duration>,
-    /// Whether a question is under way.
+    /// Whether a measurement is in flight.
     is_asked: bool,
-    /// When it last answered; none once it did not.
+    /// When the orchestrator last answered. Cleared by a failure.
     answered: Option<Moment>,
-    /// Since when it has answered every question, and no stream to it has failed.
+    /// Since when every measurement has succeeded and no stream has failed.
     steady_since: Option<Moment>,
-    /// Streams that failed, until it was steady for long.
+    /// The number of failed streams. Reset once the orchestrator has been steady for
+    /// `TIMES.forgiven`.
     failures: u32,
 }
 
 /// Which orchestrator to open a stream to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// This one.
+    /// Open a stream to this URL.
     Open(Arc<str>),
-    /// A better one may still answer.
+    /// A better orchestrator may still answer.
     Wait,
-    /// None answers.
+    /// No orchestrator answers.
     Nobody,
 }
 
@@ -53,29 +58,31 @@ impl Orchestrators {
         Orchestrators { configured: known.len(), known }
     }
 
-    /// Replaces those that were learned. Without a configured one the node shall have none.
+    /// Replaces the announced orchestrators with `urls`. Does nothing on a node that has no
+    /// configured orchestrator.
     pub(super) fn learn(&mut self, urls: &[String]) {
         if self.configured == 0 {
             return;
         }
+
         let former = self.known.split_off(self.configured);
         let mut former: Vec<Option<Known>> = former.into_iter().map(Some).collect();
         for url in urls {
             if self.known.iter().any(|one| *one.url == **url) {
                 continue;
             }
+
             let same = |one: &&mut Option<Known>| one.as_ref().is_some_and(|one| *one.url == **url);
             let held = former.iter_mut().find(same).and_then(Option::take);
             self.known.push(held.unwrap_or_else(|| Known::new(url)));
         }
     }
 
-    /// All URLs, with the time to connect where it is known.
+    /// Returns the URL of each orchestrator, with its connect time if known.
     pub(super) fn list(&self) -> Vec<(Arc<str>, Option<Duration>)> {
         self.known.iter().map(|one| (one.url.clone(), one.distance)).collect()
     }
 
-    /// Whether the operator named this one.
     pub(super) fn is_configured(&self, url: &str) -> bool {
         self.known[..self.configured].iter().any(|one| *one.url == *url)
     }
@@ -84,7 +91,6 @@ impl Orchestrators {
         self.known.is_empty()
     }
 
-    /// Whether there is a choice.
     pub(super) fn are_several(&self) -> bool {
         self.known.len() > 1
     }
@@ -93,7 +99,7 @@ impl Orchestrators {
         self.known.first().map(|one| one.url.clone())
     }
 
-    /// Whom to connect to now, to see who answers and how soon.
+    /// Marks all orchestrators as being measured, and returns their URLs.
     pub(super) fn ask(&mut self) -> Vec<Arc<str>> {
         let ask = |one: &mut Known| {
             one.is_asked = true;
@@ -102,17 +108,19 @@ impl Orchestrators {
         self.known.iter_mut().map(ask).collect()
     }
 
-    /// The answer to a question: the time to connect, or none.
+    /// Records the result of a measurement: the connect time, or `None` for a failure.
     pub(super) fn answered(&mut self, url: &str, time: Option<Duration>, now: Moment) {
         let Some(one) = self.known.iter_mut().find(|one| *one.url == *url) else { return };
         one.is_asked = false;
+
         let Some(time) = time else {
-            // The answer to an earlier question may come after that to a later one.
+            // The failure of an earlier measurement may arrive after the success of a later one.
             if !one.answers(now) {
                 (one.answered, one.steady_since) = (None, None);
             }
             return;
         };
+
         one.answered = Some(now);
         one.distance = Some(one.distance.map_or(time, |held| (held + time) / 2));
         let since = *one.steady_since.get_or_insert(now);
@@ -121,7 +129,7 @@ impl Orchestrators {
         }
     }
 
-    /// A stream to it broke, or could not be opened.
+    /// Records that a stream to `url` broke or could not be opened.
     pub(super) fn failed(&mut self, url: &str) {
         if let Some(one) = self.known.iter_mut().find(|one| *one.url == *url) {
             one.failures = one.failures.saturating_add(1);
@@ -129,13 +137,16 @@ impl Orchestrators {
         }
     }
 
-    /// Whom to follow, of those that answer. They were asked at `asked`, all at once: the first to
-    /// answer is the nearest, unless a stream to it failed lately.
+    /// Chooses the orchestrator to follow.
+    ///
+    /// All measurements began at `asked`, so the first orchestrator to answer is the nearest. It is
+    /// chosen at once, unless another with fewer recent failures may still answer.
     pub(super) fn choose(&self, asked: Moment, now: Moment) -> Choice {
         let is_late = now.since(asked) >= TIMES.answer;
         let answering = self.known.iter().filter(|one| one.answers(now));
         let best = answering.min_by_key(|one| (one.penalty(now), one.distance));
         let rest = self.known.iter().filter(|one| one.is_asked && !one.answers(now));
+
         match best {
             Some(best) if is_late => Choice::Open(best.url.clone()),
             Some(best) if rest.clone().all(|one| one.penalty(now) >= best.penalty(now)) => {
@@ -146,22 +157,21 @@ impl Orchestrators {
         }
     }
 
-    /// Whether another one answers that failed no more often than this one.
+    /// Whether an orchestrator other than `url` answers, and has no more recent failures.
     pub(super) fn has_alternative(&self, url: &str, now: Moment) -> bool {
         let Some(this) = self.known.iter().find(|one| *one.url == *url) else { return true };
         let others = self.known.iter().filter(|one| *one.url != *url);
         others.into_iter().any(|one| one.answers(now) && one.penalty(now) <= this.penalty(now))
     }
 
-    /// Whether another one has failed less often than this one.
+    /// Whether another orchestrator has fewer recent failures than `url`.
     pub(super) fn has_better(&self, url: &str, now: Moment) -> bool {
         let this = self.known.iter().find(|one| *one.url == *url);
         let failures = this.map_or(u32::MAX, |one| one.penalty(now));
         self.known.iter().any(|one| *one.url != *url && one.penalty(now) < failures)
     }
 
-    /// An orchestrator that is clearly nearer than the one that is followed, and that was there for
-    /// a while.
+    /// Returns an orchestrator that is clearly nearer than `followed` and has answered steadily.
     pub(super) fn nearer(&self, followed: &str, now: Moment) -> Option<Arc<str>> {
         let held = self.known.iter().find(|one| *one.url == *followed)?.distance?;
         let steady = self.known.iter().filter(|one| one.answers(now) && one.is_steady(now));
@@ -187,17 +197,18 @@ impl Known {
         self.answered.is_some_and(|at| now.since(at) < TIMES.answer_counts)
     }
 
-    /// The more often it failed, the longer it takes.
+    /// Whether the orchestrator has answered for long enough. The required time doubles with each
+    /// failure, up to five times.
     fn is_steady(&self, now: Moment) -> bool {
         let patience = TIMES.steady * (1 << self.failures.min(5));
         self.steady_since.is_some_and(|since| now.since(since) >= patience)
     }
 
-    /// Failures that still count.
+    /// Returns the number of failed streams, or 0 once the orchestrator is steady again.
     fn penalty(&self, now: Moment) -> u32 {
         if self.is_steady(now) { 0 } else { self.failures }
     }
 }
 
-/// No node moves for a gain of less than this.
+/// The smallest gain in connect time for which a node moves to another orchestrator.
 const MARGIN: Duration = Duration::from_millis(5);

@@ -1,8 +1,9 @@
 //! Finds the overrides that announcements have failed to deliver.
 //!
-//! Summaries also differ while an edit is on its way, so only a difference that lasts is examined. The
-//! two nodes then exchange the hashes of buckets, and list only the buckets that differ. Earlier
-//! releases exchange whole lists.
+//! Each digest has a summary of the sender's overrides. Summaries also differ while an edit is
+//! still spreading, so only a lasting difference is examined. The two nodes then divide their
+//! overrides into buckets, exchange a hash for each bucket, and list only the overrides in the
+//! buckets that differ. Earlier releases exchange complete lists.
 
 use rand::seq::IteratorRandom;
 use tradewind_model::ids::PeerAddr;
@@ -15,20 +16,21 @@ use tradewind_model::protocol::digest::DigestReply;
 use super::super::times::LASTING_DIFFERENCE;
 use super::Engine;
 
-/// The state of the comparison with one peer. A difference at the first contact counts as lasting.
+/// The state of the override comparison with one peer. A difference at the first contact is treated
+/// as lasting.
 #[derive(Default)]
 pub(super) struct Comparison {
     /// Whether the summaries were seen to be equal since they last differed.
     pub(super) agrees: bool,
-    /// When they began to differ, or were last examined.
+    /// When the summaries began to differ, or when the difference was last examined.
     differs_since: Moment,
-    /// The buckets in the message that is being handled.
+    /// The peer's buckets, from the message that is being handled.
     pub(super) theirs: Option<OverrideBuckets>,
-    /// For the next digest.
+    /// The marks and buckets to send in the next digest.
     pub(super) next: Question,
 }
 
-/// What a digest or a reply says about single overrides.
+/// The part of a digest or reply that serves to compare overrides.
 #[derive(Default)]
 pub(super) struct Question {
     pub(super) marks: Vec<OverrideMark>,
@@ -36,14 +38,15 @@ pub(super) struct Question {
 }
 
 impl Engine {
-    /// The part of the reply to a digest that has said this.
+    /// Returns the marks and buckets for the reply to a peer's digest.
     pub(super) fn answer_comparison(&mut self, peer: PeerAddr, said: &DigestReply) -> Question {
         let link = self.peers.link(peer);
         if let Some(theirs) = link.comparison.theirs.take() {
             let own = OverrideBuckets::of(&self.replica.set.overrides, theirs.0.len());
             return Question { marks: self.marks(&theirs), buckets: Some(own) };
         }
-        // An announcement names what is new by itself.
+
+        // A digest that only announces new versions is no request for a comparison.
         let compares = said.newer.is_empty() || !said.marks.is_empty();
         let differs = said.overrides.is_some_and(|it| it != self.replica.set.overrides.summary());
         let wants_all = link.is_live.is_none() && differs && compares;
@@ -51,7 +54,7 @@ impl Engine {
         Question { marks, buckets: None }
     }
 
-    /// Takes the next step after a reply. Returns whether a digest has to follow.
+    /// Advances the comparison after a peer's reply. Returns whether another digest must be sent.
     pub(super) fn continue_comparison(
         &mut self,
         peer: PeerAddr,
@@ -77,12 +80,14 @@ impl Engine {
             let all = buckets.is_none().then(|| self.marks(&OverrideBuckets::default()));
             Question { marks: all.unwrap_or_default(), buckets }
         };
+
         let is_asked = !next.marks.is_empty() || next.buckets.is_some();
         self.peers.link(peer).comparison.next = next;
         is_asked
     }
 
-    /// If they are too many for one message, later rounds draw the others.
+    /// Returns the marks of the local overrides in the buckets that differ from `theirs`. If they
+    /// do not fit into one message, each round draws a random sample.
     fn marks(&mut self, theirs: &OverrideBuckets) -> Vec<OverrideMark> {
         theirs.differing(&self.replica.set.overrides).sample(&mut self.rng, limits::OVERRIDE_MARKS)
     }

@@ -1,7 +1,8 @@
-//! Writes of overrides at a node while no orchestrator could be reached.
+//! Turns writes into signed overrides while the node cannot reach an orchestrator.
 //!
-//! Turns writes into signed overrides. They take effect only once the disk holds them, and one
-//! batch at a time: the next is decided on what the one before it made.
+//! The writes of one request form a batch. The node checks their preconditions, assigns versions
+//! and signs them. The overrides only take effect once they are on disk. Batches are processed one
+//! at a time, so each is checked against the result of the previous one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,14 +17,14 @@ use tradewind_model::moment::WallTime;
 use super::super::port::{Expected, OverrideWrite, Ticket, WriteRefused, Written};
 use super::replica::Replica;
 
-/// Writes that wait, and the batch that the disk is busy with.
+/// The queued batches of writes, and the batch that is being stored.
 #[derive(Default)]
 pub(super) struct OverrideWrites {
     pub(super) waiting: VecDeque<Batch>,
     pub(super) storing: Option<Storing>,
 }
 
-/// One call's writes.
+/// The writes of one request.
 pub(super) struct Batch {
     pub(super) ticket: Ticket,
     pub(super) writes: Vec<OverrideWrite>,
@@ -31,16 +32,18 @@ pub(super) struct Batch {
     pub(super) wall: WallTime,
 }
 
-/// What the disk is asked to hold.
+/// An accepted batch that is being written to disk.
 pub(super) struct Storing {
+    /// The ticket of the write request.
     pub(super) answer: Ticket,
+    /// The ticket of the `Effect::Store`.
     pub(super) store: Ticket,
     pub(super) overrides: Vec<Override>,
     pub(super) written: Vec<Written>,
 }
 
 impl OverrideWrites {
-    /// Takes a batch in; `false` when too many wait.
+    /// Queues a batch. Returns `false` if the queue is full.
     pub(super) fn queue(&mut self, batch: Batch) -> bool {
         if self.waiting.len() >= WAITING {
             return false;
@@ -50,7 +53,7 @@ impl OverrideWrites {
     }
 }
 
-/// Decides a batch: the overrides it makes, and the answer once they are stored.
+/// Checks a batch. Returns its signed overrides, and the answer to send once they are stored.
 pub(super) fn decide(
     replica: &Replica,
     key: &PrivateKey,
@@ -62,17 +65,20 @@ pub(super) fn decide(
     if !open && certificate.is_none() {
         return Err(WriteRefused::NotCertified);
     }
+
     let certificate = certificate.filter(|_| !open);
-    // After a change of its name, a node is known to the fleet by the one in its certificate until an
-    // orchestrator gives it another.
+    // A renamed node keeps the name in its certificate until an orchestrator issues a new
+    // certificate.
     let author = certificate.as_ref().map_or(node, |own| &own.node);
     let cluster = certificate.as_ref().map_or(ClusterId([0; 32]), |own| own.cluster);
     let now = next_time(replica, batch.wall);
+
     let mut overrides = Vec::new();
     let mut written = Vec::new();
     for write in &batch.writes {
         let held = replica.set.effective(&write.id).filter(|rule| rule.origin != Origin::File);
         check(write, held.as_ref())?;
+
         let current = held.as_ref().map(|rule| rule.version);
         let same = held.as_ref().is_some_and(|rule| rule.body == write.body);
         let raised = write.version.is_some_and(|named| Some(named) > current);
@@ -81,6 +87,7 @@ pub(super) fn decide(
             written.push(Written { id: write.id.clone(), version, unchanged: true });
             continue;
         }
+
         let version = next_version(replica, write, current)?;
         let base = replica
             .set
@@ -102,8 +109,9 @@ pub(super) fn decide(
             writer: None,
             requires: Vec::new(),
         };
+
         let own = unsigned.sign(key);
-        // In open mode there is no cluster yet, whose certificates could count.
+        // In open mode there is no cluster yet, so no writer certificate is valid.
         let writer = batch.writer.as_ref().filter(|writer| writer.certificate.cluster == cluster);
         overrides.push(match writer {
             Some(writer) => writer.sign(own),
@@ -111,6 +119,7 @@ pub(super) fn decide(
         });
         written.push(Written { id: write.id.clone(), version, unchanged: false });
     }
+
     if replica.set.overrides.len() + overrides.len() > limits::OVERRIDES {
         return Err(WriteRefused::TooMany);
     }
@@ -118,11 +127,11 @@ pub(super) fn decide(
     Ok((overrides, written))
 }
 
-/// Fills in `requires`. An override inherits the prerequisites of the one that it replaces, because a
-/// peer may never get that one.
+/// Fills in `requires` of each override. An override inherits the prerequisites of the override
+/// that it replaces, because a peer may never receive the replaced one.
 ///
-/// Data and prerequisites together fit into a frame. Those from earlier writes are left out where they
-/// do not; those of the same write never are.
+/// The rule data and the prerequisites must fit into one frame together. Prerequisites from earlier
+/// writes are left out if they do not fit, but those from the same write never are.
 fn name_prerequisites(
     overrides: &mut [Override],
     writes: &[OverrideWrite],
@@ -132,6 +141,7 @@ fn name_prerequisites(
         overrides.iter().map(|one| (one.id.clone(), one.mark())).collect();
     let asked: BTreeMap<&RuleId, &[RuleId]> =
         writes.iter().map(|write| (&write.id, &write.requires[..])).collect();
+
     for one in overrides {
         let asked = asked[&one.id];
         let mut requires: Vec<OverrideMark> =
@@ -140,6 +150,8 @@ fn name_prerequisites(
         let used = data + requires.iter().map(OverrideMark::size).sum::<usize>();
         let mut room =
             limits::RULE_BYTES.checked_sub(used).ok_or(WriteRefused::TooManyPrerequisites)?;
+
+        // Prerequisites from earlier writes fill the remaining room.
         let mut named: BTreeSet<RuleId> = requires.iter().map(|mark| mark.id.clone()).collect();
         let held = asked.iter().filter_map(|id| set.overrides.of(id)).map(|held| held.mark());
         let inherited =
@@ -155,8 +167,11 @@ fn name_prerequisites(
     Ok(())
 }
 
-/// The time of a write: after every rule that is known here, whatever this clock says, because the
-/// older one of two equal rules serves. Times far ahead come from a clock that is wrong.
+/// Returns the timestamp for a write.
+///
+/// Of two otherwise equal rules the older one takes precedence, so the timestamp is later than that
+/// of every known rule, even if the local clock is behind. Times far in the future come from a
+/// wrong clock and are ignored.
 fn next_time(replica: &Replica, wall: WallTime) -> WallTime {
     let ledger = replica.set.ledger.as_ref().map(|ledger| ledger.newest_time());
     let known = replica.set.overrides.iter().map(|held| held.written).chain(ledger);
@@ -168,6 +183,7 @@ fn check(write: &OverrideWrite, held: Option<&Effective>) -> Result<(), WriteRef
     let id = || write.id.clone();
     let current = held.map(|rule| rule.version);
     let lives = held.is_some_and(|rule| !rule.body.is_retired());
+
     let met = match &write.expected {
         Expected::Anything => true,
         Expected::Absent => !lives,
@@ -182,6 +198,7 @@ fn check(write: &OverrideWrite, held: Option<&Effective>) -> Result<(), WriteRef
     if !met {
         return Err(WriteRefused::Precondition(id(), current));
     }
+
     if write.body.is_retired() && !lives {
         return Err(WriteRefused::NotFound(id()));
     }
@@ -205,13 +222,14 @@ fn next_version(
         Some(named) => named,
         None => Version::new(floor + 1).ok_or_else(too_high)?,
     };
-    // Beyond the second bound other nodes and the orchestrator would refuse it.
+
+    // Other nodes and the orchestrator refuse a version that is more than `OVERRIDE_JUMP` above the
+    // ledger's.
     let is_far = version.get() - floor > limits::VERSION_JUMP
         || ledger.is_some() && version.get() - known > OVERRIDE_JUMP;
     if is_far { Err(too_high()) } else { Ok(version) }
 }
 
-/// Milliseconds by which clocks of one fleet may plausibly differ: a day.
+/// The largest plausible difference between the clocks of a fleet, in milliseconds: one day.
 const CLOCK_AHEAD: u64 = 24 * 3600 * 1000;
-/// Batches that may wait for the disk.
 const WAITING: usize = 1_024;

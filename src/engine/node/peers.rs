@@ -1,8 +1,11 @@
-//! What each peer is known to hold, the digests to it and the pulls from it.
+//! Tracks the state that each peer has reported, and the digests and pulls in flight.
 //!
-//! Bookkeeping only: what is held is `replica`'s, whom there is to talk to is
-//! `neighbourhood`'s. Invariants: one digest at a time to a peer, one ledger pull at a time in
-//! all, and every request has a deadline.
+//! Announcements that come up while a digest is in flight are combined into the next digest. A peer
+//! that fails a pull is avoided for a while, so that the retry goes elsewhere. The choice of
+//! neighbours belongs to `neighbourhood`, and the node's own rules to `replica`.
+//!
+//! Invariants: at most one digest is in flight to each peer, at most one ledger pull is in flight
+//! in total, and every request has a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,45 +19,51 @@ use super::super::port::Ticket;
 use super::super::times::TIMES;
 use super::override_comparison::Comparison;
 
-/// Peers and the requests to them.
+/// The reported state of each peer, and the requests in flight.
 #[derive(Default)]
 pub(super) struct Peers {
     links: BTreeMap<PeerAddr, Link>,
     pulls: BTreeMap<Ticket, UnansweredPull>,
-    /// Peers that a ledger pull was lost with, and until when they are not asked again.
+    /// The peers that have failed a pull, each with the time until which it is avoided.
     avoid: BTreeMap<PeerAddr, Moment>,
 }
 
-/// What is known of one neighbour's knowledge.
+/// The state that one peer has reported, and the digest that is queued for it.
 #[derive(Default)]
 pub(super) struct Link {
+    /// The position of the peer's ledger.
     pub(super) known: Option<Position>,
     pub(super) overrides: Option<OverrideSummary>,
-    /// It was found to belong to another cluster.
+    /// Whether the peer belongs to another cluster.
     pub(super) is_foreign: bool,
-    /// The URL of the orchestrator that it follows, as far as it said.
+    /// The URL of the orchestrator that the peer last reported following.
     pub(super) orchestrator: String,
-    /// Whether its stream brings it every change in time; none if its release does not say.
+    /// Whether the peer's stream delivers every change in time. `None` if its release does not
+    /// report this.
     pub(super) is_live: Option<bool>,
-    /// Whether its release passes sightings on.
+    /// Whether the peer's release forwards sightings.
     pub(super) takes_sightings: bool,
-    /// The number of the newest sighting that it was sent.
+    /// The sequence number of the newest sighting that was sent to the peer.
     pub(super) last_sighting: u64,
     pub(super) comparison: Comparison,
+    /// When the unanswered digest was sent.
     in_flight: Option<Moment>,
+    /// Whether another digest must follow the one in flight.
     again: bool,
+    /// The rules to name in the next digest.
     pending: BTreeSet<RuleId>,
 }
 
 struct UnansweredPull {
     from: PeerAddr,
-    /// None for the ledger.
+    /// The requested rules. Empty for a pull of the ledger.
     ids: Vec<RuleId>,
     until: Moment,
 }
 
 impl Peers {
-    /// What is known of a peer; a new one takes the place of another when there are too many.
+    /// Returns the state of a peer, creating it if necessary. A new entry evicts another if the map
+    /// is full.
     pub(super) fn link(&mut self, peer: PeerAddr) -> &mut Link {
         if self.links.len() >= LINKS && !self.links.contains_key(&peer) {
             self.links.pop_first();
@@ -62,29 +71,29 @@ impl Peers {
         self.links.entry(peer).or_default()
     }
 
-    /// The ledger and the overrides of a peer, as far as it said.
+    /// Returns the ledger position and the override summary that a peer last reported.
     pub(super) fn holds(&self, peer: PeerAddr) -> (Option<Position>, Option<OverrideSummary>) {
         self.links.get(&peer).map_or((None, None), |link| (link.known, link.overrides))
     }
 
-    /// Whether a peer's own stream brings it every change in time, as far as it said.
+    /// Whether a peer has reported that its stream delivers every change in time.
     pub(super) fn has_stream(&self, peer: PeerAddr) -> bool {
         self.links.get(&peer).is_some_and(|link| link.is_live == Some(true))
     }
 
-    /// The orchestrator of a peer that has a working stream.
+    /// Returns the orchestrator that a peer follows, if the peer's stream is live.
     pub(super) fn followed_by(&self, peer: PeerAddr) -> Option<&str> {
         self.links.get(&peer).filter(|_| self.has_stream(peer)).map(|link| &link.orchestrator[..])
     }
 
-    /// A peer that does not answer cannot be relied on to follow an orchestrator.
+    /// Stops assuming that a peer has a live stream, because the peer does not answer.
     pub(super) fn doubt(&mut self, peer: PeerAddr) {
         if let Some(link) = self.links.get_mut(&peer) {
             link.is_live = link.is_live.map(|_| false);
         }
     }
 
-    /// Everybody that said something, with where they stand.
+    /// Iterates over all tracked peers, with the positions of their ledgers.
     pub(super) fn peers(&self) -> impl Iterator<Item = (PeerAddr, Option<Position>)> {
         self.links.iter().map(|(peer, link)| (*peer, link.known))
     }
@@ -93,12 +102,13 @@ impl Peers {
         self.links.remove(&peer);
     }
 
-    /// Something is to be announced to a peer. Returns whether a digest may go now.
+    /// Adds `ids` to the next digest for a peer. Returns whether that digest can be sent now.
     pub(super) fn queue_digest(&mut self, peer: PeerAddr, ids: &[RuleId]) -> bool {
         let link = self.link(peer);
         if link.pending.len() + ids.len() <= limits::DIGEST_VERSIONS {
             link.pending.extend(ids.iter().cloned());
         }
+
         if link.in_flight.is_some() {
             link.again = true;
             return false;
@@ -106,7 +116,7 @@ impl Peers {
         true
     }
 
-    /// A digest goes out: which rules it names.
+    /// Records that a digest is being sent. Returns the rules that it must name.
     pub(super) fn begin_digest(&mut self, peer: PeerAddr, now: Moment) -> Vec<RuleId> {
         let link = self.link(peer);
         link.in_flight = Some(now);
@@ -114,7 +124,7 @@ impl Peers {
         std::mem::take(&mut link.pending).into_iter().collect()
     }
 
-    /// A digest was answered, or came to nothing. Returns whether another is to go at once.
+    /// Records that a digest was answered or has failed. Returns whether another digest is queued.
     pub(super) fn end_digest(&mut self, peer: PeerAddr) -> bool {
         match self.links.get_mut(&peer) {
             Some(link) => {
@@ -129,16 +139,18 @@ impl Peers {
         self.pulls.values().any(|pull| pull.ids.is_empty())
     }
 
-    /// Whether rules may be pulled now; which of them are not under way already.
+    /// Returns the `ids` that can be pulled now, which excludes those already being pulled. The
+    /// result is empty if too many pulls are in flight.
     pub(super) fn may_pull_rules(&self, ids: &[RuleId]) -> Vec<RuleId> {
         if self.pulls.values().filter(|pull| !pull.ids.is_empty()).count() >= RULE_PULLS {
             return Vec::new();
         }
+
         let under_way = |id: &RuleId| self.pulls.values().any(|pull| pull.ids.contains(id));
         ids.iter().filter(|id| !under_way(id)).take(limits::PULL_RULES).cloned().collect()
     }
 
-    /// A pull of these rules begins, or of the ledger where there are none.
+    /// Records the start of a pull of the rules `ids`, or of the ledger if `ids` is empty.
     pub(super) fn begin_pull(
         &mut self,
         ticket: Ticket,
@@ -149,12 +161,12 @@ impl Peers {
         self.pulls.insert(ticket, UnansweredPull { from, ids, until });
     }
 
-    /// A pull ended; whom it was from, if it was still awaited.
+    /// Records the end of a pull. Returns its peer, unless the pull has already timed out.
     pub(super) fn end_pull(&mut self, ticket: Ticket) -> Option<PeerAddr> {
         self.pulls.remove(&ticket).map(|pull| pull.from)
     }
 
-    /// The next ledger pull shall go elsewhere.
+    /// Excludes a peer from pulls until the given time.
     pub(super) fn avoid(&mut self, peer: PeerAddr, until: Moment) {
         if self.avoid.len() >= limits::NEIGHBOURS * 2 {
             self.avoid.pop_first();
@@ -166,7 +178,7 @@ impl Peers {
         self.avoid.get(&peer).is_some_and(|until| now < *until)
     }
 
-    /// Gives up what has taken too long. Returns the peers that let a pull wait.
+    /// Drops the requests that have timed out. Returns the peers whose pulls timed out.
     pub(super) fn expire(&mut self, now: Moment) -> Vec<PeerAddr> {
         let mut slow = Vec::new();
         self.pulls.retain(|_, pull| {
@@ -174,10 +186,12 @@ impl Peers {
             slow.extend(late.then_some(pull.from));
             !late
         });
+
         for link in self.links.values_mut() {
             link.in_flight = link.in_flight.filter(|sent| now.since(*sent) < TIMES.digest_lost);
         }
         self.avoid.retain(|_, until| now < *until);
+
         slow
     }
 
@@ -188,7 +202,7 @@ impl Peers {
     }
 }
 
-/// Peers remembered: neighbours, and as many that only passed by.
+/// The limit on tracked peers: all neighbours, and as many other peers.
 const LINKS: usize = limits::NEIGHBOURS * 2;
-/// Pulls of single rules at a time.
+/// The limit on concurrent pulls of single rules.
 const RULE_PULLS: usize = 8;

@@ -1,8 +1,9 @@
 //! The engine of a node that no orchestrator has certified yet.
 //!
-//! No peer and no orchestrator would accept its requests, so it knows none of them. It takes its rules
-//! from what the shell reads at a seed, and verifies them as always. Once the node is certified, the
-//! same engine begins to follow and to gossip, with the rules that it has.
+//! Peers and orchestrators would refuse the requests of such a node, so its engine starts without
+//! any. The caller reads the rules from a seed and passes them in as `Input::Seeded`, and the
+//! engine verifies them as usual. Once the node is certified, the same engine keeps these rules,
+//! opens a stream and begins to gossip.
 
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::moment::Moment;
@@ -15,7 +16,8 @@ use super::feed::Feed;
 use super::neighbourhood::Neighbourhood;
 
 impl Engine {
-    /// An engine that uses the orchestrators and peers of `config` only after `Input::Certified`.
+    /// Creates an engine that only uses the orchestrators and peers of `config` after
+    /// `Input::Certified`.
     pub fn provisional(config: EngineConfig, keep: StoredState, seed: u64, now: Moment) -> Engine {
         let isolated = EngineConfig {
             orchestrators: Vec::new(),
@@ -39,12 +41,15 @@ impl Engine {
         if let Some(delta) = &pulled.delta {
             self.apply(delta, Path::Peer, Some(from), now);
         }
-        // Without a peer, nothing is pulled for them: the seed has sent all that it has.
+
+        // The seed has sent all its overrides, so no peer is named from which to pull
+        // prerequisites.
         self.take_overrides(pulled.overrides, None, now);
     }
 
     pub(super) fn certified(&mut self, now: Moment) {
         let Some(config) = self.once_certified.take() else { return };
+
         self.neighbourhood = Neighbourhood::new(
             self.neighbourhood.own.clone(),
             config.topology.clone(),
@@ -54,6 +59,7 @@ impl Engine {
         );
         self.feed = Feed::new(&config.orchestrators, config.pace.reopen, now);
         self.feed.orchestrators.learn(self.replica.named_orchestrators());
+
         self.config = config;
         self.compare_at = now;
     }

@@ -1,7 +1,12 @@
-//! The engine and purges: batches from the stream, from peers, and of this node's own log.
+//! Receives, issues and spreads cache purges.
 //!
-//! Invariant: `PurgeEffect::Apply` for a batch comes before every report, digest or answer that has its
-//! position.
+//! Signed batches of purges arrive on the stream, or are pulled from a peer whose digest shows
+//! different log positions. If no orchestrator accepts a purge, the node issues a batch in its own
+//! log. A node that reaches no source of purges is *alone*, and its cache then revalidates
+//! responses.
+//!
+//! Invariant: the `PurgeEffect::Apply` of a batch precedes every report, digest or answer that
+//! includes the batch's position.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +30,12 @@ const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
 /// neighbour does not make it alone.
 const CONTACT_OVERDUE: Duration = Duration::from_secs(3);
 
-/// What a node holds about purges.
+/// A node's purge logs, and its contact with the sources of purges.
 pub(super) struct Purges {
     pub(super) logs: PurgeLogs,
     pub(super) peers: PurgePeers,
     issuer: Issuer<u64>,
-    /// The wall clock at the last request, and when that was.
+    /// The wall-clock time and the monotonic time of the last purge request.
     wall: (WallTime, Moment),
     /// When this node last knew that it had all batches of an orchestrator or a peer.
     contact_at: Moment,
@@ -39,11 +44,12 @@ pub(super) struct Purges {
 }
 
 impl Purges {
-    /// `seed` is the engine's, which is drawn anew at each start.
+    /// Creates empty purge logs. `seed` is the engine's random seed, which differs at each start.
     pub(super) fn new(seed: u64, now: Moment) -> Purges {
         // The salt is published, and must not reveal the engine's random choices.
         let mut salt = [0; 8];
         salt.copy_from_slice(&blake3::hash(&seed.to_be_bytes()).as_bytes()[..8]);
+
         Purges {
             logs: PurgeLogs::default(),
             peers: PurgePeers::default(),
@@ -70,6 +76,7 @@ impl Engine {
                     self.purge_effect(PurgeEffect::Refused { request, why: PurgeRefused::TooMany });
                 }
             }
+
             PurgeInput::Pulled { from, batches: None } => self.purges.peers.pull_failed(from),
             PurgeInput::Pulled { from, batches: Some(batches) } => {
                 self.neighbourhood.pulled(from);
@@ -77,9 +84,11 @@ impl Engine {
                 self.purges.peers.pulled(from, brought_batches, now);
                 self.purges.contact_at = now;
             }
+
             PurgeInput::Restored(batches) => {
                 self.take_batches(batches, Path::Disk, None, now);
             }
+
             PurgeInput::Clock(wall) => {
                 let before = self.purges.logs.hash();
                 self.purges.logs.expire(wall);
@@ -92,6 +101,7 @@ impl Engine {
 
     pub(super) fn purges_streamed(&mut self, update: PurgeUpdate, now: Moment) {
         self.take_batches(update.batches, Path::Stream, None, now);
+
         let Some(positions) = update.positions else { return };
         let missing = self.purges.logs.page_after(&positions);
         if !missing.is_empty() {
@@ -101,7 +111,8 @@ impl Engine {
         }
     }
 
-    /// A digest or a reply has the hash of a peer's positions, unless the peer's release has no cache.
+    /// Records the hash of purge positions in a peer's digest or reply. `hash` is `None` if the
+    /// peer's release has no cache.
     pub(super) fn purges_stated(&mut self, peer: PeerAddr, hash: Option<u64>, now: Moment) {
         self.neighbourhood.note_carrier(peer, hash.is_some());
         let Some(hash) = hash else { return };
@@ -111,7 +122,7 @@ impl Engine {
         }
     }
 
-    /// Whether this peer is known to have other positions.
+    /// Whether a peer has reported purge positions that differ from this node's.
     pub(super) fn purges_differ(&self, peer: PeerAddr) -> bool {
         self.purges.peers.differs(peer, self.purges.logs.hash())
     }
@@ -121,11 +132,13 @@ impl Engine {
         self.purges.has_met_peer && now.since(self.purges.contact_at) >= CONTACT_OVERDUE
     }
 
+    /// Issues and pulls the batches that are due, and updates whether the node is alone.
     pub(super) fn settle_purges(&mut self, now: Moment) {
         self.leave_former_cluster();
         self.issue_batch(now);
         self.purges.peers.expire(now);
         self.pull_purges(now);
+
         if self.feed.state != FeedState::Lost || !self.has_fleet() {
             self.purges.contact_at = now;
         }
@@ -142,13 +155,15 @@ impl Engine {
         [issuer.deadline(), peers.deadline(), alone_at].into_iter().flatten().min()
     }
 
-    /// Whether purges can be issued anywhere else. A single node on a rules file misses none.
+    /// Whether any other process could issue purges. A single node with a rules file cannot miss
+    /// any.
     fn has_fleet(&self) -> bool {
         let own = self.config.peer_address;
         let has_fixed = matches!(
             &self.config.topology,
             Topology::Fixed(list) if list.iter().any(|peer| *peer != own)
         );
+
         self.purges.has_met_peer
             || has_fixed
             || self.neighbourhood.seed_count() > 0
@@ -165,6 +180,7 @@ impl Engine {
         now: Moment,
     ) -> bool {
         self.leave_former_cluster();
+
         let (mut empty, mut has_invalid, mut new) = (false, false, Vec::new());
         for batch in batches {
             if !self.purges.logs.lacks(&batch) {
@@ -177,14 +193,16 @@ impl Engine {
                 has_invalid = true;
             }
         }
-        // A new node that trusts no key yet cannot verify them, which is no fault of the sender.
+
+        // A new node trusts no key yet and cannot verify batches, which is not the sender's fault.
         if has_invalid && path != Path::Disk && !self.replica.open_mode() {
             self.refused("bad_purge_signature", from);
         }
         if new.is_empty() {
             return false;
         }
-        // The orchestrator learns from the report that it lacks batches which came another way.
+
+        // The report shows the orchestrator whether it lacks batches that arrived by another path.
         self.report_due |= path != Path::Stream || new.iter().any(|batch| batch.is_awaited);
         self.positions_moved(empty, new);
         self.announce_purges(self.is_lazy(path), from, now);
@@ -213,14 +231,17 @@ impl Engine {
         }
     }
 
-    /// Drops the logs of the time before this node joined its present cluster. Nobody accepts their
-    /// batches any more, so the node cannot tell whether it has missed some, and empties its cache.
+    /// Drops the purge logs from before this node joined its current cluster.
+    ///
+    /// Their batches are no longer accepted anywhere. The node therefore cannot know whether it has
+    /// missed some, and empties its cache.
     fn leave_former_cluster(&mut self) {
         let Some(held) = self.purges.logs.cluster() else { return };
         let is_former = match self.replica.cluster() {
             Some(own) => own != held,
             None => held == NO_CLUSTER && !self.replica.open_mode(),
         };
+
         if is_former {
             self.purges.logs = PurgeLogs::default();
             self.purges.peers = PurgePeers::default();
@@ -233,6 +254,7 @@ impl Engine {
         if self.purges.issuer.deadline().is_none() {
             return;
         }
+
         let key = &self.config.key;
         let certificate = self.replica.certificate.as_ref().filter(|own| own.key == key.public());
         let signer = match certificate {
@@ -248,9 +270,11 @@ impl Engine {
                 return;
             }
         };
+
         let Purges { issuer, logs, wall: (wall, wall_at), .. } = &mut self.purges;
         let time = WallTime(wall.0 + millis(now.since(*wall_at)));
         let Some((batch, requests)) = issuer.seal(signer, logs, now, time) else { return };
+
         let empty = logs.insert(batch.clone()) == Inserted::AfterGap;
         self.positions_moved(empty, vec![batch.clone()]);
         self.purge_effect(PurgeEffect::Issued { batch, requests });
@@ -268,6 +292,7 @@ impl Engine {
                 let since = self.purges.logs.positions().clone();
                 return self.purge_effect(PurgeEffect::Pull { from, since });
             }
+
             self.purges.peers.skip(from);
         }
     }

@@ -1,7 +1,11 @@
-//! What a node holds about rules and whom it trusts: the ledger, overrides, trust.
+//! A node's verified copy of the rules, and the keys that it trusts.
 //!
-//! Knows nothing of peers, streams or timers. Invariant: nothing gets in that is not vouched for
-//! by a signature that counts, and no position or version falls.
+//! Every delta, head, beacon and override is verified here, whatever path it arrived by. A delta
+//! advances the ledger and voids the overrides that it overtakes. A head or beacon only proves that
+//! a revision exists, from which the node learns that it is behind.
+//!
+//! The replica manages no peers, streams or timers. Invariants: it accepts nothing without a
+//! trusted signature, and no position or version decreases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +30,7 @@ use super::super::port::Changed;
 use super::super::protection::prerequisites::ready;
 use super::waiting_overrides::WaitingOverrides;
 
-/// What a node holds about rules and whom it trusts.
+/// A node's verified copy of the rules, and the keys that it trusts.
 pub(super) struct Replica {
     pub(super) set: RuleSet,
     pub(super) waiting: WaitingOverrides,
@@ -35,48 +39,50 @@ pub(super) struct Replica {
     pub(super) path: Path,
     pub(super) confirmed: bool,
     pub(super) alarm: String,
-    /// The next question shall ask for the whole ledger.
+    /// Whether the next pull or stream must request the whole ledger.
     pub(super) resync: bool,
-    /// An epoch that lacks versions held here; peers need not be asked for it again.
+    /// An epoch that was refused because it lacks local versions. It is not pulled again.
     unmerged: Option<Epoch>,
-    /// The ledger that another history from a peer replaced, until an orchestrator has seen it.
+    /// A ledger that a peer's different history has replaced. It is kept until an orchestrator has
+    /// seen it.
     set_aside: Option<Ledger>,
+    /// This node's own overrides that no orchestrator has settled yet.
     authored: OrdMap<(RuleId, Version), Arc<Override>>,
     pins: BTreeMap<NodeId, PublicKey>,
     high_water: Option<Position>,
     beacon: Option<(Beacon, Moment)>,
-    /// The highest head that a signature which counts vouches for, and since when it is ahead.
+    /// The highest verified head, and since when the local ledger has been behind.
     known: Option<(SignedHead, Moment)>,
     agreeing: Vec<PeerAddr>,
-    /// The orchestrators that one of them named last.
+    /// The latest list of orchestrators that an orchestrator has announced.
     named: Option<NamedOrchestrators>,
 }
 
-/// What a head from elsewhere means here.
+/// How a received head compares with the local ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeadNews {
-    /// It is ahead of what is held.
+    /// The head is ahead of the local ledger.
     Ahead(Position),
-    /// It is exactly what is held.
+    /// The head equals that of the local ledger.
     Same,
-    /// It is behind what is held.
+    /// The head is behind the local ledger.
     Behind(Position),
-    /// It says something else about the same position: a fork, or damage here.
+    /// The head has different content at the same position, because of a fork or local damage.
     Contradicts,
-    /// Its signature does not count.
+    /// The head belongs to another cluster, or lacks a trusted signature.
     Untrusted,
 }
 
-/// What became of an override offered from elsewhere.
+/// The outcome of receiving an override from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// It is in force now.
+    /// The override is now in force.
     Won,
-    /// It waits for the overrides that it requires.
+    /// The override waits for its prerequisites.
     Waiting,
-    /// It changes nothing here.
+    /// The override is already known, or loses against a local version.
     Nothing,
-    /// It is refused; the reason is a stable word.
+    /// The override was refused, with a stable code for the reason.
     Refused(&'static str),
 }
 
@@ -86,34 +92,41 @@ pub(super) struct Applied {
     pub(super) rules: usize,
     /// Overrides that are not in force any more.
     pub(super) void: Vec<(RuleId, Version)>,
-    /// How many of them had no author of this cluster; the last ones of `void`.
+    /// How many entries at the end of `void` were dropped because their author has no certificate
+    /// of this cluster.
     pub(super) uncertified: usize,
 }
 
 impl Replica {
+    /// Restores the stored state, and verifies it against the keys that are trusted now.
     pub(super) fn new(keep: StoredState, trusted: Vec<PublicKey>, now: Moment) -> Replica {
-        // A key that replaced the stored one is no other trust.
+        // A configured key that has replaced the stored key by rotation is no change of trust.
         let is_new_trust = !trusted.iter().all(|key| keep.trust.knows(key));
         let trust = keep.trust.with_configured(trusted);
+
         let is_trusted = |ledger: &Ledger| trust.accepts_head(ledger.signed());
         let (ledger, former) = match keep.ledger {
             Some(ledger) if !is_trusted(&ledger) => (None, Some(ledger)),
             ledger => (ledger, None),
         };
         let set_aside = keep.set_aside.filter(is_trusted);
-        // A position counts only within one cluster.
+
+        // Positions are only comparable within one cluster.
         let is_other = former.is_some() || is_new_trust && ledger.is_none();
         let high_water = keep.high_water.filter(|_| !is_other);
         let high_water = high_water.max(ledger.as_ref().map(Ledger::position));
+
         let certificate =
             keep.certificate.filter(|own| trust.accepts_certificate(own, own.cluster));
         let beacon = keep.beacon.filter(|beacon| trust.accepts_beacon(beacon));
+
         let mut set = RuleSet { ledger, former, ..RuleSet::default() };
         for held in keep.overrides.iter() {
             if held.holds() && held.void_beside(set.ledger.as_ref()).is_none() {
                 set.overrides.merge(held.clone());
             }
         }
+
         let mut replica = Replica {
             set,
             waiting: WaitingOverrides::default(),
@@ -139,7 +152,8 @@ impl Replica {
 
     pub(super) fn stored_state(&self) -> StoredState {
         StoredState {
-            // The former cluster's rules, as long as they serve; the other ledger has none yet.
+            // The former cluster's ledger is stored while it serves, which is until the new ledger
+            // has rules.
             ledger: self.set.former.clone().or_else(|| self.set.ledger.clone()),
             set_aside: self.set_aside.clone(),
             high_water: self.high_water,
@@ -154,20 +168,21 @@ impl Replica {
         }
     }
 
-    /// URLs that an orchestrator named whose key is still trusted.
+    /// Returns the announced orchestrator URLs, provided that the announcer's key is still trusted.
     pub(super) fn named_orchestrators(&self) -> &[String] {
         let trusted = |named: &&NamedOrchestrators| self.trust.allows(&named.key, Epoch(u64::MAX));
         self.named.as_ref().filter(trusted).map_or(&[], |named| &named.urls)
     }
 
-    /// Takes over what an orchestrator names; returns whether that is news.
+    /// Replaces the announced orchestrators. Returns whether they have changed.
     pub(super) fn name_orchestrators(&mut self, named: NamedOrchestrators) -> bool {
         let is_news = self.named.as_ref() != Some(&named);
         self.named = Some(named);
         is_news
     }
 
-    /// No orchestrator is trusted and none was ever seen: overrides are the configuration.
+    /// Whether the node trusts no cluster key and has no ledger, so that overrides are its
+    /// configuration.
     pub(super) fn open_mode(&self) -> bool {
         self.set.ledger.is_none() && self.trust.source() == TrustSource::Nobody
     }
@@ -185,41 +200,46 @@ impl Replica {
         self.beacon.as_ref().map(|(beacon, _)| beacon)
     }
 
-    /// Since a higher tick first arrived.
+    /// Returns the time since the newest beacon arrived.
     pub(super) fn staleness(&self, now: Moment) -> Option<Duration> {
         self.beacon.map(|(_, at)| now.since(at))
     }
 
-    /// The position that is known to exist, and since when something of it is lacking.
+    /// Returns the highest position that is known to exist.
     pub(super) fn known(&self) -> Option<Position> {
         self.known.map(|(signed, _)| signed.position()).max(self.position())
     }
 
-    /// What an orchestrator is to know of first: it learns of one head.
+    /// Returns the ledger to present to an orchestrator. `Hello` has only one head, so a ledger
+    /// that was set aside takes precedence.
     pub(super) fn ledger_to_offer(&self) -> Option<&Ledger> {
         self.set_aside.as_ref().or(self.set.ledger.as_ref())
     }
 
-    /// The orchestrator sent of its own ledger, and so has the one that was offered. Whether
-    /// anything was set aside.
+    /// Drops the ledger that was set aside, and returns whether there was one.
+    ///
+    /// Called when the orchestrator sends a delta or a beacon, which shows that it has the content
+    /// of the offered ledger.
     pub(super) fn offer_was_seen(&mut self) -> bool {
         self.set_aside.take().is_some()
     }
 
-    /// Whether peers may have a ledger that can be taken: not while the newest one lacks versions
-    /// that are held here.
+    /// Whether pulling the ledger can succeed. It cannot while the newest known epoch lacks local
+    /// versions.
     pub(super) fn may_pull(&self) -> bool {
         self.unmerged.is_none() || self.known().map(|known| known.epoch) > self.unmerged
     }
 
-    /// Since when something that is known to exist is lacking.
+    /// Returns since when the node has lacked a revision that it knows to exist.
     pub(super) fn behind_since(&self) -> Option<Moment> {
         let (signed, since) = self.known.as_ref()?;
         (Some(signed.position()) > self.position()).then_some(*since)
     }
 
-    /// The key of the first orchestrator at a configured URL. The rules that another cluster left
-    /// serve until this one's arrive.
+    /// Trusts the key of the first orchestrator that is reached at a configured URL. Returns
+    /// whether the key was pinned.
+    ///
+    /// If the node has rules of another cluster, they serve until the new cluster's rules arrive.
     pub(super) fn pin(&mut self, key: PublicKey, cluster: ClusterId) -> bool {
         let learned = key.cluster() == cluster && self.trust.learn(key, TrustSource::Pinned);
         if learned {
@@ -238,6 +258,8 @@ impl Replica {
         learned
     }
 
+    /// Follows a rotation of the cluster key. Returns whether the link is valid and continues a
+    /// trusted key.
     pub(super) fn follow(&mut self, link: &KeyLink) -> bool {
         if self.trust.source() == TrustSource::Nobody && link.old.cluster() == link.cluster {
             self.trust.learn(link.old, TrustSource::Provisional);
@@ -245,12 +267,13 @@ impl Replica {
         self.trust.follow(link)
     }
 
-    /// Looks at a head from elsewhere; remembers it when it is ahead.
+    /// Compares a received head with the local ledger, and remembers the head if it is ahead.
     pub(super) fn offer_head(&mut self, signed: &SignedHead, now: Moment) -> HeadNews {
         if let Some(ledger) = &self.set.ledger {
             if ledger.signed() == signed {
                 return HeadNews::Same;
             }
+
             let position = signed.position();
             let mine = ledger.position();
             if signed.head.cluster != ledger.head().cluster {
@@ -267,6 +290,7 @@ impl Replica {
                 return if trusted { HeadNews::Contradicts } else { HeadNews::Untrusted };
             }
         }
+
         if self.known.is_some_and(|(known, _)| known == *signed) {
             return HeadNews::Ahead(signed.position());
         }
@@ -274,11 +298,13 @@ impl Replica {
         if !self.trust.accepts_head(signed) {
             return HeadNews::Untrusted;
         }
+
         self.note_known(*signed, now);
         HeadNews::Ahead(signed.position())
     }
 
-    /// Takes a beacon that proves more freshness than the one held; returns whether it did.
+    /// Keeps `beacon` if it is the newest so far, and returns whether it is. Fails if a newer
+    /// beacon cannot be verified.
     pub(super) fn offer_beacon(&mut self, beacon: &Beacon, now: Moment) -> Result<bool, ()> {
         if self.beacon.as_ref().is_some_and(|(held, _)| !beacon.is_newer_than(held)) {
             return Ok(false);
@@ -286,18 +312,19 @@ impl Replica {
         if !self.accepts_beacon(beacon) {
             return Err(());
         }
+
         self.beacon = Some((*beacon, now));
         Ok(true)
     }
 
-    /// Whether an orchestrator of this cluster made it.
+    /// Whether an orchestrator of this cluster has signed the beacon.
     pub(super) fn accepts_beacon(&self, beacon: &Beacon) -> bool {
         let is_held = self.beacon.as_ref().is_some_and(|(held, _)| held == beacon);
         let foreign = self.cluster().is_some_and(|own| own != beacon.head.cluster);
         is_held || !foreign && self.trust.accepts_beacon(beacon)
     }
 
-    /// A beacon vouches for its head: remembers it when it is ahead.
+    /// Remembers the head of a verified beacon, if it is ahead of the local ledger.
     pub(super) fn note_beacon_head(&mut self, beacon: &Beacon, now: Moment) {
         let as_head =
             SignedHead { head: beacon.head, key: beacon.key, signature: beacon.signature };
@@ -308,13 +335,14 @@ impl Replica {
         if self.position() >= Some(signed.position()) {
             return;
         }
+
         let since = self.behind_since();
         if self.known.is_none_or(|(known, _)| known.position() < signed.position()) {
             self.known = Some((signed, since.unwrap_or(now)));
         }
     }
 
-    /// With nobody to trust, the first valid head of a peer gives a key to go on with.
+    /// Provisionally trusts the key of a peer's valid head, if the node trusts no key yet.
     fn learn_provisionally(&mut self, signed: &SignedHead) {
         let first_key = signed.key.cluster() == signed.head.cluster;
         if self.trust.source() == TrustSource::Nobody && first_key && signed.holds() {
@@ -322,19 +350,22 @@ impl Replica {
         }
     }
 
-    /// Somebody else stands exactly where this ledger does.
+    /// Records that a peer has the same head. The ledger is confirmed once enough peers agree.
     pub(super) fn note_agreement(&mut self, peer: PeerAddr, needed: usize) {
         if self.confirmed || self.agreeing.contains(&peer) {
             return;
         }
+
         self.agreeing.push(peer);
         self.confirmed = self.agreeing.len() >= needed.clamp(1, 3);
     }
 
-    /// Moves the ledger by a delta, or says why not; then nothing was touched.
+    /// Applies a delta to the ledger, and drops the overrides that become void. A refused delta
+    /// leaves the rules unchanged.
     ///
-    /// An orchestrator has merged this ledger before it sends another history over the stream; a
-    /// peer passes on what it has. So a peer's is taken only where no version falls.
+    /// An orchestrator merges this node's ledger before it streams a different history, whereas a
+    /// peer just passes on what it has. A peer's history is therefore only accepted if no version
+    /// decreases.
     pub(super) fn apply(&mut self, delta: &Delta, path: Path) -> Result<Applied, Refusal> {
         self.learn_provisionally(&delta.to);
         let next = match &self.set.ledger {
@@ -361,9 +392,11 @@ impl Replica {
                 next
             }
         };
+
         let top_rose = self.set.ledger.as_ref().map_or(0, |l| l.head().top) < next.head().top;
         let had_no_rules = !self.has_rules();
         let rises_epoch = self.position().is_some_and(|p| p.epoch < next.position().epoch);
+
         self.set.ledger = Some(next);
         self.high_water = self.high_water.max(self.position());
         self.path = path;
@@ -373,10 +406,13 @@ impl Replica {
             self.alarm.clear();
             self.unmerged = None;
         }
+
         let former = if self.has_rules() { self.set.former.take() } else { None };
         let replaced = delta.is_replace() || former.is_some();
         let mut ids: Vec<RuleId> = delta.records.iter().map(|record| record.id.clone()).collect();
         let rules = ids.len();
+
+        // A replacement or a higher `top` can also void overrides that the delta does not name.
         let mut void = if replaced || top_rose {
             let all: Vec<RuleId> = self.set.overrides.iter().map(|o| o.id.clone()).collect();
             self.drop_void(&all)
@@ -385,14 +421,17 @@ impl Replica {
         };
         let uncertified = if had_no_rules { self.drop_uncertified() } else { Vec::new() };
         void.extend(uncertified.iter().cloned());
+
         ids.extend(void.iter().map(|(id, _)| id.clone()));
         let changed = if replaced { Changed::Everything } else { Changed::Rules(ids) };
         Ok(Applied { changed, rules, void, uncertified: uncertified.len() })
     }
 
-    /// A delta led elsewhere than its head says: is it this ledger that is damaged?
+    /// Drops the local ledger if it is damaged, and returns whether it was. Requests continue to
+    /// use the active rules.
     ///
-    /// If so the ledger is given up (requests go on with what is active) and asked for anew.
+    /// Called when a delta or a head contradicts the ledger. In either case, this sets `resync` to
+    /// request the whole ledger.
     pub(super) fn drop_damaged_ledger(&mut self) -> bool {
         let damaged = self.set.ledger.as_ref().is_some_and(|ledger| !ledger.is_intact());
         if damaged {
@@ -420,14 +459,17 @@ impl Replica {
         self.set.ledger.as_ref().is_some_and(|ledger| ledger.head().revision.0 > 0)
     }
 
-    /// Drops overrides by authors without a certificate of this cluster, once it has rules.
+    /// Drops the overrides whose authors have no certificate of this cluster, once the ledger has
+    /// rules.
     ///
-    /// Those that this node wrote itself stay until the orchestrator has settled them, if it has
-    /// given this node a certificate since; otherwise they stay on the disk only.
+    /// If this node has received a certificate since it wrote an override, that override stays in
+    /// force until the orchestrator settles it. Otherwise the node's own overrides only remain on
+    /// disk.
     fn drop_uncertified(&mut self) -> Vec<(RuleId, Version)> {
         let Some(ledger) = self.set.ledger.as_ref().filter(|_| self.has_rules()) else {
             return Vec::new();
         };
+
         let cluster = ledger.head().cluster;
         let is_member = self.certificate.as_ref().is_some_and(|own| own.cluster == cluster);
         let is_own = |held: &Override| {
@@ -437,6 +479,7 @@ impl Replica {
         let foreign = |held: &&Arc<Override>| {
             held.cluster != cluster && !(is_member && held.certificate.is_none() && is_own(held))
         };
+
         let dropped: Vec<(RuleId, Version)> =
             self.set.overrides.iter().filter(foreign).map(|o| (o.id.clone(), o.version)).collect();
         for (id, _) in &dropped {
@@ -445,7 +488,7 @@ impl Replica {
         dropped
     }
 
-    /// Takes an override that somebody else holds, if it is valid and beats what is held.
+    /// Accepts a peer's override if it is valid and wins over the local version.
     pub(super) fn take_override(&mut self, offered: Override, now: Moment) -> Taken {
         let ledger = self.set.ledger.as_ref();
         match offered.void_beside(ledger) {
@@ -453,18 +496,22 @@ impl Replica {
             Some(Void::TooFar) => return Taken::Refused("version_jump"),
             None => {}
         }
-        // A copy that came through a node of an earlier release requires nothing: the first one waits on.
+
+        // Nodes of earlier releases strip `requires`, so a second copy of a waiting override must
+        // not activate it.
         let held = self.set.overrides.of(&offered.id);
         if held.is_some_and(|held| held.hash() == offered.hash()) || self.waiting.contains(&offered)
         {
             return Taken::Nothing;
         }
+
         if let Err(reason) = self.check_author(&offered) {
             return Taken::Refused(reason);
         }
         if let Some(fault) = offered.writer_fault(&self.trust, self.set.ledger.as_ref()) {
             return Taken::Refused(fault.as_str());
         }
+
         let (merged, taken) = if offered.requires.iter().all(|mark| self.set.has(mark)) {
             (self.set.overrides.merge(Arc::new(offered)), Taken::Won)
         } else {
@@ -481,6 +528,7 @@ impl Replica {
         if !offered.holds() {
             return Err("bad_override_signature");
         }
+
         if let Some(certificate) = &offered.certificate {
             let own = self.cluster().unwrap_or(certificate.cluster);
             if self.trust.accepts_certificate(certificate, own) {
@@ -490,6 +538,8 @@ impl Replica {
         if !self.open_mode() || offered.certificate.is_some() {
             return Err("no_author_certificate");
         }
+
+        // In open mode, each author is pinned to the first key that it is seen with.
         match self.pins.get(&offered.node) {
             Some(pinned) if *pinned == offered.key => Ok(()),
             Some(_) => Err("author_key_changed"),
@@ -501,42 +551,48 @@ impl Replica {
         }
     }
 
-    /// Takes this node's own override: it is in force and waits to be acknowledged.
+    /// Puts an override of this node in force, and keeps it until an orchestrator has settled it.
     pub(super) fn author(&mut self, own: Override) {
         if own.certificate.is_none() {
             self.pins.insert(own.node.clone(), own.key);
         }
         let own = Arc::new(own);
-        // An author's next edit on the same base replaces the one before: the orchestrator would
-        // settle that as void.
+
+        // An author's next edit on the same base replaces its previous edit, which the orchestrator
+        // would only settle as void.
         if let Some(last) = self.set.overrides.of(&own.id)
             && (last.base, &last.node, last.key) == (own.base, &own.node, own.key)
         {
             self.authored.remove(&(last.id.clone(), last.version));
         }
+
         self.authored.insert((own.id.clone(), own.version), own.clone());
         self.set.overrides.merge(own);
     }
 
-    /// Everything that an orchestrator has not acknowledged yet, as far as this node knows.
+    /// Returns all overrides that, as far as this node knows, no orchestrator has settled yet.
     pub(super) fn to_hand_in(&self) -> Vec<Override> {
         let held = self.set.overrides.iter().map(|held| (**held).clone());
         let own = self.authored.values().filter(|own| {
             self.set.overrides.of(&own.id).is_none_or(|held| held.hash() != own.hash())
         });
         let all = held.chain(own.map(|own| (**own).clone()));
-        // Those of a former cluster would be refused, and withdrawn while its rules still serve.
+
+        // Overrides of a former cluster are left out. They would be refused, and so be withdrawn
+        // while that cluster's rules still serve.
         all.filter(|one| one.certificate.is_none() || Some(one.cluster) == self.cluster()).collect()
     }
 
-    /// An orchestrator has dealt with this override.
+    /// Removes an override that an orchestrator has settled from `authored`. Returns whether it was
+    /// there.
     pub(super) fn settled(&mut self, id: &RuleId, version: Version, node: &NodeId) -> bool {
         let key = (id.clone(), version);
         let own = self.authored.get(&key).is_some_and(|own| own.node == *node);
         own && self.authored.remove(&key).is_some()
     }
 
-    /// The same for one that the orchestrator refused: it is not in force any more either.
+    /// Takes an override that the orchestrator has refused out of force. Returns whether it was in
+    /// force.
     pub(super) fn withdraw(&mut self, id: &RuleId, version: Version, node: &NodeId) -> bool {
         let held = self
             .set
@@ -546,23 +602,25 @@ impl Replica {
         held && self.set.overrides.remove(id).is_some()
     }
 
-    /// Withdraws the overrides that required a withdrawn one; returns their rules.
+    /// Withdraws the overrides whose prerequisites were withdrawn. Returns their rule ids.
     pub(super) fn withdraw_dependents(&mut self) -> Vec<RuleId> {
         let held: Vec<&Override> = self.set.overrides.iter().map(Arc::as_ref).collect();
         let ledger = self.set.ledger.as_ref();
         let ready = ready(&held, |mark| ledger.is_some_and(|ledger| mark.is_void_beside(ledger)));
         let unready = held.iter().zip(ready).filter(|(_, is_ready)| !is_ready);
         let ids: Vec<RuleId> = unready.map(|(one, _)| one.id.clone()).collect();
+
         for id in &ids {
             self.set.overrides.remove(id);
         }
         ids
     }
 
-    /// The effective versions of what changed after a position, for a peer that stands there.
+    /// Returns the versions of the rules that changed after a peer's `position`, newest first.
     pub(super) fn newer_than(&self, position: Option<Position>) -> Vec<(RuleId, Version)> {
         let Some(ledger) = &self.set.ledger else { return Vec::new() };
         let Some(position) = position else { return Vec::new() };
+
         match ledger.changes_since(Some(position)) {
             Changes::Delta(delta) if !delta.is_replace() => delta
                 .records

@@ -1,4 +1,9 @@
-//! The engine and what is in force: deltas and overrides taken, overlays, the rules file, writes.
+//! Turns changes of the rule set into effects.
+//!
+//! An accepted delta or override is activated, stored and announced to the neighbours. Overrides
+//! are also handed in to the orchestrator. Overlays and the rules file are local to the node, so
+//! they are only activated. This module also raises the alarm when two signed histories contradict
+//! each other.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +27,7 @@ use super::override_writes::{self, Storing};
 use super::replica::{Applied, Taken};
 
 impl Engine {
-    /// The ledger has moved: put it in force, keep it, pass it on.
+    /// Activates, stores and announces the changes of a delta that the replica has accepted.
     pub(super) fn applied(
         &mut self,
         applied: Applied,
@@ -37,6 +42,7 @@ impl Engine {
             path,
             replaced: delta.is_replace(),
         });
+
         if applied.uncertified > 0 {
             let ids = applied.void.iter().rev().take(applied.uncertified.min(NAMED));
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
@@ -52,26 +58,33 @@ impl Engine {
         for (id, version) in applied.void {
             self.emit(Event::OverrideVoid(id, version));
         }
+
         let ids = match &applied.changed {
             Changed::Rules(ids) if ids.len() <= limits::DIGEST_VERSIONS => ids.clone(),
             Changed::Rules(_) | Changed::Everything => Vec::new(),
         };
         self.effects.push_back(Effect::Activate { changed: applied.changed });
         self.store();
+
         if let Some(from) = from {
             let known = &mut self.peers.link(from).known;
             *known = (*known).max(Some(delta.to.position()));
         }
         self.spread(&ids, path, now);
+
+        // The delta may contain the prerequisites of waiting overrides.
         let released = self.release_overrides();
         self.overrides_won(released, None, now);
     }
 
+    /// Announces a change of the ledger: at once, or after a short delay if it came over a live
+    /// stream.
     fn spread(&mut self, ids: &[RuleId], path: Path, now: Moment) {
         if !self.is_lazy(path) {
             self.announce_ledger(ids, now);
             return;
         }
+
         if self.lazy_ids.len() + ids.len() <= limits::DIGEST_VERSIONS {
             self.lazy_ids.extend(ids.iter().cloned());
         }
@@ -85,7 +98,7 @@ impl Engine {
         self.effects.push_back(Effect::Store { ticket: None, extra: Vec::new() });
     }
 
-    /// Overrides that a peer holds.
+    /// Verifies and activates overrides from a peer, and pulls their missing prerequisites.
     pub(super) fn take_overrides(
         &mut self,
         offered: Vec<Override>,
@@ -111,16 +124,19 @@ impl Engine {
         if !has_news {
             return;
         }
+
         won.extend(self.release_overrides());
         self.overrides_won(won, from, now);
+
         if let Some(from) = from {
-            // The peer has them in force, so it has what they require, too.
+            // The overrides are in force at the peer, so the peer also has their prerequisites.
             let missing = self.replica.waiting.missing(&self.replica.set);
             self.pull_rules(from, &missing, PullWhat::Overrides, now);
         }
     }
 
-    /// Takes the waiting overrides whose prerequisites are here now; returns their rules.
+    /// Puts in force the waiting overrides whose prerequisites have arrived. Returns their rule
+    /// ids.
     fn release_overrides(&mut self) -> Vec<RuleId> {
         let mut won = Vec::new();
         for mark in self.replica.waiting.release(&mut self.replica.set) {
@@ -130,14 +146,17 @@ impl Engine {
         won
     }
 
+    /// Activates, stores, announces and hands in the new overrides of the rules in `won`.
     fn overrides_won(&mut self, won: Vec<RuleId>, from: Option<PeerAddr>, now: Moment) {
         if won.is_empty() {
             return;
         }
+
         let changed = Changed::Rules(won.clone());
         self.effects.push_back(Effect::Activate { changed });
         self.store();
         self.announce(&won, from, now);
+
         if self.feed.open_ticket().is_some() {
             let some = won.iter().filter_map(|id| self.replica.set.overrides.of(id));
             let handed: Vec<Override> = some.map(|held| (**held).clone()).collect();
@@ -146,7 +165,8 @@ impl Engine {
         self.report_due = true;
     }
 
-    /// In open mode a rule of a plain peer is taken as an override of this node at its version.
+    /// Turns the unsigned rules of a plain peer into overrides of this node, with the same
+    /// versions. Does nothing outside open mode.
     pub(super) fn take_plain(
         &mut self,
         rules: Vec<(RuleId, Version, Body)>,
@@ -156,12 +176,14 @@ impl Engine {
         if rules.is_empty() || !self.replica.open_mode() {
             return;
         }
+
         let mut won = Vec::new();
         for (id, version, body) in rules.into_iter().take(limits::PULL_RULES) {
             let held = self.replica.set.effective(&id).map(|rule| rule.version);
             if held >= Some(version) {
                 continue;
             }
+
             won.push(id.clone());
             let unsigned = Override {
                 cluster: ClusterId([0; 32]),
@@ -170,7 +192,7 @@ impl Engine {
                 base: 0,
                 body,
                 node: self.config.node.clone(),
-                // A plain peer knows no times, and equal words must make equal overrides.
+                // A plain peer sends no times, and equal rules must produce equal overrides.
                 written: WallTime(0),
                 key: PublicKey([0; 32]),
                 signature: Signature([0; 64]),
@@ -180,10 +202,12 @@ impl Engine {
             };
             self.replica.author(unsigned.sign(&self.config.key));
         }
+
         self.overrides_won(won, Some(from), now);
     }
 
-    /// Sets and ends them all, or none if they would be too many.
+    /// Sets or removes overlays, and answers the request. Changes nothing if the limit on overlays
+    /// would be exceeded.
     pub(super) fn set_overlays(
         &mut self,
         ticket: Ticket,
@@ -195,11 +219,12 @@ impl Engine {
         if held.len() + overlays.iter().filter(fresh).count() > limits::OVERLAYS {
             return self.answer(ticket, Err(WriteRefused::TooManyOverlays));
         }
+
         self.put_overlays(overlays);
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// The caller knows that there is room.
+    /// Sets or removes overlays, without checking the limit on their number.
     pub(super) fn put_overlays(&mut self, changes: Vec<(RuleId, Option<(Bytes, Moment)>)>) {
         let overlays = &mut self.replica.set.overlays;
         let mut changed = Vec::new();
@@ -217,10 +242,11 @@ impl Engine {
                 changed.push(id);
             }
         }
+
         self.local_rules_changed(changed);
     }
 
-    /// Overlays and the rules file change nothing but what is in force here.
+    /// Activates changes of overlays or of the rules file. These are neither stored nor announced.
     fn local_rules_changed(&mut self, changed: Vec<RuleId>) {
         if !changed.is_empty() {
             self.replica.set.local_changes += 1;
@@ -231,11 +257,13 @@ impl Engine {
     pub(super) fn file_read(&mut self, rules: BTreeMap<RuleId, Bytes>, wall: WallTime) {
         let file = &mut self.replica.set.file;
         let mut changed = Vec::new();
+
         let gone: Vec<RuleId> = file.keys().filter(|id| !rules.contains_key(id)).cloned().collect();
         for id in gone {
             file.remove(&id);
             changed.push(id);
         }
+
         for (id, data) in rules {
             let held = file.get(&id);
             if held.is_some_and(|held| held.data == data) {
@@ -246,6 +274,7 @@ impl Engine {
             file.insert(id.clone(), FileRule { version, data, created });
             changed.push(id);
         }
+
         self.local_rules_changed(changed);
     }
 
@@ -257,13 +286,14 @@ impl Engine {
         self.sightings.has_news |= news;
     }
 
-    /// Begins the next batch of overrides, when the disk is done with the one before.
+    /// Starts storing the next batch of overrides, unless a batch is still being stored.
     pub(super) fn write_next(&mut self) {
         while self.override_writes.storing.is_none() {
             let Some(batch) = self.override_writes.waiting.pop_front() else { return };
             let answer = batch.ticket;
             let decided =
                 override_writes::decide(&self.replica, &self.config.key, &self.config.node, &batch);
+
             match decided {
                 Err(refused) => self.answer(answer, Err(refused)),
                 Ok((overrides, written)) if overrides.is_empty() => {
@@ -280,6 +310,7 @@ impl Engine {
         }
     }
 
+    /// Completes the batch of overrides that was being stored, and answers its request.
     pub(super) fn stored(&mut self, ticket: Ticket, done: bool, now: Moment) {
         let Some(storing) = self.override_writes.storing.take_if(|storing| storing.store == ticket)
         else {
@@ -289,6 +320,7 @@ impl Engine {
             self.answer(storing.answer, Err(WriteRefused::NotStored));
             return;
         }
+
         let mut won = Vec::new();
         for own in storing.overrides {
             let mark = own.mark();
@@ -296,6 +328,7 @@ impl Engine {
             self.emit(Event::OverrideTaken(mark.id, mark.version, mark.node));
             self.replica.author(own);
         }
+
         self.overrides_won(won, None, now);
         self.answer(storing.answer, Ok(storing.written));
     }
@@ -308,7 +341,8 @@ impl Engine {
         self.effects.push_back(Effect::AnswerWrite { ticket, result });
     }
 
-    /// A signed head has other content at this very position.
+    /// Handles a signed head with different content at the local position. Either the local ledger
+    /// is damaged, or the history has forked.
     pub(super) fn contradicted(&mut self, other: &Head, from: Option<PeerAddr>, now: Moment) {
         if self.replica.set.ledger.is_some() && !self.drop_damaged_ledger() {
             self.replica.resync = false;
@@ -316,7 +350,8 @@ impl Engine {
         }
     }
 
-    /// Looks whether this node's own content is damaged; if so asks for it anew.
+    /// Drops the local ledger if it is damaged, so that it is fetched again. Returns whether it was
+    /// damaged.
     pub(super) fn drop_damaged_ledger(&mut self) -> bool {
         let damaged = self.replica.drop_damaged_ledger();
         if damaged {
@@ -326,9 +361,11 @@ impl Engine {
         damaged
     }
 
-    /// Two signed histories contradict each other: keeps this one and waits for a higher epoch.
+    /// Raises the alarm that two signed histories contradict each other. The node keeps its ledger
+    /// and waits for a higher epoch.
     pub(super) fn fork(&mut self, other: &Head, from: Option<PeerAddr>, now: Moment) {
         let Some(mine) = self.replica.position() else { return };
+
         let here = self.followed_url();
         let there =
             from.map_or_else(String::new, |peer| self.peers.link(peer).orchestrator.clone());
@@ -340,6 +377,7 @@ impl Engine {
                  follows, and {there}, which {holder} follows"
             ),
         };
+
         self.raise_alarm(
             format!(
                 "fork: {cause}; stop one of them, then run `tradewind orchestrator recover` on the \
@@ -350,7 +388,7 @@ impl Engine {
         );
     }
 
-    /// Raises an alarm; the same reason again only keeps it up.
+    /// Raises an alarm. If an alarm is already raised, it keeps its text and is only prolonged.
     pub(super) fn raise_alarm(&mut self, alarm: String, now: Moment) {
         let news = self.replica.alarm.is_empty();
         self.alarm_at = now;
@@ -361,7 +399,8 @@ impl Engine {
         }
     }
 
-    /// The orchestrator vouches for this ledger. An alarm with no reason since is over.
+    /// Records that the orchestrator has the same head, and clears an alarm whose cause has not
+    /// recurred.
     pub(super) fn confirmed(&mut self, now: Moment) {
         self.replica.confirmed = true;
         if !self.replica.alarm.is_empty() && now.since(self.alarm_at) > TIMES.alarm {
@@ -371,7 +410,6 @@ impl Engine {
     }
 }
 
-/// Rules named in an alarm.
 const NAMED: usize = 5;
 
 #[cfg(test)]

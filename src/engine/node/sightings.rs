@@ -1,9 +1,11 @@
-//! Carries the state of nodes whose streams lag to a node that can report it.
+//! Carries the state of a node without a live stream to a node that can report it to the
+//! orchestrator.
 //!
-//! Such a node tells its witness: the nearest neighbour whose stream works. Without one, it tells the
-//! peer that has brought the newest beacon, which is nearer to an orchestrator and passes the sighting
-//! on. So a sighting takes one path, and is reported once. Nothing is sent while all streams work, or
-//! while no orchestrator is alive.
+//! That state is called a *sighting*. The node sends it to its *witness*, the nearest neighbour
+//! with a live stream. If there is none, it sends the sighting to the peer that delivered the
+//! newest beacon, which is closer to an orchestrator and forwards it. A sighting therefore takes
+//! one path and is reported once. Nothing is sent while all streams are live, or while no
+//! orchestrator is alive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,21 +22,24 @@ use tradewind_model::protocol::report_details::{
 use super::super::times::FORWARD_SIGHTINGS;
 use super::Engine;
 
-/// The bytes of all summaries in one message. Sightings beyond that have none.
+/// The limit on the traffic summaries in one message. Further sightings are sent without summaries.
 const SUMMARY_BYTES: usize = 256 << 10;
 
-/// What this node has heard of others, and how far it has passed that on.
+/// The sightings received from other nodes, and how far they have been forwarded.
 #[derive(Default)]
 pub(super) struct Sightings {
     newest: BTreeMap<NodeId, Heard>,
-    /// The numbers of the last sighting that was heard, and of the last one that was reported.
+    /// The sequence number of the last sighting that was received.
     last: u64,
+    /// The sequence number of the last sighting that was reported to the orchestrator.
     reported: u64,
     own_summaries: Vec<SignedSummary>,
+    /// The peer that delivered the newest beacon.
     pub(super) beacon_source: Option<PeerAddr>,
-    /// Whether this node or a sighted one has another revision in force than the witnesses know.
+    /// Whether the active revision of this node or a sighted node has changed since the witnesses
+    /// were last updated.
     pub(super) has_news: bool,
-    /// When to tell them again; none while they are not needed.
+    /// When to update the witnesses next. `None` while no witness is needed.
     pub(super) tell_at: Option<Moment>,
 }
 
@@ -45,8 +50,8 @@ struct Heard {
 }
 
 impl Engine {
-    /// Takes the sightings of a digest or a reply that has this head. Earlier releases send none, so
-    /// their head counts as an unconfirmed one.
+    /// Records the sightings in a peer's digest or reply. Earlier releases send none, so their
+    /// `head` is recorded as an unconfirmed sighting.
     pub(super) fn hear_sightings(
         &mut self,
         from: PeerAddr,
@@ -70,8 +75,10 @@ impl Engine {
             })
         };
         let said = said.unwrap_or_else(|| unconfirmed().into_iter().collect());
+
         let Sightings { newest, last, has_news, tell_at, .. } = &mut self.sightings;
         newest.retain(|_, held| held.age(now) < SIGHTING_TTL);
+
         for new in said.into_iter().filter(|it| it.node != self.config.node) {
             let held = newest.get(&new.node);
             if held.map_or(newest.len() < MAX_SIGHTINGS, |held| new.age <= held.age(now)) {
@@ -87,29 +94,32 @@ impl Engine {
         }
     }
 
-    /// Takes a traffic summary of this node. It is encoded only if neighbours have to pass it on.
+    /// Offers a traffic summary of this node for its sightings. `encode` is only called if
+    /// neighbours have to forward the summary.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn offer_summary(&mut self, made: WallTime, encode: impl FnOnce() -> Vec<u8>, now: Moment) {
         if self.feed.state == FeedState::Live || !self.needs_witness(now) {
             return self.sightings.own_summaries.clear();
         }
+
         let own = &mut self.sightings.own_summaries;
         own.push(SignedSummary::new(&self.config.node, made, encode().into(), &self.config.key));
         own.drain(..own.len().saturating_sub(MAX_SIGHTED_SUMMARIES));
     }
 
-    /// The sightings for a report: those that no earlier one had.
+    /// Returns the sightings that have not been reported to the orchestrator yet.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_sightings(&mut self, now: Moment) -> Vec<Sighting> {
         let reported = std::mem::replace(&mut self.sightings.reported, self.sightings.last);
         limited(self.sightings.after(reported, now))
     }
 
-    /// The sightings for a digest to this peer.
+    /// Returns the sightings for a digest to `peer`. Only a witness receives any.
     pub(super) fn sightings_for(&mut self, peer: PeerAddr, now: Moment) -> Vec<Sighting> {
         if !self.witnesses(now).contains(&peer) {
             return Vec::new();
         }
+
         let own = self.active.map(|position| Sighting {
             node: self.config.node.clone(),
             age: Duration::ZERO,
@@ -118,17 +128,19 @@ impl Engine {
             has_alarm: !self.replica.alarm.is_empty(),
             summaries: self.sightings.own_summaries.clone(),
         });
+
         let told = std::mem::replace(&mut self.peers.link(peer).last_sighting, self.sightings.last);
         limited(own.into_iter().chain(self.sightings.after(told, now)))
     }
 
-    /// Sends news to the witnesses at once, and repeats the sightings before they expire.
+    /// Sends changes to the witnesses at once, and repeats the sightings before they expire.
     pub(super) fn tell_witnesses(&mut self, now: Moment) {
         let has_news = std::mem::take(&mut self.sightings.has_news);
         if !self.needs_witness(now) {
             self.sightings.tell_at = None;
         } else if has_news || self.sightings.tell_at.is_none_or(|at| now >= at) {
-            // A stream that has only lagged once probably delivers the node's own reports.
+            // A stream that is live again probably delivers the node's own reports, so a longer
+            // interval is enough.
             let (pace, is_live) = (&self.config.pace, self.feed.state == FeedState::Live);
             self.sightings.tell_at =
                 Some(now + if is_live { pace.compare_calm } else { pace.report });
@@ -138,11 +150,13 @@ impl Engine {
         }
     }
 
-    /// One for each orchestrator that neighbours follow, because any of them may know this node.
+    /// Returns one witness for each orchestrator that neighbours follow, because any of these
+    /// orchestrators may know this node.
     fn witnesses(&self, now: Moment) -> Vec<PeerAddr> {
         if !self.needs_witness(now) {
             return Vec::new();
         }
+
         let mut nearest = BTreeMap::new();
         for peer in self.neighbourhood.addresses() {
             if let Some(orchestrator) = self.peers.followed_by(peer) {
@@ -151,11 +165,12 @@ impl Engine {
                 *best = candidate.min(*best);
             }
         }
+
         let further = self.sightings.beacon_source.filter(|_| nearest.is_empty());
         nearest.into_values().map(|(_, peer)| peer).chain(further).collect()
     }
 
-    /// Whether an orchestrator is alive that may not get this node's reports in time.
+    /// Whether an orchestrator is alive but may not receive this node's reports in time.
     fn needs_witness(&self, now: Moment) -> bool {
         (self.feed.state != FeedState::Live || self.replica.path == Path::Peer)
             && self.replica.staleness(now).is_some_and(|age| age < SIGHTING_TTL)
@@ -164,7 +179,8 @@ impl Engine {
 }
 
 impl Sightings {
-    /// Those that were heard after the one with this number, with their present age.
+    /// Returns the unexpired sightings with a sequence number above `number`, with their current
+    /// age.
     fn after(&self, number: u64, now: Moment) -> impl Iterator<Item = Sighting> {
         let later = self.newest.values().filter(move |held| held.number > number);
         let aged = later.map(move |held| Sighting { age: held.age(now), ..held.sighting.clone() });
@@ -178,18 +194,21 @@ impl Heard {
     }
 }
 
-/// As many as one message takes. A list of rejected rules is complete or absent.
+/// Cuts sightings down to the limits of one message. A list of rejected rules is kept whole or left
+/// out.
 fn limited(all: impl Iterator<Item = Sighting>) -> Vec<Sighting> {
     let mut room = MAX_SIGHTED_REJECTIONS;
     let mut bytes = 0;
     let fit = |mut sighting: Sighting| {
         sighting.rejected.take_if(|rejected| rejected.len() > room);
         room -= sighting.rejected.as_ref().map_or(0, Vec::len);
+
         bytes += sighting.summaries.iter().map(|it| it.encoded.len()).sum::<usize>();
         if bytes > SUMMARY_BYTES {
             sighting.summaries.clear();
         }
         sighting
     };
+
     all.take(MAX_SIGHTINGS).map(fit).collect()
 }

@@ -1,4 +1,9 @@
-//! The engine and its stream from the orchestrator.
+//! Handles the messages on the stream from the orchestrator.
+//!
+//! The node opens a stream with a `Hello` that names its head. If it trusts the key in the
+//! orchestrator's `Welcome`, it hands in its unsettled overrides. The orchestrator then sends
+//! deltas, which advance the ledger, and beacons, which prove that it is alive. A delta that fails
+//! verification closes the stream. `feed` decides when to open the next one.
 
 use tradewind_model::ids::{Epoch, PeerAddr};
 use tradewind_model::ledger::Ledger;
@@ -17,24 +22,30 @@ use super::Engine;
 use super::feed::Step;
 
 impl Engine {
-    /// Judges the stream, gives a silent one up, opens one where there is none.
+    /// Closes a stream that has timed out, updates the feed's state, and opens a new stream if one
+    /// is due.
     pub(super) fn judge_feed(&mut self, now: Moment) {
         if let Some(ticket) = self.feed.given_up(now) {
             self.close_stream(ticket, now);
         }
+
         let behind = self.replica.behind_since();
         if let Some(state) = self.feed.judge(now, behind, self.allowance()) {
             self.emit(Event::Feed(state));
             self.report_due = true;
+
             if state != FeedState::Live {
                 self.compare_at = now;
             }
             if state == FeedState::Lost {
-                // The neighbours announce changes only to a node that they know to need it.
+                // Neighbours only announce revisions to a node once they know that its stream is
+                // not live.
                 self.announce(&[], None, now);
             }
         }
-        // Who answered lately need not be waited for.
+
+        // The second step can open a stream without waiting for the measurement, if an orchestrator
+        // has answered recently.
         for _ in 0..2 {
             match self.feed.step(now, &mut self.rng) {
                 None => return,
@@ -46,6 +57,7 @@ impl Engine {
                     self.feed.opening(ticket, orchestrator.clone(), now);
                     self.offered = None;
                     self.last_streamed = self.replica.beacon().copied();
+
                     let hello = self.hello();
                     self.effects.push_back(Effect::OpenStream { ticket, orchestrator, hello });
                 }
@@ -89,6 +101,8 @@ impl Engine {
             return;
         }
         self.feed.spread_over(welcome.reconnect_spread);
+
+        // A key is only pinned from a URL that the operator has configured.
         let followed = self.feed.followed();
         let is_configured = followed.is_some_and(|url| self.feed.orchestrators.is_configured(url));
         if is_configured && self.replica.pin(welcome.key, welcome.cluster) {
@@ -96,6 +110,7 @@ impl Engine {
             self.emit(Event::Trusted(welcome.key, TrustSource::Pinned));
             self.store();
         }
+
         let foreign = self.replica.cluster().is_some_and(|own| own != welcome.cluster);
         if foreign || !self.replica.trust.allows(&welcome.key, Epoch(u64::MAX)) {
             let (cluster, key) = (welcome.cluster.short(), welcome.key);
@@ -106,6 +121,7 @@ impl Engine {
             self.close_stream(ticket, now);
             return;
         }
+
         if let Some(certificate) = welcome.certificate {
             let own =
                 certificate.node == self.config.node && certificate.key == self.config.key.public();
@@ -115,18 +131,22 @@ impl Engine {
                 self.store();
             }
         }
-        // Releases that know no others name none, and so does one that starts.
+
+        // An empty list is ignored. It comes from an earlier release, or from an orchestrator that
+        // is still starting.
         self.offered = Some(welcome.orchestrators).filter(|urls| !urls.is_empty());
         self.neighbourhood.introduced(welcome.peers, now, &mut self.rng);
         self.report_due = true;
         self.hand_in();
     }
 
-    /// Hands over what no orchestrator has acknowledged; the stream cuts it into messages.
+    /// Hands in the overrides that no orchestrator has settled. The stream splits them into
+    /// messages.
     pub(super) fn hand_in(&mut self) {
         if self.feed.open_ticket().is_none() {
             return;
         }
+
         let overrides = self.replica.to_hand_in();
         if !overrides.is_empty() {
             self.effects.push_back(Effect::HandIn(overrides));
@@ -137,10 +157,12 @@ impl Engine {
         if self.feed.open_ticket() != Some(ticket) {
             return;
         }
+
         let of_ledger = matches!(message, StreamMessage::Delta(_) | StreamMessage::Beacon(_));
         if of_ledger && self.replica.offer_was_seen() {
             self.store();
         }
+
         match message {
             StreamMessage::Part => self.feed.receiving(now),
             StreamMessage::Delta(delta) => self.apply(&delta, Path::Stream, None, now),
@@ -192,7 +214,8 @@ impl Engine {
         }
     }
 
-    /// The orchestrator has proven its key: the token may go to those that it named.
+    /// Starts using the orchestrators that the stream has announced. The node will send them its
+    /// token, so a beacon must have proven `key` first.
     fn know_orchestrators(&mut self, key: PublicKey) {
         let Some(urls) = self.offered.take() else { return };
         if self.replica.name_orchestrators(NamedOrchestrators { key, urls }) {
@@ -201,6 +224,8 @@ impl Engine {
         }
     }
 
+    /// Processes the outcomes of a hand-in. Refused overrides are withdrawn, together with those
+    /// that require them.
     fn settled(&mut self, settled: Vec<Settled>) {
         let mut changed = false;
         let mut withdrawn = Vec::new();
@@ -213,6 +238,7 @@ impl Engine {
             }
             changed |= self.replica.settled(&mark.id, mark.version, &mark.node);
         }
+
         if !withdrawn.is_empty() {
             changed = true;
             withdrawn.extend(self.replica.withdraw_dependents());
@@ -223,7 +249,7 @@ impl Engine {
         }
     }
 
-    /// Moves the ledger, or finds out what is wrong.
+    /// Applies a delta from the stream or from a peer, and handles its refusal.
     pub(super) fn apply(&mut self, delta: &Delta, path: Path, from: Option<PeerAddr>, now: Moment) {
         let trusted = self.replica.trust.source();
         match self.replica.apply(delta, path) {
@@ -242,6 +268,7 @@ impl Engine {
         }
     }
 
+    /// Recovers from a refused delta, and then avoids the peer or closes the stream that sent it.
     fn after_refusal(
         &mut self,
         refusal: &Refusal,
@@ -251,7 +278,8 @@ impl Engine {
     ) {
         let is_invalid = match refusal {
             Refusal::Contradiction(..) if delta.is_replace() => {
-                // The replacement was whole and signed: two histories that cannot both be.
+                // The replacement was complete and signed, so there really are two conflicting
+                // histories.
                 self.replica.resync = false;
                 self.fork(&delta.to.head, from, now);
                 false
@@ -276,6 +304,7 @@ impl Engine {
             Refusal::BadSignature | Refusal::Malformed | Refusal::OtherCluster => true,
             Refusal::NotNewer => false,
         };
+
         if let Some(peer) = from {
             let pause = if is_invalid { TIMES.avoid_invalid } else { TIMES.avoid };
             self.peers.avoid(peer, now + pause);

@@ -1,9 +1,13 @@
-//! How often unverified addresses are asked: those that peers named and that never answered.
+//! Rate-limits requests to unverified addresses, which peers have listed but which have never
+//! answered.
 //!
-//! Peers can name any address, and many peers the same one: without a limit they could turn a fleet
-//! against somebody else's server. Decides; asks nobody. Invariants: an address is asked again only
-//! after a wait that doubles, all of them together at most `BURST` times and then at a pace, and a
-//! peer can name `limits::NEW_ADDRESSES_PER_LIST` of them at once. Every map is bounded.
+//! Peers can list any address, and many can list the same one. Without limits, they could direct
+//! the whole fleet at a third party's server. Invariants:
+//!
+//! - The wait between two requests to one address doubles each time.
+//! - All addresses together receive a limited burst of requests, and then a fixed rate.
+//! - One peer can introduce at most `limits::NEW_ADDRESSES_PER_LIST` addresses at once.
+//! - Every map is bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,10 +21,11 @@ use super::super::times::TIMES;
 /// Unverified addresses, and the peers that named them.
 #[derive(Default)]
 pub(super) struct UnverifiedAddresses {
-    /// When each may name another one, at its pace.
+    /// For each peer, when its token bucket for introducing addresses is full again.
     sources: BTreeMap<PeerAddr, Moment>,
     addresses: BTreeMap<PeerAddr, Unverified>,
     answered: BTreeSet<PeerAddr>,
+    /// When the token bucket for requests to all unverified addresses is full again.
     asked: Moment,
 }
 
@@ -32,11 +37,13 @@ struct Unverified {
 }
 
 impl UnverifiedAddresses {
-    /// Whether an address that `source` names shall be remembered.
+    /// Whether the address `named`, which `source` has listed, may become a candidate. If so, it is
+    /// charged to the rate limit of `source`.
     pub(super) fn may_learn(&mut self, source: PeerAddr, named: PeerAddr, now: Moment) -> bool {
         if self.must_wait(named, now) {
             return false;
         }
+
         make_room(&mut self.sources, source, |spent| *spent);
         let spent = self.sources.entry(source).or_default();
         take(spent, now, limits::NEW_ADDRESSES_PER_LIST as u32, TIMES.name_address)
@@ -48,7 +55,7 @@ impl UnverifiedAddresses {
             && self.addresses.get(&address).is_some_and(|held| now < held.not_before)
     }
 
-    /// Whether it may be asked now; then it counts as asked.
+    /// Whether a request may be sent to `address` now. If so, the request is recorded.
     pub(super) fn may_ask(&mut self, address: PeerAddr, now: Moment) -> bool {
         if self.answered.contains(&address) {
             return true;
@@ -56,6 +63,7 @@ impl UnverifiedAddresses {
         if self.must_wait(address, now) || !take(&mut self.asked, now, BURST, TIMES.ask_another) {
             return false;
         }
+
         make_room(&mut self.addresses, address, |held| held.not_before);
         let known = self.addresses.get(&address).map_or(0, |held| held.asked);
         let wait = TIMES.ask_unverified.0 * 2u32.pow(known.min(16));
@@ -65,18 +73,19 @@ impl UnverifiedAddresses {
         true
     }
 
-    /// Whether what it announced may be pulled from it: part of the same question as the digest
-    /// before it, or one of its own.
+    /// Whether this node may pull from `address` now. A pull at the same moment as the last request
+    /// is part of that request, and any other pull is charged separately.
     pub(super) fn may_pull(&mut self, address: PeerAddr, now: Moment) -> bool {
         let just_asked = self.addresses.get(&address).is_some_and(|held| held.last == now);
         just_asked || self.may_ask(address, now)
     }
 
-    /// It answered as a peer does.
+    /// Marks an address as verified, because it has answered like a peer.
     pub(super) fn answered(&mut self, address: PeerAddr) {
         if self.answered.contains(&address) {
             return;
         }
+
         self.addresses.remove(&address);
         if self.answered.len() >= limits::UNVERIFIED_ADDRESSES {
             self.answered.pop_first();
@@ -85,8 +94,8 @@ impl UnverifiedAddresses {
     }
 }
 
-/// Counts one more, if it fits into `most` in one go and then one per `every`. `spent` is when all
-/// those before are made up for.
+/// Takes a token from a bucket that holds `most` tokens and gains one per `every`. Returns `false`
+/// if the bucket is empty. `spent` is the time at which it is full again.
 fn take(spent: &mut Moment, now: Moment, most: u32, every: Duration) -> bool {
     let next = (*spent).max(now) + every;
     let room = next.since(now) <= every * most;
@@ -96,7 +105,7 @@ fn take(spent: &mut Moment, now: Moment, most: u32, every: Duration) -> bool {
     room
 }
 
-/// Makes room for one more, in place of the one with the least moment.
+/// Evicts the entry with the earliest `moment`, if the map has no room for `new`.
 fn make_room<V>(held: &mut BTreeMap<PeerAddr, V>, new: PeerAddr, moment: fn(&V) -> Moment) {
     if held.len() >= limits::UNVERIFIED_ADDRESSES && !held.contains_key(&new) {
         let least = held.iter().min_by_key(|(_, value)| moment(value)).map(|(at, _)| *at);
@@ -104,7 +113,7 @@ fn make_room<V>(held: &mut BTreeMap<PeerAddr, V>, new: PeerAddr, moment: fn(&V) 
     }
 }
 
-/// Addresses asked in one go: a node that has just started looks around.
+/// The burst of requests to unverified addresses, which lets a new node explore quickly.
 const BURST: u32 = 32;
 
 #[cfg(test)]

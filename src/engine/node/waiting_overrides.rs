@@ -1,7 +1,8 @@
-//! Overrides from peers that wait for the overrides that they require.
+//! Holds back overrides from peers until their prerequisites have arrived.
 //!
-//! They are verified, but not in force, not stored and not passed on. Invariant: each requires
-//! something, and there are at most `limits::OVERRIDES`.
+//! An override can require others, such as the site that protects its rule. Until these arrive, it
+//! is verified but not activated, stored or announced. Invariants: each waiting override has a
+//! prerequisite, and at most `limits::OVERRIDES` are waiting.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,11 +16,11 @@ use tradewind_model::moment::Moment;
 use super::super::times::TIMES;
 use crate::protection::prerequisites::ready;
 
-/// The overrides that wait, the best one of each rule.
+/// The overrides that wait for prerequisites. Only the winning override of each rule is kept.
 #[derive(Default)]
 pub(super) struct WaitingOverrides {
     waiting: OverrideSet,
-    /// When the last one was added.
+    /// When an override was last added.
     added: Option<Moment>,
 }
 
@@ -33,32 +34,34 @@ impl WaitingOverrides {
         merged
     }
 
-    /// Whether this override waits, or one that beats it.
+    /// Whether the override that `mark` identifies is waiting, or an override that wins over it.
     pub(super) fn has(&self, mark: &OverrideMark) -> bool {
         self.waiting.of(&mark.id).is_some_and(|one| one.is_at_least(mark))
     }
 
-    /// Whether this very override waits.
+    /// Whether exactly this override is waiting.
     pub(super) fn contains(&self, offered: &Override) -> bool {
         self.waiting.of(&offered.id).is_some_and(|one| one.hash() == offered.hash())
     }
 
-    /// The version of a rule that waits.
     pub(super) fn version(&self, id: &RuleId) -> Option<Version> {
         self.waiting.of(id).map(|one| one.version)
     }
 
-    /// Moves the overrides that need not wait any more into the set; returns those that won there.
+    /// Moves the overrides whose prerequisites are met into `set`. Returns the marks of those that
+    /// are now in force.
     pub(super) fn release(&mut self, set: &mut RuleSet) -> Vec<OverrideMark> {
         let candidates: Vec<&Override> = self.waiting.iter().map(Arc::as_ref).collect();
         let ready = ready(&candidates, |mark| set.has(mark));
         let ready = candidates.iter().zip(ready).filter(|(_, is_ready)| *is_ready);
         let ids: Vec<RuleId> = ready.map(|(one, _)| one.id.clone()).collect();
+
         let new = ids.iter().filter(|id| set.overrides.of(id).is_none()).count();
-        // They may require each other, so there has to be room for all of them.
+        // The overrides may require each other, so there has to be room for all of them.
         if set.overrides.len() + new > limits::OVERRIDES {
             return Vec::new();
         }
+
         let mut won = Vec::new();
         for one in ids.iter().filter_map(|id| self.waiting.remove(id)) {
             let (mark, is_void) = (one.mark(), one.void_beside(set.ledger.as_ref()).is_some());
@@ -69,7 +72,8 @@ impl WaitingOverrides {
         won
     }
 
-    /// Rules whose overrides are required and have not arrived; enough for one pull.
+    /// Returns the rule ids of the prerequisites that have not arrived, up to the limit of one
+    /// pull.
     pub(super) fn missing(&self, set: &RuleSet) -> Vec<RuleId> {
         let mut missing = BTreeSet::new();
         for mark in self.waiting.iter().flat_map(|one| &one.requires) {
@@ -83,8 +87,8 @@ impl WaitingOverrides {
         missing.into_iter().collect()
     }
 
-    /// Forgets them all when none has arrived for a long time. Those that a neighbour still holds are
-    /// pulled again.
+    /// Drops all waiting overrides if none has been added for a long time. Any that a neighbour
+    /// still holds are pulled again.
     pub(super) fn expire(&mut self, now: Moment) {
         if self.added.is_some_and(|at| now.since(at) >= TIMES.waiting_overrides) {
             *self = WaitingOverrides::default();

@@ -1,7 +1,8 @@
-//! What an orchestrator has sent to one receiver of purges: a node, a colleague, or its own disk.
+//! Tracks which purges an orchestrator has sent to one receiver: a node, another orchestrator, or
+//! its own disk.
 //!
-//! A cursor holds only positions, so a slow receiver costs no memory. It misses batches that are dropped
-//! meanwhile, and then empties its cache.
+//! A cursor holds only positions, so a slow receiver costs no memory. Such a receiver misses the
+//! batches that are evicted meanwhile, and then empties its cache.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,41 +13,48 @@ use tradewind_model::protocol::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::logs::PurgeLogs;
 
-/// If a node's positions have not moved for this long, what was sent or asked for is taken as lost.
+/// If a node's positions have not moved for this long, the batches that were sent or requested are
+/// considered lost.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How far one receiver has come.
+/// The progress of one receiver through the purge logs.
 #[derive(Clone, Debug, Default)]
 pub struct Cursor {
-    /// What it has, or was sent. None until it has stated its positions: earlier releases never do.
+    /// The positions that the receiver has or was sent. `None` until it reports its positions,
+    /// which earlier releases never do.
     sent: Option<PurgePositions>,
-    /// Its last reported positions, and since when they have been behind `sent` without moving.
+    /// The hash of the receiver's reported positions, and since when they have been stuck behind
+    /// `sent`.
     stalled: Option<(u64, Moment)>,
-    /// The hashes of both sides when it was last asked for batches, and the time.
+    /// The position hashes of both sides at the last request for batches, and the time of that
+    /// request.
     asked: Option<((u64, u64), Moment)>,
 }
 
 impl Cursor {
-    /// For a receiver that has these positions.
+    /// Creates a cursor for a receiver that has these positions.
     pub fn at(positions: PurgePositions) -> Cursor {
         Cursor { sent: Some(positions), ..Cursor::default() }
     }
 
-    /// The next batches for the receiver; none if it has all.
+    /// Returns the next batches to send, or `None` if the receiver has all of them.
     pub fn next_page(&mut self, logs: &PurgeLogs) -> Option<Vec<Arc<PurgeBatch>>> {
         let sent = self.sent.as_mut()?;
         let page = logs.page_after(sent);
         for batch in &page {
             sent.advance(batch.log, batch.number);
         }
+
         if sent.len() > logs.positions().len() * 2 {
-            // Forget the logs that have expired.
+            // Expired logs would otherwise accumulate in `sent`.
             *sent = sent.iter().filter(|(log, _)| logs.positions().get(*log) > 0).collect();
         }
+
         Some(page).filter(|page| !page.is_empty())
     }
 
-    /// A node has reported its positions. Returns a request for batches if it has some that `logs` lacks.
+    /// Records the positions that a node has reported. Returns a request for batches if the node
+    /// has some that `logs` lacks.
     pub fn reported(
         &mut self,
         positions: &PurgePositions,
@@ -56,6 +64,8 @@ impl Cursor {
         let hash = positions.hash();
         let sent = self.sent.get_or_insert_default();
         positions.iter().for_each(|(log, number)| sent.advance(log, number));
+
+        // If the node stays behind, the cursor is rewound so that the batches are sent again.
         self.stalled = match self.stalled {
             _ if positions.includes(sent) => None,
             Some((held, since)) if held == hash && now.since(since) >= RETRY_INTERVAL => {
@@ -65,12 +75,14 @@ impl Cursor {
             Some((held, since)) if held == hash => Some((held, since)),
             _ => Some((hash, now)),
         };
+
         let hashes = (hash, logs.hash());
         let was_asked =
             self.asked.is_some_and(|(asked, at)| asked == hashes && now.since(at) < RETRY_INTERVAL);
         if was_asked || logs.positions().includes(positions) {
             return None;
         }
+
         self.asked = Some((hashes, now));
         Some(PurgeUpdate { batches: Vec::new(), positions: Some(logs.positions().clone()) })
     }

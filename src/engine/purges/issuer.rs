@@ -20,10 +20,10 @@ use super::logs::PurgeLogs;
 
 /// The shortest time between two batches.
 pub const BATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// Bytes of the purges that may wait for a batch: about a second of full batches.
+/// The limit on the size of queued purges, which is about a second of full batches.
 pub const MAX_QUEUED_BYTES: usize = 8 << 20;
-/// A log that was idle for this long is not continued. Others forget it after `LOG_RETENTION`, and would
-/// then take its next batch for one after a gap.
+/// A log that has been idle for this long is not continued. Other processes forget it after
+/// `LOG_RETENTION`, and would then see a gap before its next batch.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(7 * 86_400);
 
 /// The open log of one process. `R` identifies a request that waits for its batch.
@@ -37,10 +37,10 @@ pub struct Issuer<R> {
     queued_bytes: usize,
 }
 
-/// Who signs batches.
+/// The identity with which batches are signed.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSigner<'a> {
-    /// The fleet.
+    /// The id of the fleet.
     pub cluster: ClusterId,
     /// The cluster key, or the key of a node.
     pub key: &'a PrivateKey,
@@ -48,10 +48,10 @@ pub struct BatchSigner<'a> {
     pub certificate: Option<&'a AuthorCertificate>,
 }
 
-/// Where the last purge of a request stands in a log.
+/// Identifies the batch that contains the last purge of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The log.
+    /// The log that contains the batch.
     pub log: LogId,
     /// The number of the batch.
     pub number: u64,
@@ -61,7 +61,7 @@ pub struct Receipt {
 struct Queued<R> {
     purge: Purge,
     is_awaited: bool,
-    /// Set on the last purge of a request.
+    /// The request that this purge completes. Set only on the last purge of a request.
     request: Option<R>,
 }
 
@@ -80,6 +80,7 @@ impl<R> Issuer<R> {
         if purges.is_empty() || self.queued_bytes + bytes > MAX_QUEUED_BYTES {
             return Err(request);
         }
+
         self.queued_bytes += bytes;
         let queued = purges.into_iter().map(|purge| Queued { purge, is_awaited, request: None });
         self.queue.extend(queued);
@@ -89,7 +90,7 @@ impl<R> Issuer<R> {
         Ok(())
     }
 
-    /// When `seal` makes the next batch; none while no purge waits.
+    /// Returns when the next batch is due, or `None` if no purge is queued.
     pub fn deadline(&self) -> Option<Moment> {
         (!self.queue.is_empty()).then_some(self.next_at)
     }
@@ -118,10 +119,12 @@ impl<R> Issuer<R> {
             requests.extend(next.request);
         }
         self.queued_bytes -= bytes;
+
         let key = signer.key.public();
         let number = self.next_number(logs, time);
         let log = LogId::derive(&key, self.salt);
         self.last = Some((log, number, time));
+
         let batch = PurgeBatch {
             cluster: signer.cluster,
             log,
@@ -144,13 +147,15 @@ impl<R> Issuer<R> {
         self.queue.drain(..).filter_map(|queued| queued.request).collect()
     }
 
-    /// Continues the log, or opens another one if it is forgotten here or may soon be elsewhere.
+    /// Returns the number of the next batch. Starts a new log if this process has forgotten the
+    /// current one, or if others may soon forget it.
     fn next_number(&mut self, logs: &PurgeLogs, time: WallTime) -> u64 {
         let Some((log, number, last_time)) = self.last else { return 1 };
         let is_recent = time.0.saturating_sub(last_time.0) < millis(MAX_IDLE_TIME);
         if is_recent && logs.positions().get(log) == number {
             return number + 1;
         }
+
         self.salt = self.salt.wrapping_add(1);
         1
     }

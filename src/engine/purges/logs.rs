@@ -1,8 +1,8 @@
-//! The batches that a process keeps of all purge logs, and its position in each log.
+//! The recent batches of all purge logs, and this process's position in each log.
 //!
-//! It does not verify signatures: callers do that before they insert. Cloning takes constant time, so
-//! readers get snapshots. Invariant: a position passes over a batch only if `insert` has told the caller
-//! to empty its cache.
+//! Callers verify signatures before they insert a batch. Cloning takes constant time, so readers
+//! get snapshots. Invariant: a position only skips a batch if `insert` returns `AfterGap`, which
+//! makes the caller empty its cache.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tradewind_model::protocol::purge_batch::{
     MAX_BATCH_BYTES, MAX_LOGS, MAX_PAGE_BATCHES, PurgeBatch,
 };
 
-/// Bytes of the newest batches that are kept for those who missed them.
+/// The total size of the newest batches, which are kept for receivers that have missed them.
 pub const RETAINED_BYTES: usize = 16 << 20;
 /// How long a log is remembered after its last batch. No cached response lives longer without being
 /// revalidated.
@@ -31,20 +31,20 @@ pub struct PurgeLogs {
     /// The keys of `retained`, in the order of their arrival.
     arrivals: Vector<(LogId, u64)>,
     bytes: usize,
-    // Invariant: follows from `heads`.
+    // Invariant: derived from `heads`.
     applied: Arc<AppliedPurges>,
     // Invariant: the hash of the positions in `applied`.
     hash: u64,
-    /// The wall clock of this process, as far as it was told.
+    /// The wall-clock time that was last passed to `expire`.
     wall: WallTime,
 }
 
 /// What a cache has to do for a batch that was inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Inserted {
-    /// Nothing: the batch is known, or older than any cached response.
+    /// Do nothing. The batch is already known, or older than any cached response.
     Known,
-    /// Apply its purges: it is the next batch of its log.
+    /// Apply the batch's purges. It directly follows the previous batch of its log.
     Next,
     /// Remove everything: the purges of this batch or of an earlier one are not available.
     AfterGap,
@@ -56,7 +56,7 @@ impl PurgeLogs {
         &self.applied.positions
     }
 
-    /// The positions, and which logs moved last.
+    /// Returns the positions, together with the logs ordered by their latest batch.
     pub fn applied(&self) -> &Arc<AppliedPurges> {
         &self.applied
     }
@@ -66,7 +66,7 @@ impl PurgeLogs {
         self.hash
     }
 
-    /// The cluster of the batches; none while there are none.
+    /// Returns the cluster that the batches belong to, or `None` if there are no batches.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.heads.values().next().map(|head| head.cluster)
     }
@@ -76,7 +76,7 @@ impl PurgeLogs {
         self.bytes
     }
 
-    /// Whether `insert` would take this batch. Callers need not verify any other.
+    /// Whether `insert` would accept this batch as new. Callers only need to verify such batches.
     pub fn lacks(&self, batch: &PurgeBatch) -> bool {
         match self.heads.get(&batch.log) {
             Some(head) => batch.number > head.number,
@@ -84,19 +84,21 @@ impl PurgeLogs {
         }
     }
 
-    /// Takes a verified batch.
+    /// Inserts a verified batch, and returns what the cache has to do.
     pub fn insert(&mut self, batch: Arc<PurgeBatch>) -> Inserted {
         if !self.lacks(&batch) {
             return Inserted::Known;
         }
+
         let position = self.positions().get(batch.log);
         let mut is_complete = batch.number == position + 1 && !batch.purges.is_empty();
         if position == 0 && self.heads.len() + 1 >= MAX_LOGS {
-            // Others may have dropped a log for lack of room, and nobody can tell what it purged.
+            // At the limit, other processes may have evicted a log, whose purges are then unknown.
             is_complete = false;
             let oldest = self.applied.recent.get(MAX_LOGS - 1).copied();
             oldest.into_iter().for_each(|log| self.remove(log));
         }
+
         self.heads.insert(batch.log, Arc::new(batch.without_purges()));
         if !batch.purges.is_empty() {
             self.retain(batch);
@@ -111,13 +113,14 @@ impl PurgeLogs {
         let horizon = self.horizon();
         let expired = self.heads.values().filter(|head| head.time < horizon);
         let expired: Vec<LogId> = expired.map(|head| head.log).collect();
+
         if !expired.is_empty() {
             expired.into_iter().for_each(|log| self.remove(log));
             self.refresh();
         }
     }
 
-    /// As many of the batches beyond these positions as fit into one message.
+    /// Returns as many batches after `positions` as fit into one message.
     pub fn page_after(&self, positions: &PurgePositions) -> Vec<Arc<PurgeBatch>> {
         let mut bytes = 0;
         let page = self.after(positions).take(MAX_PAGE_BATCHES).take_while(|batch| {
@@ -128,8 +131,8 @@ impl PurgeLogs {
         page.cloned().collect()
     }
 
-    /// The batches beyond these positions, beginning with the log that moved last. Where the newest
-    /// batch of a log is no longer kept, it comes without its purges.
+    /// Iterates over the batches after `positions`, starting with the most recently written log. If
+    /// the newest batch of a log has been evicted, it is returned without its purges.
     pub fn after<'a>(
         &'a self,
         positions: &'a PurgePositions,
@@ -149,6 +152,7 @@ impl PurgeLogs {
             let newest = self.retained.range((*log, 0)..=(*log, u64::MAX)).rev().take(count);
             batches.extend(newest.map(|(_, batch)| &**batch));
         }
+
         batches.sort_by_key(|batch| Reverse((batch.time, batch.log, batch.number)));
         let purges = batches
             .into_iter()
@@ -156,8 +160,8 @@ impl PurgeLogs {
         purges.take(count).collect()
     }
 
-    /// Logs that ended before this time are forgotten. It takes both this clock and that of an issuer
-    /// to move it, so one wrong clock cannot make a node ignore purges.
+    /// Returns the time before which an idle log is forgotten. It only advances if both the local
+    /// clock and an issuer's clock do, so one wrong clock cannot make a node ignore purges.
     fn horizon(&self) -> WallTime {
         let newest = self.applied.recent.first().and_then(|log| self.heads.get(log));
         let now = newest.map_or(WallTime(0), |head| head.time).min(self.wall);
@@ -169,6 +173,7 @@ impl PurgeLogs {
         self.bytes += batch.size();
         self.arrivals.push_back(key);
         self.retained.insert(key, batch);
+
         while self.bytes > RETAINED_BYTES
             && let Some(oldest) = self.arrivals.pop_front()
         {
@@ -191,6 +196,7 @@ impl PurgeLogs {
         heads.sort_by_key(|head| Reverse((head.time, head.log)));
         let positions: PurgePositions = heads.iter().map(|head| (head.log, head.number)).collect();
         let recent = heads.iter().map(|head| head.log).collect();
+
         self.hash = positions.hash();
         self.applied = Arc::new(AppliedPurges { positions, recent });
     }

@@ -1,9 +1,11 @@
 //! The purge logs: how purges are numbered, kept, and brought to every node.
 //!
-//! An `issuer` turns purges into signed batches of its own log. Every process keeps the recent batches
-//! of all logs in `logs`. An orchestrator sends them to each node and colleague through a `cursor`, and
-//! counts the nodes that have one in `progress`. A node compares its positions with its neighbours in
-//! `peers`; `engine/node/purges.rs` ties its parts together, and `port` lists its inputs and effects.
+//! - `issuer` turns purges into the signed batches of one log.
+//! - `logs` holds the recent batches of all logs, in every process.
+//! - `cursor` tracks what an orchestrator has sent to a node or another orchestrator.
+//! - `progress` counts the nodes that have applied a batch.
+//! - `peers` compares a node's positions with those of its neighbours.
+//! - `port` lists a node's inputs and effects, which `engine/node/purges.rs` handles.
 
 pub mod cursor;
 pub mod issuer;

@@ -11,14 +11,15 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 
-/// Own hashes that are remembered: several seconds of batches at the highest rate.
+/// How many of its own past hashes a node remembers. They cover several seconds at the highest rate
+/// of batches.
 const MAX_OWN_HASHES: usize = 128;
-/// Peers that are remembered: the neighbours, and as many others.
+/// The limit on tracked peers: all neighbours, and as many other peers.
 const MAX_PEERS: usize = limits::NEIGHBOURS * 2;
-/// For how long a hash is not pulled again after a pull that brought nothing.
+/// After an empty pull, the time for which a peer with an unchanged hash is not pulled from again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The hashes that peers have stated, and the pull that is under way.
+/// The position hashes that peers have reported, and the pull in flight.
 #[derive(Debug, Default)]
 pub(crate) struct PurgePeers {
     peers: BTreeMap<PeerAddr, Peer>,
@@ -30,9 +31,9 @@ pub(crate) struct PurgePeers {
 #[derive(Debug)]
 struct Peer {
     hash: u64,
-    /// Whether it may have batches that this node lacks.
+    /// Whether the peer may have batches that this node lacks.
     may_be_ahead: bool,
-    /// When a pull showed that it has nothing new at `hash`.
+    /// When a pull showed that the peer has nothing new at `hash`.
     checked: Option<Moment>,
 }
 
@@ -45,7 +46,7 @@ struct Pull {
 }
 
 impl PurgePeers {
-    /// This node's positions have moved.
+    /// Records the new hash of this node's positions.
     pub(crate) fn moved_to(&mut self, hash: u64) {
         if self.own_hashes.len() >= MAX_OWN_HASHES {
             self.own_hashes.pop_front();
@@ -56,11 +57,13 @@ impl PurgePeers {
         }
     }
 
-    /// A peer has stated its hash. Returns whether this node has everything that the peer has.
+    /// Records the hash that a peer has reported. Returns whether this node has all of the peer's
+    /// batches.
     pub(crate) fn stated(&mut self, address: PeerAddr, hash: u64, now: Moment) -> bool {
         if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&address) {
             self.peers.pop_first();
         }
+
         let same = self.peers.get(&address).filter(|peer| peer.hash == hash);
         let checked = same.and_then(|peer| peer.checked);
         let checked = checked.filter(|at| now.since(*at) < RECHECK_INTERVAL);
@@ -69,18 +72,18 @@ impl PurgePeers {
         is_covered
     }
 
-    /// Whether a peer has stated another hash than this one. Peers of earlier releases state none.
+    /// Whether a peer has reported a hash other than `hash`. Peers of earlier releases report none.
     pub(crate) fn differs(&self, address: PeerAddr, hash: u64) -> bool {
         self.peers.get(&address).is_some_and(|peer| peer.hash != hash)
     }
 
-    /// The peers to pull from; none while a pull is under way.
+    /// Returns the peers to pull from. There are none while a pull is in flight.
     pub(crate) fn sources(&self) -> impl Iterator<Item = PeerAddr> + '_ {
         let ahead = self.peers.iter().filter(|(_, peer)| peer.may_be_ahead && self.pull.is_none());
         ahead.map(|(address, _)| *address)
     }
 
-    /// Does not pull from this peer before it states its hash again.
+    /// Excludes a peer from pulls until it reports its hash again.
     pub(crate) fn skip(&mut self, address: PeerAddr) {
         if let Some(peer) = self.peers.get_mut(&address) {
             peer.may_be_ahead = false;
@@ -91,7 +94,8 @@ impl PurgePeers {
         self.pull = self.peers.get(&from).map(|peer| Pull { from, hash: peer.hash, deadline });
     }
 
-    /// A peer has answered a pull. After new batches it is asked again, because it may have more.
+    /// Records the answer to a pull. A peer that sent new batches is asked again, because it may
+    /// have more.
     pub(crate) fn pulled(&mut self, from: PeerAddr, brought_batches: bool, now: Moment) {
         let Some(pull) = self.pull.take_if(|pull| pull.from == from) else { return };
         if let Some(peer) = self.peers.get_mut(&from)

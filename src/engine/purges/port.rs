@@ -7,25 +7,26 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::purge::{AppliedPurges, Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::PurgeBatch;
 
-/// What can happen to the purge logs of a node, apart from messages on the stream and digests.
+/// The inputs for a node's purge logs, other than stream messages and digests.
 #[derive(Clone, Debug)]
 pub enum PurgeInput {
-    /// Somebody purges at this node, and no orchestrator takes it. Ends with `Issued` or `Refused`.
+    /// A client purges at this node, and no orchestrator has accepted the request. Ends with
+    /// `Issued` or `Refused`.
     Issue {
-        /// Identifies the request; chosen by the shell.
+        /// An id for the request, which the driver chooses.
         request: u64,
-        /// At least one.
+        /// The purges to issue. Must not be empty.
         purges: Vec<Purge>,
-        /// Whether the caller waits until all nodes have them.
+        /// Whether the client waits until all nodes have applied the purges.
         is_awaited: bool,
-        /// Now, on the wall clock.
+        /// The current wall-clock time.
         wall: WallTime,
     },
-    /// The result of a `Pull`; no batches if it failed.
+    /// The result of a `Pull`.
     Pulled {
-        /// The peer.
+        /// The peer that was asked.
         from: PeerAddr,
-        /// What it sent.
+        /// The batches that the peer sent, or `None` if the pull failed.
         batches: Option<Vec<Arc<PurgeBatch>>>,
     },
     /// Batches that an earlier process has stored.
@@ -34,11 +35,11 @@ pub enum PurgeInput {
     Clock(WallTime),
 }
 
-/// What the purge logs of a node ask for.
+/// The effects that a node's purge logs request from the driver.
 #[derive(Clone, Debug)]
 pub enum PurgeEffect {
-    /// Change the cache, and only then publish the positions. The shell does this before any later
-    /// effect, because those may tell others about the positions.
+    /// Change the cache, and only then publish the positions. The driver must finish this before
+    /// any later effect, which may report the positions to other processes.
     Apply {
         /// Whether to remove everything, because batches are missing.
         empty: bool,
@@ -47,11 +48,11 @@ pub enum PurgeEffect {
         /// The positions afterwards.
         applied: Arc<AppliedPurges>,
     },
-    /// The node has lost, or has regained, every way on which purges could reach it.
+    /// The node has lost contact with all sources of purges (`true`), or has regained it (`false`).
     Alone(bool),
     /// Get the batches beyond these positions from a peer; ends with `Pulled`.
     Pull {
-        /// The peer.
+        /// The peer to ask.
         from: PeerAddr,
         /// This node's positions.
         since: PurgePositions,
@@ -60,16 +61,16 @@ pub enum PurgeEffect {
     HandIn(Vec<Arc<PurgeBatch>>),
     /// Store a batch of this node's own log, and then answer the requests.
     Issued {
-        /// The batch.
+        /// The batch to store.
         batch: Arc<PurgeBatch>,
-        /// The requests that it completes.
+        /// The requests that the batch completes.
         requests: Vec<u64>,
     },
-    /// Answer a request; nothing was purged.
+    /// Refuse a request. Nothing was purged.
     Refused {
-        /// Of the `Issue`.
+        /// The request id of the `Issue` input.
         request: u64,
-        /// The cause.
+        /// The reason for the refusal.
         why: PurgeRefused,
     },
 }

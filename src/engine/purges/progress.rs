@@ -1,4 +1,4 @@
-//! Which nodes have applied a batch, for those who wait for a purge.
+//! Counts the nodes that have applied a batch, for clients that wait for a purge.
 
 use tradewind_model::moment::Moment;
 
@@ -6,19 +6,19 @@ use super::issuer::Receipt;
 use crate::fleet::followers::{Follower, Followers, reconnect_spread};
 use crate::times::TIMES;
 
-/// Names in one list; the rest is only counted.
+/// The limit on the names in one list. Further nodes are only counted.
 pub const MAX_NAMES: usize = 100;
 
-/// How far a batch has come.
+/// How far a batch has spread through the fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Nodes that have applied it.
+    /// The number of nodes that have applied the batch.
     pub applied: u32,
     /// Nodes of earlier releases, which have no cache.
     pub without_cache: u32,
-    /// Nodes that are connected or about to reconnect, and have not reported it yet.
+    /// Nodes that are connected or about to reconnect, and have not reported the batch yet.
     pub waiting: NodeNames,
-    /// Nodes that are not reachable. They apply it when they return.
+    /// Unreachable nodes, which will apply the batch when they return.
     pub absent: NodeNames,
     /// Whether the nodes were found by following neighbours, because no orchestrator listed them.
     pub by_neighbours: bool,
@@ -27,19 +27,22 @@ pub struct Progress {
 /// A number of nodes, and the names of the first ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeNames {
-    /// How many there are.
+    /// The total number of nodes.
     pub count: u32,
-    /// Up to `MAX_NAMES`.
+    /// The names of up to `MAX_NAMES` nodes.
     pub names: Vec<String>,
 }
 
 impl Progress {
-    /// What the reports of an orchestrator's nodes say. A node that has shut down is left out: its
-    /// cache has ended with it. A node that has just lost its stream, or has had none since the
-    /// orchestrator `started`, probably still serves, and is awaited for the time of a reconnect.
+    /// Computes the progress of a batch from the reports of an orchestrator's nodes.
+    ///
+    /// A node that has shut down is left out, because its cache is gone. A node that has just lost
+    /// its stream, or has had none since the orchestrator `started`, probably still serves. It is
+    /// awaited for as long as a reconnect takes.
     pub fn of(followers: &Followers, receipt: Receipt, started: Moment, now: Moment) -> Progress {
         let grace = TIMES.next_stream + reconnect_spread(followers.len());
         let may_return = |node: &Follower| now.since(node.lost.unwrap_or(started)) < grace;
+
         let mut progress = Progress::default();
         for follower in followers.iter().filter(|follower| !follower.shut_down) {
             let name = follower.hello.node.as_str();
@@ -58,14 +61,14 @@ impl Progress {
         progress
     }
 
-    /// Whether every reachable node has applied it.
+    /// Whether every reachable node has applied the batch.
     pub fn is_complete(&self) -> bool {
         self.waiting.count == 0
     }
 }
 
 impl NodeNames {
-    /// Counts a node.
+    /// Counts a node, and keeps its name if there is room.
     pub fn add(&mut self, name: &str) {
         self.count += 1;
         if self.names.len() < MAX_NAMES {

@@ -1,4 +1,8 @@
-//! The clients of a node's control side: HTTP to peers, gRPC to orchestrators.
+//! The clients with which the driver carries out effects: HTTP to peers, and gRPC to orchestrators.
+//!
+//! They are built once from the node's options, together with the settings that the driver adds to
+//! the engine's `Hello` and reports. The relay directory is also opened here, because the control
+//! tasks fill it and the traffic threads read it.
 
 use std::sync::Arc;
 
@@ -28,20 +32,21 @@ pub(crate) struct ControlClients {
     pub(crate) announced: AnnouncedAddress,
     pub(crate) shared_limits: SharedLimits,
     pub(crate) relays: FleetRelays,
-    /// Where this node is a relay, for the orchestrator: see `Hello`.
+    /// The address of this node's relay port, or `none`. Sent in `Hello`.
     pub(crate) relay_address: String,
-    /// Whether this node has a response cache, for the orchestrator: see `Hello`.
+    /// Whether this node has a response cache. Sent in `Hello`.
     pub(crate) caches: bool,
-    /// Which flags for a load balancer it has, for the orchestrator.
+    /// Which load balancer flags this node has. Sent in reports.
     pub(crate) balancer: BalancerSettings,
-    /// Its named ports, likewise.
+    /// This node's named ports. Sent in reports.
     pub(crate) ports: Vec<NamedPort>,
-    /// How peers are convinced, for the orchestrator: see `Hello`.
+    /// How this node authenticates to its peers. Sent in `Hello`.
     pub(crate) peer_auth: &'static str,
 }
 
 impl ControlClients {
-    /// Also gives the traffic threads what they need to relay requests.
+    /// Creates the clients, and fills in `proxy.relaying` so that the traffic threads can relay
+    /// requests.
     pub(crate) fn new(
         options: &NodeOptions,
         (own, clock): (OwnAddress, Clock),
@@ -51,7 +56,7 @@ impl ControlClients {
     ) -> ControlClients {
         let connector = Connector::new(options.simulated_delay.clone());
         let tls = options.joined.as_ref().map(|joined| joined.tls.clone());
-        // With a token, there may be nodes without certificates.
+        // A fleet with a shared token may have nodes without certificates.
         let connector = connector.with_tls(tls, options.token.is_some());
 
         let bearer = options.token.as_ref().map(|token| format!("Bearer {token}"));
@@ -67,6 +72,7 @@ impl ControlClients {
             Arc::new(Certificates { tls, token }) as Arc<_>
         });
         relays.identity = of_cluster.or(options.simulated_identity.clone());
+
         let listen = options.traffic.relay_addresses(&proxy.sockets.addresses);
         let own_relay = options.traffic.relay_advertise.or(listen.first().copied());
         if let Some(address) = own_relay {

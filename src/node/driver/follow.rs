@@ -1,6 +1,9 @@
-//! The driver's follow stream to an orchestrator, and the reason if there is none.
+//! Owns the task that runs the follow stream to an orchestrator.
 //!
-//! The engine decides when to open and close a stream. Invariant: at most one is open.
+//! The engine decides when to open and close a stream. For each stream, `Follow` spawns
+//! `subscriber::run`, passes it the outgoing messages, and forwards the received ones to the
+//! driver's mailbox. It also tracks how far the stream got, in order to explain a failure to the
+//! operator. Invariant: at most one stream is open.
 
 use std::sync::Arc;
 
@@ -19,14 +22,14 @@ use crate::subscriber;
 use crate::subscriber::failure::FollowFailure;
 use crate::view::Revocation;
 
-/// The open stream, and the failures since the last one that worked.
+/// The current stream, and the failures since the node last followed an orchestrator.
 #[derive(Default)]
 pub(crate) struct Follow {
     stream: Option<Stream>,
     report: FollowReport,
     /// The last orchestrator that the node followed.
     last: Option<Arc<str>>,
-    /// See `View::revocation`.
+    /// Set if an orchestrator has refused this node as revoked. See `View::revocation`.
     pub(super) revocation: Option<Revocation>,
 }
 
@@ -36,25 +39,26 @@ struct Stream {
     phase: Phase,
     outgoing: mpsc::Sender<FromNode>,
     task: JoinHandle<()>,
-    /// Whether the orchestrator knows what a goodbye is.
+    /// Whether the orchestrator's release understands `Goodbye`.
     takes_goodbye: bool,
     since: Moment,
 }
 
-/// How far a stream has come; decides why it was closed.
+/// The progress of a stream, which determines the reason that is reported when the engine closes
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// The orchestrator has not answered.
     Opening,
-    /// It has answered; the engine checks its cluster and its key.
+    /// The orchestrator has answered, and the engine is checking its cluster and key.
     Answered,
-    /// The engine has accepted it.
+    /// The engine has accepted the orchestrator.
     Following,
 }
 
 impl Follow {
-    /// Opens a stream to an orchestrator, in place of the one before. Its inputs and its end go to
-    /// `messages`.
+    /// Opens a stream to an orchestrator, replacing the current one. The stream's inputs and its
+    /// end are sent to `messages`.
     pub(crate) fn open(
         &mut self,
         (ticket, name): (Ticket, Arc<str>),
@@ -65,13 +69,15 @@ impl Follow {
     ) {
         let (url, token, connector) = clients.orchestrators.at(&name);
         let (outgoing, to_send) = mpsc::channel(64);
-        // The new channel has capacity.
+        // Sending cannot fail, because the channel is new and empty.
         let _ = outgoing.try_send(hello);
+
         let (received, mut inputs) = mpsc::channel(64);
         let messages = messages.clone();
         let limits = clients.shared_limits.clone();
         let own = (clients.announced.clone(), limits, clients.relays.clone());
         let stream = subscriber::run(ticket, url, token, connector, own, to_send, received);
+
         let task = background::spawn(async move {
             let forward = async {
                 while let Some(subscriber::Received { input, keeps_drain, budget }) =
@@ -89,10 +95,12 @@ impl Follow {
                     }
                 }
             };
+
             let (failure, ()) = tokio::join!(stream, forward);
             // The driver may have ended already.
             let _ = messages.send(Message::StreamEnded { ticket, failure }).await;
         });
+
         let (phase, takes_goodbye) = (Phase::Opening, false);
         let stream = Stream { ticket, url: name, phase, outgoing, task, takes_goodbye, since: now };
         if let Some(old) = self.stream.replace(stream) {
@@ -100,7 +108,7 @@ impl Follow {
         }
     }
 
-    /// The orchestrator has answered; the engine has not checked the answer yet.
+    /// Records the orchestrator's `Welcome`, which the engine has not checked yet.
     pub(crate) fn answered(&mut self, ticket: Ticket, takes_goodbye: bool) {
         if let Some(stream) = self.stream_of(ticket) {
             stream.phase = Phase::Answered;
@@ -108,51 +116,55 @@ impl Follow {
         }
     }
 
-    /// The engine has checked the answer, and has closed the stream unless it accepts it.
+    /// Marks the stream as followed, after the engine has checked the `Welcome`. Does nothing if
+    /// the engine has closed the stream instead.
     pub(crate) fn checked(&mut self, ticket: Ticket) {
         let Some(stream) = self.stream_of(ticket) else { return };
         stream.phase = Phase::Following;
         let url = stream.url.clone();
+
         if self.report.following() {
             tracing::info!(orchestrator = %url, "following an orchestrator again");
         } else if self.last.as_ref().is_some_and(|last| *last != url) {
             tracing::info!(orchestrator = %url, "following another orchestrator");
         }
+
         self.last = Some(url);
         self.revocation = None;
     }
 
-    /// The orchestrator that the node follows.
     pub(crate) fn followed(&self) -> Option<Arc<str>> {
         let stream = self.stream.as_ref().filter(|stream| stream.phase == Phase::Following);
         stream.map(|stream| stream.url.clone())
     }
 
-    /// An orchestrator could not be reached, while the node looks for one.
+    /// Records that an orchestrator is unreachable, unless a stream has already been answered.
     pub(crate) fn unreachable(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) {
         if self.stream.as_ref().is_none_or(|stream| stream.phase == Phase::Opening) {
             self.failed(url, failure, now);
         }
     }
 
-    /// The stream ended by itself.
+    /// Records that the stream has ended without being closed by the engine.
     pub(crate) fn ended(&mut self, ticket: Ticket, failure: FollowFailure, now: Moment) {
         if let Some(stream) = self.stream.take_if(|stream| stream.ticket == ticket) {
             self.failed(&stream.url, failure, now);
         }
     }
 
-    /// Gives the stream up, which works, for another one.
+    /// Aborts a working stream so that a new one is opened, without recording a failure. Returns
+    /// the stream's ticket.
     pub(crate) fn let_go(&mut self) -> Option<Ticket> {
         let stream = self.stream.take()?;
         stream.task.abort();
         Some(stream.ticket)
     }
 
-    /// Closes the stream for the engine; `alarm` is the engine's reason, if it has one.
+    /// Closes the stream at the engine's request. `alarm` is the engine's reason, if it has one.
     pub(crate) fn close(&mut self, ticket: Ticket, alarm: &str, now: Moment) {
         let Some(stream) = self.stream.take_if(|stream| stream.ticket == ticket) else { return };
         stream.task.abort();
+
         let failure = match stream.phase {
             Phase::Opening if now.since(stream.since) < LONG => FollowFailure::transient(
                 "the server accepts connections and did not answer within a second",
@@ -173,8 +185,8 @@ impl Follow {
         self.failed(&stream.url, failure, now);
     }
 
-    /// Sends a message over the stream. Drops it if the stream is closed or does not keep up: the
-    /// engine repeats what is still true.
+    /// Sends a message over the stream. The message is dropped if the stream is closed or full,
+    /// because the engine repeats whatever is still relevant.
     pub(crate) fn send(&mut self, message: FromNode) {
         if let Some(stream) = &self.stream
             && stream.outgoing.try_send(message).is_err()
@@ -183,26 +195,27 @@ impl Follow {
         }
     }
 
-    /// Ends the stream, because the node ends: with a goodbye, unless another process takes over.
+    /// Closes the stream at shutdown. Sends a `Goodbye` first, unless another process takes over.
     pub(crate) async fn stop(&mut self, end: End) {
         let Some(stream) = self.stream.take() else { return };
         let Stream { phase, outgoing, mut task, takes_goodbye, .. } = stream;
+
         if end == End::ForGood && phase == Phase::Following && takes_goodbye {
             let closed = async {
                 if outgoing.send(FromNode::Goodbye).await.is_ok() {
                     drop(outgoing);
-                    // It ends after the orchestrator has closed the stream.
+                    // The task ends once the orchestrator has closed the stream.
                     let _ = (&mut task).await;
                 }
             };
-            // The orchestrator may hang; then it learns from the lost stream that the node is gone.
+            // An orchestrator that hangs learns from the lost stream that the node is gone.
             let _ = tokio::time::timeout(TIMES.goodbye, closed).await;
         }
         task.abort();
     }
 
-    /// Why the node follows no orchestrator; none while it does, or before the first attempt
-    /// failed.
+    /// Returns why the node follows no orchestrator. `None` while it follows one, and before the
+    /// first failure.
     pub(crate) fn failure(&self) -> Option<Arc<str>> {
         self.report.text()
     }
@@ -220,5 +233,5 @@ impl Follow {
     }
 }
 
-/// A server that has not answered for this long is probably no orchestrator.
+/// A server that has not answered for this long is probably not an orchestrator.
 const LONG: std::time::Duration = std::time::Duration::from_secs(5);

@@ -1,7 +1,8 @@
 //! Decides when to log that a node follows no orchestrator, and keeps the reason for its status.
 //!
-//! Pure: takes failures and times. A node tries its orchestrators in turn, so there is one failure
-//! for each URL.
+//! The latest failure is kept for each URL, because a node tries its orchestrators in turn. A
+//! failure that needs an operator is logged at once, and a transient one only after a grace period.
+//! Repeated warnings are rate-limited. The caller passes in the time and does the logging.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +20,8 @@ pub(crate) struct FollowReport {
     text: Option<Arc<str>>,
     /// Whether a warning was logged since the node last followed an orchestrator.
     warned: bool,
-    /// The last warning. Outlives a short success, so that a stream that always ends soon does not
-    /// fill the log.
+    /// When the last warning was logged. A successful stream does not reset this, so that a stream
+    /// that keeps ending early cannot flood the log.
     warned_at: Option<Moment>,
     warned_of: BTreeMap<Arc<str>, FollowFailure>,
 }
@@ -36,26 +37,28 @@ impl FollowReport {
         } else {
             !is_repetition || self.warned_of.get(url) != Some(&failure)
         };
+
         if is_due {
             (self.warned, self.warned_at) = (true, Some(now));
             self.warned_of.insert(url.clone(), failure.clone());
         }
+
         self.failures.insert(url.clone(), failure);
         let each = self.failures.iter().map(|(url, failure)| format!("{url}: {}", failure.text));
         self.text = Some(each.collect::<Vec<_>>().join("; ").into());
         is_due
     }
 
-    /// Forgets the failures, because the node follows an orchestrator; returns whether a warning
-    /// was logged.
+    /// Clears the failures once the node follows an orchestrator. Returns whether a warning had
+    /// been logged.
     pub(crate) fn following(&mut self) -> bool {
         self.failures.clear();
         (self.since, self.text) = (None, None);
         std::mem::take(&mut self.warned)
     }
 
-    /// Why the node follows no orchestrator; none while it does, or before the first attempt
-    /// failed.
+    /// Returns why the node follows no orchestrator. `None` while it follows one, and before the
+    /// first failure.
     pub(crate) fn text(&self) -> Option<Arc<str>> {
         self.text.clone()
     }

@@ -1,5 +1,9 @@
-//! Runs the engine's effects for purges: changes the cache, pulls from peers, and stores the batches of
-//! this node's own log.
+//! Carries out the engine's purge effects.
+//!
+//! Batches are applied to the cache on the driver's task, before their positions are published. A
+//! batch that this node has issued also goes to a background task, which appends it to a journal
+//! and then answers the waiting requests. After a restart, that task passes the journal back to the
+//! engine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,12 +31,12 @@ use crate::message::{Message, PurgeReply};
 
 /// The file of the batches that this node has issued, in its data directory.
 const FILE_NAME: &str = "purges.log";
-/// Batches that wait for the disk: three seconds at the highest rate.
+/// The limit on batches that wait for the disk: three seconds at the highest rate.
 const MAX_UNSTORED_BATCHES: usize = 64;
-/// How often the engine is told the wall clock.
+/// How often the engine receives the wall-clock time.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the driver needs for purges.
+/// The state with which the driver carries out purge effects.
 pub(crate) struct PurgeEffects {
     cache: Arc<CacheStore>,
     progress: PurgeProgress,
@@ -43,16 +47,17 @@ pub(crate) struct PurgeEffects {
     requests: u64,
 }
 
-/// A batch on its way to the disk, and the requests that wait for that.
+/// A batch that has yet to be stored, and the requests to answer afterwards.
 struct Unstored {
     batch: Arc<PurgeBatch>,
-    /// What to store instead if the file is rewritten.
+    /// A snapshot of all logs, which is stored instead if the journal has to be rewritten.
     logs: PurgeLogs,
     replies: Vec<PurgeReply>,
 }
 
 impl PurgeEffects {
-    /// Also starts the task that reads and writes the file, which ends when this is dropped.
+    /// Creates the state and starts the journal's task, which ends when the returned value is
+    /// dropped.
     pub(crate) fn start(
         data: &Path,
         cache: Arc<CacheStore>,
@@ -66,7 +71,8 @@ impl PurgeEffects {
         PurgeEffects { cache, progress, messages, clock, unstored, waiting, requests: 0 }
     }
 
-    /// The input for purges that this node issues itself.
+    /// Registers a request for purges that this node issues itself, and returns the input for the
+    /// engine.
     pub(super) fn issue(
         &mut self,
         purges: Vec<Purge>,
@@ -92,6 +98,7 @@ impl PurgeEffects {
                 tracing::debug!(is_alone, "the node has lost or regained its sources of purges");
                 self.cache.set_alone(is_alone);
             }
+
             PurgeEffect::Pull { from, since } => {
                 let (peers, messages) = (clients.peers.clone(), self.messages.clone());
                 tokio::spawn(async move {
@@ -105,11 +112,13 @@ impl PurgeEffects {
             PurgeEffect::HandIn(batches) => {
                 follow.send(FromNode::Purges(PurgeUpdate { batches, positions: None }));
             }
+
             PurgeEffect::Issued { batch, requests } => {
                 let replies = requests.iter().filter_map(|request| self.waiting.remove(request));
                 let unstored = Unstored { batch, logs: logs.clone(), replies: replies.collect() };
                 if let Err(error) = self.unstored.try_send(unstored) {
-                    // The disk hangs. The batch is applied and on its way to the other nodes.
+                    // The disk hangs. The requests are answered anyway, because the batch is
+                    // already applied and spreading.
                     error.into_inner().answer();
                 }
             }
@@ -117,24 +126,28 @@ impl PurgeEffects {
         }
     }
 
-    /// The only place where purges reach the cache.
+    /// Applies batches to the cache, and then publishes the new positions. Purges reach the cache
+    /// only through this function.
     fn apply(&self, empty: bool, batches: &[Arc<PurgeBatch>], applied: Arc<AppliedPurges>) {
         self.progress.announce(applied.clone());
+
         if empty {
             if self.cache.statistics().entries > 0 {
                 tracing::warn!("emptied the cache, because purges are missing that nobody keeps");
             }
             self.cache.empty();
         }
+
         let now = self.clock.now();
         for batch in batches.iter().filter(|batch| !batch.purges.is_empty()) {
             self.cache.apply(&batch.purges, now);
         }
+
         self.progress.publish(applied);
     }
 
-    /// This process gets no more purges. After a hand-over it still finishes requests, while its
-    /// successor confirms purges in the name of the node.
+    /// Empties the cache, because this process receives no more purges. After a hand-over it still
+    /// finishes requests, while its successor confirms purges on behalf of the node.
     pub(super) fn end(&self) {
         self.cache.empty();
     }
@@ -155,8 +168,8 @@ impl Unstored {
     }
 }
 
-/// Gives the engine the batches of earlier processes, which other nodes may still lack. Then stores new
-/// ones, and tells the engine the time.
+/// Passes the stored batches to the engine, because other nodes may still lack them. Then stores
+/// new batches, and regularly sends the engine the wall-clock time.
 async fn keep_file(
     path: PathBuf,
     mut batches: mpsc::Receiver<Unstored>,
@@ -170,12 +183,14 @@ async fn keep_file(
         (journal, stored)
     });
     let Ok((mut journal, stored)) = opening.await else { return };
+
     // Sending fails only after the driver has ended, which also ends `batches`.
     let send = |input| messages.send(Message::input(Input::Purges(input)));
     for page in stored.chunks(MAX_PAGE_BATCHES) {
         let _ = send(PurgeInput::Restored(page.to_vec())).await;
     }
     drop(stored);
+
     let mut ticks = tokio::time::interval(CLOCK_INTERVAL);
     loop {
         let unstored = tokio::select! {
@@ -186,6 +201,7 @@ async fn keep_file(
             }
         };
         let Some(unstored) = unstored else { return };
+
         let Ok(kept) = tokio::task::spawn_blocking(move || store(journal, unstored)).await else {
             return;
         };
@@ -199,6 +215,7 @@ fn store(mut journal: Journal, unstored: Unstored) -> Journal {
     if let Err(error) = journal.append([encode_batch(&unstored.batch)], all) {
         tracing::error!(%error, "cannot store a purge; it still reaches the other nodes");
     }
+
     unstored.answer();
     journal
 }

@@ -1,8 +1,9 @@
 //! The task that owns the node's engine.
 //!
-//! Inputs arrive through one bounded mailbox. The driver runs each effect of the engine as a task,
-//! whose result becomes an input again; only small rule changes are activated here. After every
-//! input it publishes a snapshot for readers. Requests of clients never reach this task.
+//! The driver waits for a message in its bounded mailbox, or for the engine's deadline. It passes
+//! the input to the engine, publishes a snapshot (`View`) for readers, and then carries out the
+//! effects. Effects that do IO run in other tasks, and their results return through the mailbox.
+//! Only small rule changes are activated inline. Proxied requests never reach this task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ use crate::reports::metrics::NodeMetrics;
 use crate::reports::problems::Problems;
 use crate::view::View;
 
-/// Everything that the driver needs to run effects.
+/// The engine, and everything that is needed to carry out its effects.
 pub(crate) struct Driver {
     pub(crate) engine: Engine,
     pub(crate) clock: Clock,
@@ -57,13 +58,13 @@ pub(crate) struct Driver {
     pub(crate) follow: Follow,
     pub(crate) purges: PurgeEffects,
     pub(crate) problems: Problems,
-    /// What the orchestrator asked for; zero before.
+    /// The budget for traffic summaries that the orchestrator has set. Zero until it sets one.
     pub(crate) summary_budget: SummaryBudget,
-    /// What the next report takes along.
+    /// The diagnostic details to include in the next report.
     pub(crate) links: Option<Arc<NodeLinks>>,
 }
 
-/// Requests that wait for an answer of the engine.
+/// The requests that are waiting for the engine's answer.
 #[derive(Default)]
 pub(crate) struct Waiting {
     tickets: u64,
@@ -76,6 +77,7 @@ impl Driver {
     pub(crate) async fn run(mut self) {
         self.publish();
         self.run_effects();
+
         loop {
             let deadline = self.engine.deadline().map(|at| self.clock.instant(at));
             let sleep = async {
@@ -88,6 +90,7 @@ impl Driver {
                 message = self.mailbox.recv() => message,
                 () = sleep => Some(Message::input(Input::Tick)),
             };
+
             match message {
                 None => return self.end(None).await,
                 Some(Message::End(end, done)) => return self.end(Some((end, done))).await,
@@ -97,19 +100,23 @@ impl Driver {
         }
     }
 
-    /// Closes the stream, and the disk after it has stored everything pending.
+    /// Closes the stream, and waits until the pending state is stored.
     async fn end(mut self, done: Option<(End, oneshot::Sender<()>)>) {
         let (end, done) = done.map_or((End::Replaced, None), |(end, done)| (end, Some(done)));
+
         self.purges.end();
         self.follow.stop(end).await;
-        // Don't wait for a disk that hangs: acknowledged writes are stored already.
+        // A hanging disk must not block the shutdown. Acknowledged writes are already stored.
         let _ = tokio::time::timeout(DISK_DEADLINE, self.disk.end()).await;
+
         if let Some(done) = done {
             // The receiver may have given up waiting.
             let _ = done.send(());
         }
     }
 
+    /// Converts a message into an input for the engine, or handles it directly if it only concerns
+    /// the driver.
     fn process(&mut self, message: Message) {
         let input = match message {
             Message::Input(input) => *input,
@@ -117,6 +124,7 @@ impl Driver {
                 self.activator.acknowledge(&activated);
                 activated.input()
             }
+
             Message::RulesFileFailed(why) => return self.rules_file_failed(why),
             Message::Alarm(alarm) => {
                 self.problems.of_process = alarm;
@@ -126,6 +134,7 @@ impl Driver {
                 self.problems.provisional = Some(why);
                 return self.publish();
             }
+
             Message::StreamEnded { ticket, failure } => {
                 self.follow.ended(ticket, failure, self.clock.now());
                 Input::StreamClosed { ticket }
@@ -140,11 +149,13 @@ impl Driver {
                 let time = outcome.map_err(note).ok();
                 Input::OrchestratorMeasured { url, time }
             }
+
             Message::KeepDrain if self.view.load().status.draining => {
                 self.kept_drain.set(true);
-                // This makes the engine report it.
+                // Repeating the drain makes the engine send a report.
                 Input::Drain(true)
             }
+
             Message::DigestAnswered { to, reply, details, rtt } => {
                 self.engine.hear_details(to, reply.head.as_ref(), details, self.clock.now());
                 Input::DigestAnswered { to, reply: *reply, rtt }
@@ -156,6 +167,7 @@ impl Driver {
                 self.waiting.digests.insert(ticket, reply);
                 Input::DigestReceived { ticket, digest: *digest }
             }
+
             Message::Write { writes, writer, reply } => {
                 let ticket = self.waiting.ticket();
                 self.waiting.writes.insert(ticket, reply);
@@ -170,6 +182,7 @@ impl Driver {
             Message::Purge { purges, is_awaited, reply } => {
                 self.purges.issue(purges, is_awaited, reply)
             }
+
             Message::Traffic(report) => return self.send_traffic(*report),
             Message::Links(links) => {
                 self.links = Some(links);
@@ -180,6 +193,7 @@ impl Driver {
             Message::SummaryBudget(budget) => return self.set_summary_budget(budget),
             Message::KeepDrain | Message::End(..) => return,
         };
+
         self.process_input(input);
     }
 
@@ -199,8 +213,10 @@ impl Driver {
             Input::FileRead { .. } => self.problems.rules_missing = None,
             _ => {}
         }
+
         self.handle(input);
         self.run_effects();
+
         if let Some(ticket) = answered {
             self.follow.checked(ticket);
             self.publish();
@@ -214,7 +230,9 @@ impl Driver {
         if self.kept_drain.is_set() && !self.engine.status(now).draining {
             self.kept_drain.set(false);
         }
-        // Publish before effects run: a reader notified by one must see the new state.
+
+        // The view is published before effects run, so that a reader that an effect notifies sees
+        // the new state.
         self.publish();
         self.metrics.observe_propagation(before, &self.view.load().status, self.clock.wall());
     }
@@ -227,8 +245,10 @@ impl Driver {
         }
     }
 
+    /// Publishes a new snapshot of the engine's and the driver's state.
     fn publish(&mut self) {
         let mut view = View::of(&self.engine, self.clock.now());
+
         view.not_following = if view.is_provisional {
             self.problems.provisional.clone()
         } else {
@@ -238,10 +258,12 @@ impl Driver {
         view.outage_began = view.beacon.and_then(|beacon| self.last_outage.observe(beacon.tick));
         view.revocation = self.follow.revocation;
         view.orchestrator = self.follow.followed();
+
         let known = view.status.orchestrators.iter().map(|(url, _)| url);
         self.clients.orchestrators.know(known);
         view.rules_missing.clone_from(&self.problems.rules_missing);
         view.summary_budget = self.summary_budget;
+
         self.view.store(Arc::new(view));
     }
 
@@ -252,6 +274,7 @@ impl Driver {
                     hello.peer_auth = self.clients.peer_auth.to_owned();
                     hello.caches = self.clients.caches;
                     hello.relay_address.clone_from(&self.clients.relay_address);
+
                     let hello = FromNode::Hello(Box::new(hello));
                     let stream = (ticket, orchestrator);
                     let now = self.clock.now();
@@ -267,6 +290,7 @@ impl Driver {
                 Effect::SendLedger(ledger) => {
                     self.follow.send(FromNode::Ledger(ledger.replacement()))
                 }
+
                 Effect::SendDigest { to, digest } => self.send_digest(to, digest),
                 Effect::ReplyDigest { ticket, reply } => {
                     let details = self.engine.take_details(false);
@@ -277,6 +301,7 @@ impl Driver {
                 }
                 Effect::Pull { ticket, from, what } => self.pull(ticket, from, what),
                 Effect::FetchNeighbours { from } => self.fetch_neighbours(from),
+
                 Effect::Activate { changed } => {
                     let set = self.engine.rule_set();
                     if let Some(activated) = self.activator.activate(set, changed) {
@@ -291,6 +316,7 @@ impl Driver {
                         let _ = waiting.send(result);
                     }
                 }
+
                 Effect::Purges(effect) => {
                     let logs = self.engine.purge_logs();
                     self.purges.run(effect, logs, &self.clients, &mut self.follow);
@@ -313,6 +339,7 @@ impl Driver {
         if report.alarm.is_empty() {
             report.alarm = self.local_alarm().unwrap_or_default();
         }
+
         let now = self.clock.now();
         let details = ReportDetails {
             sightings: self.engine.take_sightings(now),
@@ -381,6 +408,7 @@ impl Driver {
 
     fn report(&mut self, event: &Event) {
         self.metrics.count(event);
+
         match event {
             Event::Alarm(alarm) => self.problems.log_alarm(alarm, self.clock.now()),
             Event::Refused { reason, from } => {
@@ -400,12 +428,13 @@ impl Driver {
             ),
             other => tracing::debug!(event = ?other, "event"),
         }
+
         let line = (self.event_json)(event);
-        // Fails if the event stream has no readers.
+        // Sending fails if the event stream has no readers.
         let _ = self.events.send(Arc::from(line));
     }
 
-    /// A problem of this node that its engine does not know.
+    /// Describes a problem of this node that the engine does not know about.
     fn local_alarm(&self) -> Option<String> {
         let missing =
             self.problems.rules_missing.as_ref().map(|why| format!("rules are missing: {why}"));
@@ -416,12 +445,13 @@ impl Driver {
 
 impl Waiting {
     fn ticket(&mut self) -> Ticket {
-        // The engine counts its tickets from 1, so these never collide with them.
+        // The engine numbers its tickets from 1, so tickets in the upper half of the range never
+        // collide with them.
         self.tickets += 1;
         self.digests.retain(|_, waiting| !waiting.is_closed());
         Ticket(u64::MAX / 2 + self.tickets)
     }
 }
 
-/// Time for the last write to the disk.
+/// How long the shutdown waits for the last write to the disk.
 const DISK_DEADLINE: Duration = Duration::from_secs(3);

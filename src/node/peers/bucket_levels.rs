@@ -1,6 +1,9 @@
-//! Copies from neighbours what clients have used of shared rate limits, where this node has missed reports.
+//! Copies the bucket levels of shared rate limits from neighbours.
 //!
-//! A level only ever raises a bucket, so the same level can be applied twice.
+//! A node normally learns from usage reports what clients have consumed at other nodes. A new
+//! process, or a node without an orchestrator, may have missed reports, and so asks a few random
+//! neighbours for their levels. A level only ever raises a bucket's usage, so applying it twice is
+//! harmless.
 
 use std::time::Duration;
 
@@ -15,18 +18,19 @@ use super::client::PeerClient;
 use crate::blocking::run_blocking;
 use crate::traffic::shared_limits::SharedLimits;
 
-/// Copies the levels of shared limits from neighbours: as soon as a new process has neighbours, and again
-/// when it may have missed reports because it had no orchestrator. That includes the seconds before it
-/// notices that its orchestrator has frozen.
+/// Copies the levels as soon as the node has neighbours, and again whenever it has been without an
+/// orchestrator. A copy also makes up for the seconds before the node noticed that its orchestrator
+/// had frozen.
 pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watch::Receiver<bool>) {
     let copying = async {
         let begun = Instant::now();
         while limits.view.load().neighbours.is_empty() {
-            // A node may stay alone.
+            // Polling slows down, because a node may never get neighbours.
             let is_new = begun.elapsed() < SECOND_COPY_DELAY;
             ticks::sleep(if is_new { NEIGHBOUR_POLL_INTERVAL } else { STREAM_POLL_INTERVAL }).await;
         }
         copy(&limits, &peers, Duration::ZERO).await;
+
         // The first neighbours may have been new themselves, or unreachable.
         let mut may_have_missed = true;
         let mut earliest = Instant::now() + SECOND_COPY_DELAY;
@@ -34,14 +38,15 @@ pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watc
             ticks::sleep(STREAM_POLL_INTERVAL).await;
             may_have_missed |= !limits.follows();
             if may_have_missed && Instant::now() >= earliest {
-                // Reports that the neighbour has counted may still be on their way here. If they arrived
-                // after its levels, they would count twice.
+                // Reports that the neighbour's levels include may still be on their way here.
+                // Without the delay, they could arrive after the levels and be counted twice.
                 copy(&limits, &peers, REPORT_DELAY_MAX).await;
                 may_have_missed = false;
                 earliest = Instant::now() + COPY_INTERVAL;
             }
         }
     };
+
     tokio::select! {
         () = copying => {}
         _ = ended.wait_for(|ended| *ended) => {}
@@ -54,7 +59,7 @@ async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
     for neighbour in limits.view.load().neighbours.sample(&mut rand::rng(), NEIGHBOURS_ASKED) {
         let (address, limits, peers) = (neighbour.card.address, limits.clone(), peers.clone());
         calls.spawn(async move {
-            // The neighbour may be down, or of a release without this endpoint.
+            // The neighbour may be down, or run a release without this endpoint.
             let Ok(mut levels) = peers.bucket_levels(address).await else { return };
             levels.retain(|level| level.is_shared);
             if !levels.is_empty() {
@@ -63,6 +68,7 @@ async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
             }
         });
     }
+
     while calls.join_next().await.is_some() {}
 }
 
@@ -70,5 +76,6 @@ const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SECOND_COPY_DELAY: Duration = Duration::from_secs(5);
 const COPY_INTERVAL: Duration = Duration::from_secs(30);
-/// Enough to find one that is not new, also when the fleet doubles.
+/// The number of neighbours to ask. It is enough to find one that is not new, even when the fleet
+/// doubles.
 const NEIGHBOURS_ASKED: usize = 3;

@@ -1,5 +1,8 @@
-//! Counts the bytes of bodies that this node and its peers exchange, by kind of request. Requests of
-//! people and programs to the peer port count as well.
+//! Counts the body bytes that this node exchanges with its peers, for `tradewind_peer_bytes_total`.
+//!
+//! The peer client and the peer port share one atomic counter for each direction and kind of
+//! request. The kind follows from the path, so requests of operators and other programs to the peer
+//! port are included.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -10,11 +13,11 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use tradewind_platform::telemetry::metric_text;
 
-/// The counters, shared by the client for peers and the peer port.
+/// The byte counters that the peer client and the peer port share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerBytes(Arc<[[AtomicU64; 2]; KINDS.len()]>);
 
-/// From this node's point of view.
+/// The direction of a transfer, from this node's point of view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Direction {
     In,
@@ -44,7 +47,7 @@ impl PeerBytes {
         }
     }
 
-    /// In Prometheus text.
+    /// Appends the counters to `out` in the Prometheus text format.
     pub(crate) fn write(&self, out: &mut String) {
         let help = "Bytes of bodies exchanged with peers.";
         let counts = KINDS.iter().zip(&*self.0).flat_map(|((_, kind), [received, sent])| {
@@ -60,7 +63,7 @@ fn kind(path: &str) -> Option<usize> {
     KINDS.iter().position(|(prefix, _)| path.starts_with(prefix))
 }
 
-/// The first prefix that matches the path decides.
+/// Path prefixes with their `kind` labels. The first matching prefix applies.
 const KINDS: [(&str, &str); 5] = [
     ("/v1/configuration-update", "digest"),
     ("/v1/configuration", "configuration"),

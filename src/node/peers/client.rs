@@ -1,8 +1,9 @@
-//! The HTTP client for peers: digests, pulls, neighbour lists, latency.
+//! The HTTP client for the peer ports of other nodes, with one method for each endpoint.
 //!
-//! HTTP/1.1 with kept connections; every call has a deadline and a limit on what it reads; no
-//! redirects are followed. Requests are signed with the cluster's token. The engine decides which
-//! peer is asked for what.
+//! It uses HTTP/1.1 with persistent connections, and follows no redirects. Every call has a timeout
+//! and a limit on the size of the response. If the cluster has a shared token, requests are signed
+//! with it, which can take an extra request to fetch the peer's challenge. The callers decide which
+//! peer to ask.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,15 +46,15 @@ use crate::net::connect::Connector;
 
 /// Media type of pulled bodies.
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";
-/// The id of the node that answers; a peer may only know its address.
+/// The response header with the responding node's name, since a peer may know only its address.
 pub(crate) const NODE_HEADER: &str = "x-tradewind-node";
-/// Its region.
+/// The response header with the responding node's region.
 pub(crate) const REGION_HEADER: &str = "x-tradewind-region";
 
-/// The number of a traffic summary: the same one is not counted twice.
+/// The response header with a traffic summary's sequence number, which prevents counting a summary
+/// twice.
 pub(crate) const SUMMARY_HEADER: &str = "x-tradewind-summary";
 
-/// Sends requests to peers.
 #[derive(Clone)]
 pub(crate) struct PeerClient {
     client: HttpClient<Connector>,
@@ -62,13 +63,11 @@ pub(crate) struct PeerClient {
     bytes: PeerBytes,
 }
 
-/// A request to a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerError {
-    /// No connection, or it broke.
+    /// The connection could not be established, or broke.
     #[error("the peer cannot be reached")]
     Unreachable,
-    /// No response in time.
     #[error("the peer did not respond in time")]
     Late,
     /// A response with a status other than success.
@@ -79,7 +78,8 @@ pub(crate) enum PeerError {
     Unreadable(&'static str),
 }
 
-/// When the request was sent that a response answers: earlier ones may have asked for a challenge.
+/// A response extension with the time at which the last attempt was sent. Round trips thus exclude
+/// earlier attempts that fetched a challenge.
 #[derive(Clone, Copy)]
 struct SentAt(Instant);
 
@@ -95,7 +95,8 @@ impl PeerClient {
         PeerClient { client: HttpClient::new(connector, options), signer, own, bytes }
     }
 
-    /// POST configuration-update. Gives this node the address under which that peer reaches it.
+    /// Sends a digest, after setting its sender to the address at which `to` reaches this node.
+    /// Returns the reply, its details and the round trip.
     pub(crate) async fn digest(
         &self,
         to: PeerAddr,
@@ -104,6 +105,7 @@ impl PeerClient {
     ) -> Result<(DigestReply, DigestDetails, Duration), PeerError> {
         digest.from.address = self.own.towards(to.0).map_or(digest.from.address, PeerAddr);
         let body = Bytes::from(json::digest_to_json(&digest, details));
+
         let call = async {
             let response =
                 self.call(Method::POST, to, "/v1/configuration-update", JSON, body).await?;
@@ -115,7 +117,7 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// GET configuration, as the engine asks for it.
+    /// Pulls ledger changes, overrides or plain rules from a peer.
     pub(crate) async fn pull(&self, from: PeerAddr, what: &PullWhat) -> Result<Pulled, PeerError> {
         let path = match what {
             PullWhat::Since(position) => {
@@ -128,11 +130,12 @@ impl PeerClient {
             }
             PullWhat::Plain(ids) => return self.plain(from, ids).await,
         };
+
         let call = async { read_pulled(self.get(from, &path, PROTOBUF).await?).await };
         within(TIMES.pull_request, call).await
     }
 
-    /// Rules of a peer that knows only versions, one by one.
+    /// Fetches rules one by one from a peer that implements only the minimal, unsigned protocol.
     async fn plain(&self, from: PeerAddr, ids: &[RuleId]) -> Result<Pulled, PeerError> {
         let mut pulled = Pulled::default();
         for id in ids.iter().take(PLAIN_AT_ONCE) {
@@ -151,11 +154,13 @@ impl PeerClient {
         let response = self.send(Method::GET, from, &path, JSON, Bytes::new()).await?;
         let status = response.status();
         let bytes = gather(response, tradewind_model::limits::RULE_BYTES * 2).await?;
+
         let json: serde_json::Value =
             serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("rule"))?;
         let Some(version) = json["version"].as_u64().and_then(Version::new) else {
             return Ok(None);
         };
+
         match status {
             StatusCode::OK => {
                 let parsed = rule_data_from_json(id.as_str(), &json["data"])
@@ -169,7 +174,7 @@ impl PeerClient {
         }
     }
 
-    /// GET neighbours: the peer's neighbours, the peer itself, and the round trip.
+    /// Fetches a peer's neighbours. Also returns the peer's own card and the round trip.
     pub(crate) async fn neighbours(
         &self,
         from: PeerAddr,
@@ -177,11 +182,13 @@ impl PeerClient {
         let call = async {
             let response = self.get(from, "/v1/neighbours?short=true", JSON).await?;
             let sent = sent_at(&response);
+
             let headers = response.headers();
             let word = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
             let node = word(NODE_HEADER).and_then(NodeId::parse);
             let region = word(REGION_HEADER).unwrap_or_default().to_string();
             let card = node.map(|node| PeerCard { address: from, node: Some(node), region });
+
             let bytes = gather(response, REPLY_BYTES).await?;
             let list = json::neighbour_list_from_json(&bytes)?;
             Ok((list.into_iter().map(|listed| listed.card).collect(), card, sent.elapsed()))
@@ -189,7 +196,7 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// GET relays: those that the peer reaches, and the peer itself if it is one.
+    /// Fetches the relays that a peer can reach, including the peer itself if it is a relay.
     pub(crate) async fn relays(&self, from: PeerAddr) -> Result<Vec<RelayNode>, PeerError> {
         let call = async {
             let response = self.get(from, "/v1/relays", JSON).await?;
@@ -198,7 +205,7 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// GET purges: the peer's positions, and one page of its batches beyond `since`.
+    /// Fetches a peer's purge positions, and one page of its batches after `since`.
     pub(crate) async fn purges(
         &self,
         from: PeerAddr,
@@ -212,7 +219,7 @@ impl PeerClient {
         within(TIMES.pull_request, call).await
     }
 
-    /// GET parents: the peer's list of the cache's parents.
+    /// Fetches a peer's list of cache parents.
     pub(crate) async fn parents(&self, from: PeerAddr) -> Result<Vec<RelayNode>, PeerError> {
         let call = async {
             let response = self.get(from, "/v1/parents", JSON).await?;
@@ -221,7 +228,8 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// GET latency-info.
+    /// Fetches a peer's latency estimates for the `named` targets, or for all targets if `named` is
+    /// empty.
     pub(crate) async fn latency_info(
         &self,
         from: PeerAddr,
@@ -232,6 +240,7 @@ impl PeerClient {
             let url = utf8_percent_encode(&target.to_string(), NON_ALPHANUMERIC).to_string();
             path += &format!("{}target={url}", if number == 0 { '?' } else { '&' });
         }
+
         let call = async {
             let response = self.get(from, &path, JSON).await?;
             let bytes = gather(response, LATENCY_BYTES).await?;
@@ -240,7 +249,7 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// GET traffic: the last summary of the peer, with its number.
+    /// Fetches a peer's latest traffic summary, with its sequence number.
     pub(crate) async fn traffic_summary(
         &self,
         from: PeerAddr,
@@ -250,20 +259,21 @@ impl PeerClient {
             let number = response.headers().get(SUMMARY_HEADER);
             let number = number.and_then(|number| number.to_str().ok()?.parse().ok());
             let number = number.ok_or(PeerError::Unreadable(SUMMARY_HEADER))?;
+
             let bytes = gather(response, REPLY_BYTES).await?;
             Ok((number, traffic_proto::decode(&bytes)?))
         };
         within(TIMES.peer_request, call).await
     }
 
-    /// GET sealing-keys: what opens the private keys of the fleet's certificates.
+    /// Fetches the keys that decrypt the private keys of the fleet's certificates.
     pub(crate) async fn sealing_keys(&self, from: PeerAddr) -> Result<Vec<SealingKey>, PeerError> {
         let call =
             async { read_sealing_keys(self.get(from, "/v1/sealing-keys", JSON).await?).await };
         within(TIMES.peer_request, call).await
     }
 
-    /// POST usage: what clients have used of shared rate limits; gives what the peer knows.
+    /// Sends usage reports of shared rate limits to a peer, and returns the peer's reports.
     pub(crate) async fn usage(
         &self,
         to: PeerAddr,
@@ -277,7 +287,7 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// GET usage: the levels of the peer's buckets of shared rate limits.
+    /// Fetches a peer's bucket levels for shared rate limits.
     pub(crate) async fn bucket_levels(
         &self,
         from: PeerAddr,
@@ -314,8 +324,8 @@ impl PeerClient {
         }
     }
 
-    /// Returns the response, whatever its status. Sends the request again where the peer wants
-    /// other credentials.
+    /// Sends a request and returns the response, whatever its status. Retries if the peer requires
+    /// different credentials.
     async fn send(
         &self,
         method: Method,
@@ -335,19 +345,22 @@ impl PeerClient {
             let mut request = request(&method, peer, path, accept, content.clone())?;
             let covered = (&method, peer, path);
             self.signer.apply(&credentials, covered, &content, request.headers_mut());
+
             let sent = SentAt(Instant::now());
             let response = self.client.send(request).await.map_err(|error| match error {
                 HttpError::Timeout => PeerError::Late,
                 _ => PeerError::Unreachable,
             })?;
+
             let (status, headers) = (response.status(), response.headers());
             let again = self.signer.learn(peer, &credentials, status, headers);
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
             if again && !is_answer && left > 0 {
-                // Read to its end, so that the connection is used again.
+                // The body is read to its end, so that the connection can be reused.
                 gather(response.map(Body::new), REPLY_BYTES).await?;
                 continue;
             }
+
             let mut response = response.map(|body| self.bytes.watch(path, Direction::In, body));
             response.extensions_mut().insert(sent);
             return Ok(response);
@@ -365,7 +378,7 @@ fn request(
     let request = Request::builder().method(method).uri(format!("{peer}{path}"));
     let mut request = request.header(ACCEPT, accept);
     if !body.is_empty() {
-        // What is sent is of the kind that is expected back.
+        // Every endpoint uses the same media type for its request and its response.
         request = request.header(CONTENT_TYPE, accept);
     }
     request.body(body).map_err(|_| PeerError::Unreadable("address"))
@@ -380,6 +393,7 @@ pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, Peer
     if !protobuf {
         return Err(PeerError::Unreadable("content type"));
     }
+
     let mut body = response.into_body();
     let mut decoder = PullDecoder::new();
     let mut pulled = Pulled::default();
@@ -391,6 +405,7 @@ pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, Peer
         if read > PULL_BYTES {
             return Err(PeerError::Unreadable("length"));
         }
+
         decoder.feed(bytes);
         while let Some(frame) = decoder.next()? {
             match frame {
@@ -402,11 +417,11 @@ pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, Peer
             }
         }
     }
+
     decoder.finish()?;
     Ok(pulled)
 }
 
-/// Reads a list of sealing keys.
 pub(super) async fn read_sealing_keys(
     response: Response<Body>,
 ) -> Result<Vec<SealingKey>, PeerError> {
@@ -444,13 +459,14 @@ const JSON: &str = "application/json";
 const REPLY_BYTES: usize = 1 << 20;
 /// The largest latency table.
 const LATENCY_BYTES: usize = 8 << 20;
-/// The levels of all buckets of a node, at up to 50 bytes each, and the time to send them across an ocean.
+/// The largest list of bucket levels. It holds all buckets of a node, at up to 50 bytes each.
 const LEVELS_BYTES: usize = 8 << 20;
+/// The timeout for fetching bucket levels, which allows for sending a full list between continents.
 const LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pull: the ledger of a large fleet.
 const PULL_BYTES: usize = 1 << 30;
-/// Rules requested from a plain peer at a time.
+/// The limit on the rules in one pull from a plain peer.
 const PLAIN_AT_ONCE: usize = 64;
-/// For the credentials to be found: a request for a challenge, one that the peer has forgotten since,
-/// and the new one.
+/// The limit on attempts for one request. The first fetches a challenge, the second may find that
+/// the peer has forgotten it, and the third uses a new one.
 const ATTEMPTS: usize = 3;

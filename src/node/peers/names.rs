@@ -1,8 +1,9 @@
 //! Resolves the host names of configured peers, periodically and in the background.
 //!
-//! The start of a node never waits for a resolver. A name without an address is retried, not an
-//! error: the peers of a new fleet start in any order. Addresses stay in use until a lookup returns
-//! others. Peers exchange address literals, never names.
+//! A node never waits for a resolver at its start. Instead, the engine receives `Input::Resolved`
+//! whenever the addresses change. A name without an address is retried, because the peers of a new
+//! fleet start in any order. Addresses stay in use until a lookup returns others. Peers exchange
+//! only IP addresses with each other, never names.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -22,26 +23,25 @@ use tradewind_platform::dns;
 use crate::message::Message;
 use crate::net::address_policy::PeerPolicy;
 
-/// Failed lookups: the reason by URL.
+/// The error of each URL whose last lookup failed.
 pub(crate) type Unresolved = Arc<ArcSwap<BTreeMap<String, String>>>;
 
-/// The result of one lookup.
 type Lookup = io::Result<Vec<SocketAddr>>;
 
-/// The configured peers.
+/// The URLs of the configured seeds and fixed neighbours.
 pub(crate) struct Names {
     pub(crate) seeds: Vec<String>,
     pub(crate) fixed: Vec<String>,
 }
 
-/// Where results go.
+/// The receivers of resolved addresses and of lookup failures.
 pub(crate) struct Outputs {
     pub(crate) policy: Arc<PeerPolicy>,
     pub(crate) unresolved: Unresolved,
     pub(crate) messages: mpsc::Sender<Message>,
 }
 
-/// The `HOST:PORT` of a peer's URL; none if the URL is invalid.
+/// Returns the `HOST:PORT` of a peer's URL, or `None` if the URL is invalid.
 pub(crate) fn authority(url: &str) -> Option<&str> {
     let authority = url.strip_prefix("http://")?.trim_end_matches('/');
     let (host, port) = authority.rsplit_once(':')?;
@@ -49,12 +49,12 @@ pub(crate) fn authority(url: &str) -> Option<&str> {
     (host_like && port.parse::<u16>().is_ok_and(|port| port > 0)).then_some(authority)
 }
 
-/// The URLs that contain an address literal.
+/// Returns the addresses of the URLs whose host is an IP literal.
 pub(crate) fn literals(urls: &[String]) -> Vec<PeerAddr> {
     urls.iter().filter_map(|url| PeerAddr::parse(url)).collect()
 }
 
-/// Asks the system's resolver.
+/// Resolves `HOST:PORT` with the system's resolver.
 pub(crate) async fn look_up(authority: String) -> Lookup {
     let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     dns::system::look_up(host, port.parse().map_err(io::Error::other)?).await
@@ -70,12 +70,13 @@ impl Names {
     ) {
         let urls = self.seeds.iter().chain(&self.fixed);
         let (tx, mut results) = mpsc::channel(1);
-        // Each name has a task of its own, so that one without an answer delays no other.
+        // Each name has its own task, so that a slow lookup does not delay the others.
         let mut tasks = JoinSet::new();
         for url in urls.filter(|url| PeerAddr::parse(url).is_none()) {
             tasks.spawn(keep_resolving(url.clone(), look_up.clone(), tx.clone()));
         }
         drop(tx);
+
         let (mut known, mut problems, mut failing) =
             (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         loop {
@@ -84,6 +85,7 @@ impl Names {
                 _ = ended.wait_for(|ended| *ended) => return,
             };
             let Some((url, found)) = result else { return };
+
             let has_changed = match found {
                 Ok(addresses) => {
                     problems.remove(&url);
@@ -94,6 +96,7 @@ impl Names {
                     false
                 }
             };
+
             outputs.report_failures(problems.clone(), &mut failing);
             if has_changed && outputs.send(self.resolved(&known)).await.is_err() {
                 return;
@@ -115,9 +118,10 @@ impl Names {
 }
 
 impl Outputs {
-    /// Publishes failed lookups. Logs each name once, when it has failed for some time: the peers
-    /// of a fleet that starts may get their names later than this node. `failing` has the first
-    /// failure of each name, and none after it was logged.
+    /// Publishes the failed lookups, and logs each name once after `GRACE_PERIOD`. In a starting
+    /// fleet, the names of peers may appear later than this node.
+    ///
+    /// `failing` holds the time of each name's first failure, or `None` once it has been logged.
     fn report_failures(
         &self,
         problems: BTreeMap<String, String>,
@@ -125,6 +129,7 @@ impl Outputs {
     ) {
         let now = Instant::now();
         failing.retain(|url, _| problems.contains_key(url));
+
         for (url, why) in &problems {
             let since = failing.entry(url.clone()).or_insert(Some(now));
             if since.is_some_and(|since| now - since >= GRACE_PERIOD) {
@@ -132,6 +137,7 @@ impl Outputs {
                 *since = None;
             }
         }
+
         self.unresolved.store(Arc::new(problems));
     }
 
@@ -144,7 +150,7 @@ impl Outputs {
     }
 }
 
-/// Resolves the name in a URL again and again, and sends each result with the URL.
+/// Resolves the host of `url` repeatedly, and sends each result together with the URL.
 async fn keep_resolving<F: Future<Output = Lookup>>(
     url: String,
     look_up: impl Fn(String) -> F,
@@ -161,14 +167,15 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
         if results.send((url.clone(), found)).await.is_err() {
             return;
         }
+
         wait = if is_known { REFRESH_INTERVAL } else { (wait * 2).min(LONGEST_WAIT) };
         let jittered = wait.mul_f64(rand::random_range(0.8..1.2));
         tokio::time::sleep(jittered).await;
     }
 }
 
-/// Keeps the IPv4 addresses, or the IPv6 addresses if there are no others: a dual-stack host is one
-/// peer.
+/// Keeps the IPv4 addresses, or the IPv6 addresses if there are no others, so that a dual-stack
+/// host is only one peer.
 fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
     let four = found.iter().any(SocketAddr::is_ipv4);
     let mut kept: Vec<PeerAddr> =
@@ -176,22 +183,21 @@ fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
     if kept.is_empty() {
         return Err("the name has no address".to_string());
     }
+
     kept.sort();
     kept.dedup();
     kept.truncate(PER_NAME);
     Ok(kept)
 }
 
-/// Wait before retrying a failed lookup; doubled up to the longest.
+/// The base of the backoff for failed lookups. It doubles before each retry, up to `LONGEST_WAIT`.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
-/// Wait once a name is resolved: its addresses may change.
+/// The interval between lookups of a resolved name, whose addresses may change.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a name fails before it is logged.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// Time for one lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most addresses used of one name.
 const PER_NAME: usize = 8;
 
 #[cfg(test)]

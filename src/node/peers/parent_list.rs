@@ -1,4 +1,8 @@
-//! Asks neighbours for the parents of the cache, while this node has no list and no orchestrator.
+//! Fetches the list of cache parents from a neighbour.
+//!
+//! The list normally arrives on the stream from the orchestrator. While a node has neither a list
+//! nor an orchestrator, this task asks random neighbours for theirs. It ends once the node has a
+//! list from either source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +30,12 @@ pub(crate) async fn run(
             () = tokio::time::sleep(interval) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
+
         let view = view.load_full();
         let neighbour = view.neighbours.choose(&mut rand::rng()).map(|one| one.card.address);
         interval = (interval * 2).min(MAX_INTERVAL);
-        // Neighbours of earlier releases do not have the endpoint.
+
+        // Errors are ignored, because neighbours of earlier releases lack the endpoint.
         if view.orchestrator.is_none()
             && let Some(neighbour) = neighbour
             && let Ok(mut list) = peers.parents(neighbour).await
@@ -40,7 +46,6 @@ pub(crate) async fn run(
     }
 }
 
-/// The first interval, which then doubles.
+/// The first interval between requests, which then doubles.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest interval.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,7 +1,8 @@
 //! Imports latency estimates from neighbours for targets that this node has not measured yet.
 //!
-//! Asks a few neighbours at distinct distances, the nearest first. `routing::balance::prior` limits and
-//! weights their estimates. A target that no neighbour knows is asked for again at growing intervals.
+//! The task asks a few neighbours at distinct distances, the nearest first.
+//! `routing::balance::prior` limits and weights their estimates. A target that no neighbour knows
+//! is requested again at growing intervals.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -38,6 +39,7 @@ pub(crate) async fn run(
         active.mark_unchanged();
         let least = if schedule.batches.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
         schedule.add_from(&mut routes.locked(), clock.now());
+
         let due = schedule.take_due(clock.now());
         if !due.is_empty() {
             let named = if due.len() > MAX_NAMED { &[] } else { &due[..] };
@@ -47,18 +49,21 @@ pub(crate) async fn run(
                 tracing::debug!(imported, "imported latency estimates from peers");
             }
         }
+
         let longest = schedule.next().since(clock.now());
         let pause = async {
             tokio::time::sleep(least).await;
-            // Without the activation thread, the rules don't change any more.
+            // The channel closes when the activation thread ends, after which the rules never
+            // change.
             let change = async {
                 if active.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
-            // Ends at a change or after the wait, whichever is first.
+            // The pause ends at a rule change or at the timeout, whichever comes first.
             let _ = tokio::time::timeout(longest.saturating_sub(least), change).await;
         };
+
         tokio::select! {
             () = pause => {}
             _ = ended.wait_for(|ended| *ended) => return,
@@ -66,7 +71,8 @@ pub(crate) async fn run(
     }
 }
 
-/// When the targets without a measurement are asked for. A change of the rules costs only its own targets.
+/// Schedules the requests for unmeasured targets. A rule change only causes work for the targets
+/// that it adds.
 #[derive(Default)]
 struct Schedule {
     batches: Vec<Batch>,
@@ -78,7 +84,7 @@ struct Schedule {
 struct Batch {
     targets: Unmeasured,
     due_at: Moment,
-    /// The wait before that.
+    /// The wait that ends at `due_at`. It doubles after each request.
     wait: Duration,
 }
 
@@ -90,10 +96,11 @@ impl Schedule {
             targets = routes.unknown_targets(now);
             targets.exclude(self.batches.iter().map(|batch| &batch.targets));
         }
+
         self.batches.push(Batch { targets, due_at: now, wait: INITIAL_DELAY / 2 });
     }
 
-    /// The targets that are asked for now.
+    /// Returns the targets that are due now, and schedules their next request.
     fn take_due(&mut self, now: Moment) -> Vec<Arc<TargetAddress>> {
         let mut due = Vec::new();
         for batch in self.batches.iter_mut().filter(|batch| batch.due_at <= now) {
@@ -101,6 +108,7 @@ impl Schedule {
             batch.wait = (batch.wait * 2).min(MAX_INTERVAL);
             batch.due_at = now + batch.wait;
         }
+
         self.batches.retain(|batch| !batch.targets.is_empty());
         due
     }
@@ -115,8 +123,8 @@ impl Schedule {
     }
 }
 
-/// Asks the nearest neighbour of each distance; returns their rows for the `named` targets, or for
-/// all, with the round trips.
+/// Asks the nearest neighbour at each distinct distance for the `named` targets, or for all if
+/// `named` is empty. Returns each neighbour's round trip and rows.
 async fn ask(
     view: &View,
     peers: &PeerClient,
@@ -128,6 +136,7 @@ async fn ask(
         .filter_map(|neighbour| Some((neighbour.rtt?, neighbour.card.address)))
         .collect();
     near.sort();
+
     let mut chosen: Vec<(Duration, PeerAddr)> = Vec::new();
     for (rtt, address) in near {
         let distinct = chosen.iter().all(|(other, _)| rtt.abs_diff(*other) > MIN_DISTANCE_STEP);
@@ -135,6 +144,7 @@ async fn ask(
             chosen.push((rtt, address));
         }
     }
+
     let mut answers = Vec::new();
     for (rtt, address) in chosen {
         if let Ok(rows) = peers.latency_info(address, named).await {
@@ -144,8 +154,8 @@ async fn ask(
     answers
 }
 
-/// Combines the estimates for each unknown target. Costs the sum of both lists, not their product:
-/// both may be long.
+/// Combines the neighbours' estimates for each unknown target. Takes linear time, because both
+/// lists may be long.
 fn match_targets(
     unknown: &[Arc<TargetAddress>],
     answers: &[(Duration, Vec<LatencyInfoRow>)],
@@ -156,6 +166,7 @@ fn match_targets(
             by_target.entry(&row.target).or_default().push(PeerReport { row, rtt: *rtt });
         }
     }
+
     let prior_of = |target: &Arc<TargetAddress>| {
         let prior = triangulate(by_target.get(target.to_string().as_str())?)?;
         Some((target.clone(), prior))
@@ -169,19 +180,18 @@ fn match_targets(
 
 /// Wait before the first import, in which the node finds and measures neighbours.
 const INITIAL_DELAY: Duration = Duration::from_millis(200);
-/// Least wait between imports while rules change.
+/// The shortest interval between imports while rules change.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// Wait while every target is measured.
+/// The interval between searches for expired measurements while every target is measured.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// Longest wait before a look for targets whose measurements have expired.
+/// The interval between searches for expired measurements while some targets are unmeasured.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// Longest wait while no neighbour knows a target.
+/// The longest interval between requests for a target that no neighbour knows.
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
-/// Targets that one request names. For more, it asks for all.
+/// The limit on the targets that one request names. If more are due, all targets are requested.
 const MAX_NAMED: usize = 32;
-/// Neighbours asked per import.
 const NEIGHBOURS: usize = 4;
-/// Round trips that differ by less count as one distance.
+/// Round trips that differ by no more than this are treated as the same distance.
 const MIN_DISTANCE_STEP: Duration = Duration::from_millis(3);
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Waits for a purge without an orchestrator: finds the nodes by following their lists of neighbours, and
-//! asks each for its positions.
+//! Waits until a purge has reached the fleet, when there is no orchestrator to report its progress.
 //!
-//! A node that no reachable node has as a neighbour is not found.
+//! The search starts at this node's neighbours and follows their neighbour lists. It polls each
+//! node's purge positions until they include the batch. A node is only found if some reachable node
+//! has it as a neighbour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,14 +19,13 @@ use tradewind_model::protocol::purge::PurgePositions;
 use super::client::{PeerClient, PeerError};
 use crate::net::address_policy::PeerPolicy;
 
-/// Nodes that are asked at the same time.
 const MAX_CONCURRENT_VISITS: usize = 64;
-/// Addresses that are followed.
+/// The limit on the addresses that one search visits.
 const MAX_NODES: usize = 20_000;
 /// The pause before a node that lacks the batch is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What is known of one node.
+/// The progress of the purge at one node, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Absent,
@@ -40,7 +40,8 @@ pub(crate) struct Search<'a> {
     pub(crate) policy: &'a PeerPolicy,
     /// This node, which has applied the batch.
     pub(crate) node: &'a NodeId,
-    /// Its positions: others answer with only the batches beyond them.
+    /// This node's purge positions. Requests include them, so that peers leave out the batches that
+    /// it already has.
     pub(crate) positions: &'a PurgePositions,
     pub(crate) receipt: Receipt,
 }
@@ -59,6 +60,7 @@ impl Search<'_> {
         let mut found: BTreeMap<PeerAddr, (PeerCard, State)> = BTreeMap::new();
         let (mut unvisited, mut visits) = (BTreeSet::new(), JoinSet::new());
         let mut named = neighbours;
+
         loop {
             for card in named.drain(..) {
                 let is_new = !found.contains_key(&card.address) && found.len() < MAX_NODES;
@@ -68,22 +70,26 @@ impl Search<'_> {
                     found.insert(card.address, (card, State::Waiting));
                 }
             }
+
             while visits.len() < MAX_CONCURRENT_VISITS
                 && let Some(address) = unvisited.pop_first()
             {
                 let (card, positions) = (found[&address].0.clone(), self.positions.clone());
                 visits.spawn(visit(self.peers.clone(), card, positions, self.receipt));
             }
+
             let Ok(Some(visit)) = timeout_at(deadline, visits.join_next()).await else { break };
             if let Ok(Visit { card, state, neighbours }) = visit {
                 found.insert(card.address, (card, state));
                 named = neighbours;
             }
         }
+
         self.count(found.into_values())
     }
 
-    /// A node that was found at several addresses is counted once, with the best of its states.
+    /// Counts the nodes in each state. A node that was found at several addresses is counted once,
+    /// with its best state.
     fn count(&self, found: impl Iterator<Item = (PeerCard, State)>) -> Progress {
         let mut by_name = BTreeMap::from([(self.node.to_string(), State::Applied)]);
         for (card, state) in found {
@@ -91,6 +97,7 @@ impl Search<'_> {
             let best = by_name.entry(name).or_insert(state);
             *best = state.max(*best);
         }
+
         let mut progress = Progress { by_neighbours: true, ..Progress::default() };
         for (name, state) in by_name {
             match state {
@@ -114,6 +121,7 @@ async fn visit(
     let Ok((neighbours, own_card, _)) = peers.neighbours(card.address).await else {
         return Visit { card, state: State::Absent, neighbours: Vec::new() };
     };
+
     let state = loop {
         match peers.purges(card.address, &since).await.map(|update| update.positions) {
             Ok(Some(positions)) if positions.get(receipt.log) >= receipt.number => {
@@ -127,5 +135,6 @@ async fn visit(
             Err(_) => break State::Absent,
         }
     };
+
     Visit { card: own_card.unwrap_or(card), state, neighbours }
 }

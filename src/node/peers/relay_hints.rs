@@ -1,7 +1,9 @@
-//! Asks neighbours for their relays, so that a node finds relays that no orchestrator lists to it.
+//! Asks neighbours for their relays, so that a node also finds relays that no orchestrator has
+//! listed to it.
 //!
-//! The answers are only hints, which `engine::relays::directory` has verified by a probe. Cost: three
-//! small requests a minute for a node that follows an orchestrator, and three in ten seconds otherwise.
+//! The answers are only hints. `engine::relays::directory` uses a hinted address only after a probe
+//! has verified it. This costs three small requests a minute while the node follows an
+//! orchestrator, and three every ten seconds otherwise.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,8 @@ use crate::net::address_policy::PeerPolicy;
 use crate::traffic::relays::FleetRelays;
 use crate::view::View;
 
-/// Asks until the node ends: as soon as there is a neighbour, and then at growing intervals.
+/// Fetches relay hints as soon as there is a neighbour, and then at growing intervals until the
+/// node stops.
 pub(crate) async fn run(
     relays: FleetRelays,
     view: Arc<ArcSwap<View>>,
@@ -34,23 +37,27 @@ pub(crate) async fn run(
             () = ticks::sleep(MIN_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
+
         let view = view.load_full();
         let longest = if view.orchestrator.is_some() { MAX_INTERVAL } else { OUTAGE_INTERVAL };
         if view.neighbours.is_empty() || asked.elapsed() < interval.min(longest) {
             continue;
         }
+
         let mut answers = JoinSet::new();
         for neighbour in choose_neighbours(&view) {
             let peers = peers.clone();
             answers.spawn(async move { (neighbour, peers.relays(neighbour).await) });
         }
+
         while let Some(answer) = answers.join_next().await {
-            // Neighbours of earlier releases do not have the endpoint.
+            // Errors are ignored, because neighbours of earlier releases lack the endpoint.
             if let Ok((neighbour, Ok(named))) = answer {
                 let hints = usable_hints(named, neighbour, &policy);
                 relays.update(|directory, now| directory.take_hints(hints, now));
             }
         }
+
         asked = Instant::now();
         interval = (interval * 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
     }
@@ -63,29 +70,29 @@ fn choose_neighbours(view: &View) -> Vec<PeerAddr> {
     addresses
 }
 
-/// The relays at addresses that a node of the fleet can have. They are shuffled, so that nodes which
-/// have room for only some of them take different ones.
+/// Keeps the relays whose addresses the policy allows. They are shuffled, so that nodes with room
+/// for only some relays choose different ones.
 fn usable_hints(
     mut relays: Vec<RelayNode>,
     neighbour: PeerAddr,
     policy: &PeerPolicy,
 ) -> Vec<RelayNode> {
-    // This is the neighbour itself, which listens on all interfaces.
+    // An unspecified address means the neighbour itself, which listens on all interfaces.
     for relay in relays.iter_mut().filter(|relay| relay.address.ip().is_unspecified()) {
         relay.address.set_ip(neighbour.0.ip());
     }
+
     relays.retain(|relay| policy.allows_host(relay.address.ip()));
     relays.shuffle(&mut rand::rng());
     relays
 }
 
-/// Neighbours that are asked at a time.
 const NEIGHBOURS: usize = 3;
-/// The first interval, which then doubles.
+/// The first interval between rounds of requests, which then doubles.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval while the node follows no orchestrator.
 const OUTAGE_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest interval while it follows one.
+/// The longest interval while the node follows an orchestrator.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

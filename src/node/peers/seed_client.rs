@@ -1,7 +1,13 @@
-//! The requests of a provisional node to its seed, which `peer_server::seed` answers.
+//! The client with which a provisional node reads from a seed. `peer_server::seed` is the answering
+//! side.
 //!
-//! Invariant: the token is sent only over TLS, to a server with an unexpired certificate of the
-//! token's cluster. An expired one could come from a discarded disk, and renewing it needs the token.
+//! A provisional node has no certificate yet, so it authenticates with its join token. It polls the
+//! seed's status, which shows when the ledger, the overrides or the sealing keys have to be fetched
+//! again.
+//!
+//! Invariant: the token is only sent over TLS, to a server with an unexpired certificate of the
+//! token's cluster. An expired certificate could come from a discarded disk, and the token would
+//! allow its holder to renew it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,30 +31,29 @@ use tradewind_platform::identity::tls::{ControlTls, Peer};
 use super::client::{PeerError, gather, read_pulled, read_sealing_keys};
 use crate::net::connect::Connector;
 
-/// The code of the problem with which a seed refuses a revoked token.
+/// The error code with which a seed refuses a revoked token.
 pub(crate) const TOKEN_REVOKED: &str = "token_revoked";
-/// The code for a token that has expired, or that was sent from outside its networks.
+/// The error code for a token that has expired, or that was sent from outside its allowed networks.
 pub(crate) const TOKEN_REFUSED: &str = "token_refused";
-/// The code for a token that the seed cannot verify.
+/// The error code for a token that the seed cannot verify.
 pub(crate) const TOKEN_UNKNOWN: &str = "token_unknown";
-/// The code of a node that cannot be a seed at present.
+/// The error code of a node that cannot act as a seed at present.
 pub(crate) const NO_SEED: &str = "no_seed";
-/// The largest status and the largest problem document.
+/// The size limit for a status or an error response.
 const MAX_DOCUMENT_BYTES: usize = 16 << 10;
 
-/// Sends requests to seeds.
 #[derive(Clone)]
 pub(crate) struct SeedClient(HttpClient<Connector>);
 
-/// The body of `GET /v1/seed/status`: what a seed has.
+/// The response to `GET /v1/seed/status`, which summarises a seed's state.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct SeedStatus {
     pub(crate) epoch: u64,
     pub(crate) revision: u64,
-    /// Changes when the overrides do.
+    /// An opaque value that changes whenever the overrides change.
     pub(crate) overrides: String,
-    /// Changes when the sealing keys do.
+    /// An opaque value that changes whenever the sealing keys change.
     pub(crate) sealing_keys: String,
 }
 
@@ -61,20 +66,20 @@ pub(crate) enum SeedError {
     /// The token has expired, or may not be used from this address.
     #[error("{0}")]
     Refused(String),
-    /// No verdict on the token: another seed or a later request may succeed.
+    /// The token was not rejected for good, so another seed or a later request may succeed.
     #[error("{0}")]
     Unavailable(String),
 }
 
 impl SeedClient {
-    /// For seeds of the cluster that `tls` trusts.
+    /// Creates a client for the seeds of the cluster that `tls` trusts.
     pub(crate) fn new(tls: Arc<ControlTls>) -> SeedClient {
         let connector = Connector::new(None).with_tls(Some(tls), false).requiring(is_unexpired);
         let options = Options { idle_connections: 1, ..Options::new(TIMES.peer_request) };
         SeedClient(HttpClient::new(connector, options))
     }
 
-    /// What the seed has. Fails if its ledger is behind `position`.
+    /// Fetches the seed's status. Fails if the seed's ledger is behind `position`.
     pub(crate) async fn status(
         &self,
         seed: PeerAddr,
@@ -85,13 +90,14 @@ impl SeedClient {
         let body = within(TIMES.peer_request, gather(response, MAX_DOCUMENT_BYTES)).await?;
         let status: SeedStatus =
             serde_json::from_slice(&body).map_err(|_| PeerError::Unreadable("status"))?;
+
         if Some(status.position()) < position {
             return Err(SeedError::Unavailable("its rules are older than this node's".to_owned()));
         }
         Ok(status)
     }
 
-    /// The changes of the ledger since a position; the whole ledger without one.
+    /// Fetches the changes of the ledger after `since`, or the whole ledger if `since` is `None`.
     pub(crate) async fn ledger(
         &self,
         seed: PeerAddr,
@@ -103,7 +109,7 @@ impl SeedClient {
         within(TIMES.pull_request, read_pulled(response)).await
     }
 
-    /// All rules that were written at nodes and are not in the ledger yet.
+    /// Fetches all of the seed's overrides, page by page.
     pub(crate) async fn overrides(
         &self,
         seed: PeerAddr,
@@ -114,6 +120,7 @@ impl SeedClient {
             let after = all.last().map(|last| format!("?after={}", last.id)).unwrap_or_default();
             let response = self.get(seed, &format!("overrides{after}"), token).await?;
             let page = within(TIMES.pull_request, read_pulled(response)).await?.overrides;
+
             let is_last = page.len() < limits::PULL_RULES;
             all.extend(page);
             if is_last || all.len() >= limits::OVERRIDES {
@@ -122,7 +129,7 @@ impl SeedClient {
         }
     }
 
-    /// The keys that open the private keys of the fleet's certificates.
+    /// Fetches the keys that decrypt the private keys of the fleet's certificates.
     pub(crate) async fn sealing_keys(
         &self,
         seed: PeerAddr,
@@ -141,6 +148,7 @@ impl SeedClient {
         let request = Request::get(format!("{seed}/v1/seed/{path}"));
         let request = request.header(AUTHORIZATION, format!("Bearer {token}")).body(Bytes::new());
         let request = request.map_err(|_| PeerError::Unreadable("address"))?;
+
         let response = self.0.send(request).await.map_err(|error| {
             SeedError::Unavailable(if is_other_cluster(&error) {
                 "it has no certificate of this fleet; it may be provisional itself".to_owned()
@@ -152,6 +160,7 @@ impl SeedClient {
         if response.status().is_success() {
             return Ok(response);
         }
+
         let status = response.status().as_u16();
         let body = within(TIMES.peer_request, gather(response, MAX_DOCUMENT_BYTES)).await?;
         Err(refusal(status, &body))
@@ -159,7 +168,6 @@ impl SeedClient {
 }
 
 impl SeedStatus {
-    /// Of the seed's ledger.
     pub(crate) fn position(&self) -> Position {
         Position { epoch: Epoch(self.epoch), revision: Revision(self.revision) }
     }
@@ -171,10 +179,11 @@ impl From<PeerError> for SeedError {
     }
 }
 
-/// What a problem document means.
+/// Converts a seed's error response into a `SeedError`.
 fn refusal(status: u16, body: &[u8]) -> SeedError {
     let problem: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let detail = problem["detail"].as_str().unwrap_or_default().to_owned();
+
     match problem["code"].as_str().unwrap_or_default() {
         TOKEN_REVOKED => SeedError::Revoked(detail),
         TOKEN_REFUSED => SeedError::Refused(detail),

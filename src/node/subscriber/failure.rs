@@ -1,4 +1,8 @@
-//! Why a node cannot follow an orchestrator, in words for its operator: cause, evidence, next step.
+//! Explains to the operator why a node cannot follow an orchestrator.
+//!
+//! Connection errors and gRPC statuses become a text with the cause, the evidence and the next
+//! step. Each failure is also classified as transient or lasting, which determines how soon it is
+//! logged.
 
 use std::error::Error;
 use std::io;
@@ -15,27 +19,28 @@ use crate::view::Revocation;
 pub(crate) struct FollowFailure {
     /// The cause and the next step.
     pub(crate) text: String,
-    /// Whether it may resolve itself: an orchestrator that still starts, or restarts.
+    /// Whether the failure may resolve itself, as when the orchestrator is starting or restarting.
     pub(crate) is_transient: bool,
-    /// What the orchestrator has said about the certificate.
+    /// Set if the orchestrator no longer accepts this node's certificate.
     pub(crate) revocation: Option<Revocation>,
 }
 
 impl FollowFailure {
-    /// A failure that needs a change by an operator.
+    /// Creates a failure that lasts until an operator changes something.
     pub(crate) fn lasting(text: impl Into<String>) -> FollowFailure {
         FollowFailure { text: text.into(), is_transient: false, revocation: None }
     }
 
-    /// A failure that may resolve itself.
+    /// Creates a failure that may resolve itself.
     pub(crate) fn transient(text: impl Into<String>) -> FollowFailure {
         FollowFailure { text: text.into(), is_transient: true, revocation: None }
     }
 
-    /// The connection could not be established.
+    /// Explains a failure to connect.
     pub(crate) fn of_connection(error: &(dyn Error + 'static)) -> FollowFailure {
         let found = causes(error).find_map(|error| error.downcast_ref::<io::Error>());
         let Some(error) = found else { return FollowFailure::lasting(NOT_GRPC) };
+
         FollowFailure::transient(match error.kind() {
             io::ErrorKind::ConnectionRefused => format!(
                 "{error}: check that the orchestrator runs and that --orchestrator has its port"
@@ -47,7 +52,7 @@ impl FollowFailure {
         })
     }
 
-    /// The orchestrator answered the call with an error, or not at all.
+    /// Explains a `Follow` call that failed before the stream was established.
     pub(super) fn of_call(status: &Status, has_token: bool) -> FollowFailure {
         let message = status.message();
         match status.code() {
@@ -70,7 +75,7 @@ impl FollowFailure {
         }
     }
 
-    /// The orchestrator no longer accepts this node's certificate.
+    /// Explains that the orchestrator no longer accepts this node's certificate.
     pub(crate) fn revoked() -> FollowFailure {
         let failure = FollowFailure::lasting(
             "an operator revoked the certificate of this node, or retired its cluster key. To let it \
@@ -90,7 +95,7 @@ impl FollowFailure {
         failure
     }
 
-    /// The stream ended with this status.
+    /// Explains the status with which an established stream ended.
     pub(super) fn of_stream(status: &Status) -> FollowFailure {
         let message = status.message();
         match status.code() {
@@ -113,7 +118,7 @@ impl FollowFailure {
 fn is_revoked(status: &Status) -> bool {
     match status.get_details_error_info() {
         Some(info) => info.reason == REASON_REVOKED,
-        // The fallback for older releases, which send only the sentence.
+        // Older releases send only the message, without error details.
         None => status.message() == REVOKED_CERTIFICATE,
     }
 }
@@ -128,15 +133,17 @@ pub fn is_not_grpc(status: &Status) -> bool {
         || causes(status).filter_map(|error| error.downcast_ref::<h2::Error>()).any(is_broken)
 }
 
-/// The error and its sources.
+/// Iterates over an error and its chain of sources.
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
 }
 
-/// What to do about it.
+/// The advice for an operator when the server does not speak gRPC.
 pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
                         gRPC port (7400 by default), not its HTTP port, and no TLS";
-/// How tonic describes a response without a gRPC status, and one whose body is not gRPC. It has
-/// no error type or code of their own for them.
+/// The start of tonic's message for a response without a gRPC status, for which it has no error
+/// type or code.
 const NO_GRPC_STATUS: &str = "grpc-status header missing";
+/// The start of tonic's message for a body that is not gRPC, for which it has no error type or
+/// code.
 const NO_GRPC_MESSAGE: &str = "protocol error";

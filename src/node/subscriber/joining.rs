@@ -1,4 +1,8 @@
-//! The calls that get and renew the certificate of a node, and what their failures mean.
+//! The gRPC calls that obtain and renew a node's certificate.
+//!
+//! `Join` exchanges a join token for the first certificate, and `Renew` replaces it later. Failures
+//! are classified as a `CallError`, from which the caller decides whether to retry, try another
+//! orchestrator or give up.
 
 use std::time::Duration;
 
@@ -16,21 +20,21 @@ use super::failure::{NOT_GRPC, is_not_grpc};
 use crate::net::connect::Connector;
 use crate::net::observed::Seen;
 
-/// For a call that may be repeated at another orchestrator.
+/// The timeout of a call that can be retried at another orchestrator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a call that uses a token up. It is longer than an orchestrator waits for its store, because a
-/// second call is refused if the first one was committed.
+/// The timeout of a call that consumes a single-use token. It is longer than an orchestrator waits
+/// for its store, because a retry is refused if the first call was committed.
 const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_GROUPS: &str = "this orchestrator is of a release that knows no groups: upgrade it";
 
-/// A connection to an orchestrator.
+/// A connection to the identity service of one orchestrator.
 pub(crate) struct IdentityClient {
     client: IdentityServiceClient<Channel>,
     /// The IP address that the node advertises to this orchestrator; may be empty.
     peer_ip: String,
 }
 
-/// Why a call gave no certificate.
+/// The reason why a call returned no certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// The token is refused, and every other orchestrator would refuse it, too.
@@ -42,7 +46,7 @@ pub(crate) enum CallError {
     /// This server will never accept the token, but another orchestrator may.
     #[error("{0}")]
     Incompatible(String),
-    /// The call may succeed later. It may have been processed.
+    /// A retry may succeed. The failed call may nevertheless have been processed.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -56,6 +60,7 @@ impl IdentityClient {
     ) -> Result<Self, CallError> {
         let endpoint = Endpoint::from_shared(url.to_owned());
         let endpoint = endpoint.map_err(|_| CallError::Incompatible("not a URL".to_owned()))?;
+
         let seen = Seen::default();
         match endpoint.connect_with_connector(connector.showing(seen.clone())).await {
             Ok(channel) => {
@@ -79,6 +84,7 @@ impl IdentityClient {
     ) -> Result<Vec<CertificateDer<'static>>, CallError> {
         let public_key = Bytes::copy_from_slice(public_key);
         let request = JoinRequest { token: token.to_owned(), public_key, peer_ip: self.peer_ip };
+
         let timeout = if is_of_group { CALL_TIMEOUT } else { SINGLE_USE_TIMEOUT };
         let answer =
             tokio::time::timeout(timeout, self.client.join(request)).await.map_err(late)?;
@@ -86,7 +92,8 @@ impl IdentityClient {
         Ok(certificates(&answer.get_ref().certificates))
     }
 
-    /// The next certificate of this node, for a new public key. Only a node of a group sends a token.
+    /// Requests this node's next certificate, for a new public key. Only members of a node group
+    /// send a token.
     pub(crate) async fn renew(
         mut self,
         token: &str,
@@ -94,6 +101,7 @@ impl IdentityClient {
     ) -> Result<Vec<CertificateDer<'static>>, CallError> {
         let public_key = Bytes::copy_from_slice(public_key);
         let request = RenewRequest { public_key, token: token.to_owned(), peer_ip: self.peer_ip };
+
         let answer = tokio::time::timeout(CALL_TIMEOUT, self.client.renew(request)).await;
         let answer = answer.map_err(late)?.map_err(|status| renewal_error(&status))?;
         Ok(certificates(&answer.get_ref().certificates))

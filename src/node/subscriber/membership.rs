@@ -1,8 +1,9 @@
-//! Which of the configured orchestrators belong to this node's cluster.
+//! Tracks which orchestrators belong to this node's cluster.
 //!
-//! The follow stream shows it: the engine checks the answer to hello, and closes the stream of a
-//! foreign orchestrator before it sends anything else. Writes go only to an orchestrator whose
-//! stream is open and accepted, so a write is never made in another cluster.
+//! The engine checks each `Welcome`, and closes the stream of a foreign orchestrator before it
+//! sends anything else. A second outgoing message is therefore treated as the engine's acceptance.
+//! Writes are only forwarded to an orchestrator whose stream is open and accepted, which keeps them
+//! out of other clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,18 +13,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 use tradewind_engine::times::TIMES;
 
-/// What is known about each orchestrator, by URL.
+/// Records which orchestrator the node follows, and which belong to another cluster.
 #[derive(Clone)]
 pub(crate) struct Membership {
     standings: Arc<watch::Sender<BTreeMap<String, Standing>>>,
 }
 
-/// What the last stream to an orchestrator showed. None is known while a stream is being opened.
+/// What the latest stream has shown about an orchestrator. A stream that is still opening has shown
+/// nothing yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     /// The stream is open, and the engine has accepted the orchestrator.
     Followed,
-    /// It belongs to another cluster.
+    /// The orchestrator belongs to another cluster.
     Foreign,
 }
 
@@ -33,7 +35,8 @@ pub(crate) struct OrchestratorUrl {
     membership: Membership,
 }
 
-/// How far a stream has come. Dropped with the stream, which decides the standing.
+/// Tracks whether a stream was answered and accepted. It is dropped with the stream, and then
+/// updates the orchestrator's standing.
 pub(super) struct Progress {
     orchestrator: OrchestratorUrl,
     answered: AtomicBool,
@@ -49,7 +52,7 @@ impl Membership {
         OrchestratorUrl { url: url.to_owned(), membership: self.clone() }
     }
 
-    /// Those of these orchestrators that a write may go to: none of another cluster.
+    /// Returns the `urls` that are not known to belong to another cluster.
     pub(super) fn candidates(&self, urls: &[Arc<str>]) -> Vec<Arc<str>> {
         let standings = self.standings.borrow();
         let is_foreign = |url: &str| standings.get(url) == Some(&Standing::Foreign);
@@ -61,14 +64,15 @@ impl Membership {
         followed_in(&self.standings.borrow())
     }
 
-    /// The same; waits for a stream that is being opened, as long as one of these orchestrators may
-    /// be followed.
+    /// Returns the orchestrator that the node follows, and waits for a stream if there is none.
+    /// Gives up after `TIMES.next_stream`, or once all `urls` have proven foreign.
     pub(super) async fn next_followed(&self, urls: &[Arc<str>]) -> Option<String> {
         let mut standings = self.standings.subscribe();
         let is_decided = |standings: &BTreeMap<String, Standing>| {
             followed_in(standings).is_some()
                 || urls.iter().all(|url| standings.get(&**url) == Some(&Standing::Foreign))
         };
+
         let decided = tokio::time::timeout(TIMES.next_stream, standings.wait_for(is_decided)).await;
         decided.ok()?.ok().and_then(|standings| followed_in(&standings))
     }
@@ -99,12 +103,12 @@ impl Progress {
         Progress { orchestrator, answered: AtomicBool::default(), accepted: AtomicBool::default() }
     }
 
-    /// The orchestrator has said which cluster it belongs to, or that the node is of another one.
+    /// Records that the orchestrator has named its cluster, or has refused the node as foreign.
     pub(super) fn answered(&self) {
         self.answered.store(true, Relaxed);
     }
 
-    /// The engine has accepted the orchestrator.
+    /// Records that the engine has accepted the orchestrator.
     pub(super) fn accepted(&self) {
         if !self.accepted.swap(true, Relaxed) {
             self.set(Some(Standing::Followed));

@@ -1,7 +1,12 @@
-//! The node as a client of orchestrators: the follow stream here, forwarded writes in `writes`.
+//! The node's gRPC client for orchestrators.
 //!
-//! One task per stream: it opens the stream, sends the hello, and turns messages into inputs of the
-//! engine, which decides when to open a stream and to which orchestrator.
+//! The engine decides when to open a follow stream, and to which orchestrator. Each stream is one
+//! task that executes `run`. It connects, sends the `Hello` and the driver's later messages, and
+//! turns the orchestrator's messages into inputs for the engine. When the stream ends, `failure`
+//! explains why.
+//!
+//! `joining` obtains the node's certificate. `writes` makes the other calls, and uses `membership`
+//! to send them only to an orchestrator of the node's own cluster.
 
 pub mod failure;
 pub(super) mod joining;
@@ -38,15 +43,19 @@ use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
 use super::traffic::shared_limits::{SharedLimits, StreamLimits};
 
-/// What a message of the orchestrator means for the node.
+/// A message from the orchestrator: the input for the engine, and the parts that the driver
+/// handles.
 pub(crate) struct Received {
     pub(crate) input: Input,
-    /// Whether it orders a drain that survives restarts.
+    /// Whether the message orders a drain that survives restarts.
     pub(crate) keeps_drain: bool,
     pub(crate) budget: Option<SummaryBudget>,
 }
 
-/// Runs one stream until it ends; returns why. Sends what the orchestrator says to `inputs`.
+/// Runs one stream until it ends, and returns the reason.
+///
+/// Sends `messages`, of which the first is the `Hello`, and forwards the orchestrator's messages to
+/// `inputs`.
 pub(crate) async fn run(
     ticket: Ticket,
     url: OrchestratorUrl,
@@ -58,25 +67,30 @@ pub(crate) async fn run(
 ) -> FollowFailure {
     let ended = || FollowFailure::transient("the stream ended");
     let Some(mut hello) = messages.recv().await else { return ended() };
+
     let endpoint = url.as_str().to_owned();
     let progress = Progress::new(url);
     let (policy, seen) = (announced.policy(), Seen::default());
     let connector = connector.showing(seen.clone());
     let received = seen.received.clone();
     let unknown_ca = seen.unknown_ca.clone();
+
     let own_progress = &progress;
     let limits = limits.for_stream();
     let receiver =
         Receiver { ticket, inputs, progress: own_progress, policy, limits, relays, received };
+
     let (connected, is_connected) = oneshot::channel();
     let (requests, outgoing) = mpsc::channel(64);
     let sending = async move {
+        // The `Hello` needs the local address, which is only known once the connection exists.
         if is_connected.await.is_err() {
             return std::future::pending().await;
         }
         if let FromNode::Hello(hello) = &mut hello {
             announced.complete(hello, seen.local.get().copied());
         }
+
         let mut next = Some(hello);
         while let Some(message) = next {
             for request in follow_requests(&message) {
@@ -84,16 +98,19 @@ pub(crate) async fn run(
                     return;
                 }
             }
+
             next = messages.recv().await;
-            // The engine sends nothing but its hello to an orchestrator that it does not accept.
+            // The engine only sends more than its `Hello` to an orchestrator that it has accepted.
             if next.is_some() {
                 own_progress.accepted();
             }
         }
-        // The orchestrator reads everything, and then closes the stream for its part.
+
+        // The orchestrator gets time to read the remaining messages and to close its side.
         drop(requests);
         tokio::time::sleep(TIMES.close_stream).await;
     };
+
     let failure = tokio::select! {
         failure = listen(&receiver, endpoint, token, (connector, connected), outgoing) => failure,
         () = sending => ended(),
@@ -109,10 +126,11 @@ struct Receiver<'a> {
     policy: PeerPolicy,
     limits: StreamLimits,
     relays: FleetRelays,
-    /// Bytes so far.
+    /// The number of bytes received on the connection so far.
     received: Arc<AtomicU64>,
 }
 
+/// Connects, calls `Follow`, and receives messages until the stream ends.
 async fn listen(
     receiver: &Receiver<'_>,
     url: String,
@@ -131,18 +149,21 @@ async fn listen(
         Ok(channel) => channel,
         Err(error) => return FollowFailure::of_connection(&error),
     };
-    // Fails only while the stream ends.
+    // Sending only fails if the stream is already ending.
     let _ = connected.send(());
+
     let mut client = FollowServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
     let mut request = tonic::Request::new(ReceiverStream::new(outgoing));
     let has_token = token.is_some();
     if let Some(token) = token {
         request.metadata_mut().insert("authorization", token);
     }
+
     let messages = match client.follow(request).await {
         Ok(answer) => answer.into_inner(),
         Err(status) => return FollowFailure::of_call(&status, has_token),
     };
+
     match receiver.forward(messages).await {
         Ok(()) => FollowFailure::transient("the orchestrator closed the stream"),
         Err(status) => {
@@ -156,11 +177,12 @@ async fn listen(
 }
 
 impl Receiver<'_> {
-    /// Forwards until the stream or the driver ends.
+    /// Forwards the orchestrator's messages to the driver, until the stream or the driver ends.
     async fn forward(&self, mut messages: Streaming<FollowResponse>) -> Result<(), Status> {
         let mut reader = OrchestratorReader::default();
         let part = || Input::Stream { ticket: self.ticket, message: StreamMessage::Part };
         let mut received = 0;
+
         loop {
             let mut keeps_drain = false;
             let mut budget = None;
@@ -170,15 +192,17 @@ impl Receiver<'_> {
                     let message = message?;
                     keeps_drain = matches!(message.kind, Some(follow_response::Kind::DrainOrder(order)) if order.keep);
                     budget = read_budget(&message);
+
                     let read = reader.push(&message);
                     let read = read
                         .map_err(|error| Status::data_loss(format!("invalid message: {error}")))?;
                     read.map_or_else(part, |message| self.input(message))
                 }
-                // A large message on a slow line.
+                // Bytes are still arriving, so this is a large message on a slow link.
                 Err(_) if self.received.load(Relaxed) > received => part(),
                 Err(_) => continue,
             };
+
             received = self.received.load(Relaxed);
             if self.inputs.send(Received { input, keeps_drain, budget }).await.is_err() {
                 return Ok(());
@@ -202,8 +226,10 @@ impl Receiver<'_> {
             FromOrchestrator::Drain(draining) => StreamMessage::Drain(draining),
             FromOrchestrator::Purges(update) => StreamMessage::Purges(update),
             FromOrchestrator::Orchestrators(urls) => StreamMessage::Orchestrators(urls),
+
+            // These messages only affect request handling. To the engine, they are just a sign of
+            // life.
             FromOrchestrator::Usage(others) => {
-                // The engine decides nothing about requests.
                 self.limits.learn(others);
                 StreamMessage::Part
             }
@@ -220,5 +246,5 @@ impl Receiver<'_> {
     }
 }
 
-/// The largest message: a frame of the ledger and its envelope.
+/// The size limit for a received message, which fits one frame of the ledger and its envelope.
 const MESSAGE_BYTES: usize = 4 << 20;

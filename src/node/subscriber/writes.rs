@@ -1,9 +1,13 @@
-//! Calls to orchestrators: forwards writes from a node's peer port, and reads the fleet's document.
+//! Single calls to orchestrators: forwarded writes and purges, the fleet document, and
+//! certificates.
 //!
-//! Sends them only to an orchestrator that the node follows, so that none is made in another cluster.
-//! After a request has been sent, a missing answer means that the outcome is unknown. A write is
-//! repeated at the next orchestrator that the node follows, with the same id: the cluster makes it
-//! once.
+//! Calls only go to the orchestrator that the node follows, so no write reaches another cluster.
+//! Each new connection starts with a health check. If that fails, the write has certainly not been
+//! sent.
+//!
+//! If a sent write gets no answer, its outcome is unknown. It is then retried at the next
+//! orchestrator that the node follows. The retry has the same write id, so the cluster applies the
+//! write only once.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,7 +42,7 @@ use super::failure::FollowFailure;
 use super::membership::{Membership, OrchestratorUrl};
 use crate::net::connect::Connector;
 
-/// The orchestrators that the node knows: configured ones, and those that one of them named.
+/// A client for the orchestrators that the node knows, whether configured or announced.
 #[derive(Clone)]
 pub(crate) struct Orchestrators {
     configured: Arc<Vec<String>>,
@@ -46,25 +50,28 @@ pub(crate) struct Orchestrators {
     token: Option<MetadataValue<Ascii>>,
     connector: Connector,
     membership: Membership,
-    /// The URL and the connection of the last purge. Programs may purge many times a second.
+    /// The URL and connection of the last purge, kept because programs may purge many times a
+    /// second.
     purge_connection: Arc<ArcSwapOption<(String, Channel)>>,
 }
 
 /// The outcome of a forwarded write.
 pub(crate) enum Forwarded {
-    /// The ledger contains it.
+    /// The write was committed.
     Done(ForwardedResult),
-    /// An orchestrator refused it.
+    /// An orchestrator refused the write.
     Refused(Refusal),
-    /// It was sent, and no answer came.
+    /// The write was sent but not answered, so it may have been committed.
     Unknown,
-    /// No orchestrator could be reached; nothing was sent.
+    /// No orchestrator with a working store could be reached, so nothing was written.
     Unreachable,
 }
 
 impl Forwarded {
-    /// What a repeat says about a write whose first attempt may still be made: only who has judged its
-    /// rules knows that it is not.
+    /// Interprets the outcome of a retry, after the first attempt had an unknown outcome.
+    ///
+    /// The first attempt may still be committed. Only a refusal that concerns the rules themselves
+    /// excludes that, so any other failure remains `Unknown`.
     fn after_unknown(self) -> Forwarded {
         use RefusalKind::{Invalid, NotFound, Precondition};
         match self {
@@ -91,7 +98,6 @@ pub(crate) struct Refusal {
     pub(crate) current: Option<u64>,
 }
 
-/// The kinds of refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RefusalKind {
     /// The rules are not valid.
@@ -126,7 +132,7 @@ impl Orchestrators {
         }
     }
 
-    /// The URL and the token for one of them, and what connects to it.
+    /// Returns what is needed to open a stream to the orchestrator at `url`.
     pub(crate) fn at(
         &self,
         url: &str,
@@ -139,7 +145,6 @@ impl Orchestrators {
         self.configured.is_empty()
     }
 
-    /// All that the node knows.
     pub(crate) fn known(&self) -> Arc<Vec<Arc<str>>> {
         self.known.load_full()
     }
@@ -149,14 +154,14 @@ impl Orchestrators {
         self.membership.followed()
     }
 
-    /// Takes over the list of the engine.
+    /// Replaces the known orchestrators with the engine's list.
     pub(crate) fn know<'a>(&self, urls: impl Iterator<Item = &'a Arc<str>> + Clone) {
         if !self.known.load().iter().eq(urls.clone()) {
             self.known.store(Arc::new(urls.cloned().collect()));
         }
     }
 
-    /// The time to connect to one of them.
+    /// Measures the connect time of the orchestrator at `url`.
     pub(crate) async fn measure(&self, url: &str) -> Result<Duration, FollowFailure> {
         let measured = self.connector_for(url).measure(url).await;
         measured.map_err(|error| FollowFailure::of_connection(&error))
@@ -169,7 +174,8 @@ impl Orchestrators {
         self.connector.clone().for_named(self.are_on_loopback())
     }
 
-    /// Whether the operator named an orchestrator on this machine: others may be there, too.
+    /// Whether a configured orchestrator is on loopback. Only then may announced orchestrators use
+    /// loopback too.
     pub(crate) fn are_on_loopback(&self) -> bool {
         self.configured.iter().any(|url| is_on_loopback(url))
     }
@@ -184,10 +190,14 @@ impl Orchestrators {
         let Some((first, channel)) = self.connect_followed().await else {
             return Forwarded::Unreachable;
         };
+
         let outcome = self.apply_at(channel, writes, id, note).await;
         if !matches!(outcome, Forwarded::Unknown) || self.known.load().len() < 2 {
             return outcome;
         }
+
+        // The outcome is unknown, so the write is retried if the node now follows another
+        // orchestrator.
         match self.connect_followed().await {
             Some((next, channel)) if next != first => {
                 self.apply_at(channel, writes, id, note).await.after_unknown()
@@ -209,6 +219,7 @@ impl Orchestrators {
         let Ok(message) = apply_request(writes, id) else { return Forwarded::Unknown };
         let mut request = self.request(message);
         add_note(request.metadata_mut(), note);
+
         let answered = tokio::time::timeout(ANSWER, client.apply_rules(request)).await;
         match answered {
             Err(_) => Forwarded::Unknown,
@@ -220,9 +231,11 @@ impl Orchestrators {
         }
     }
 
-    /// Passes purges on to the orchestrator that the node follows; none if it does not confirm them.
+    /// Forwards purges to the orchestrator that the node follows. Returns `None` unless it confirms
+    /// them.
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Option<Purged> {
-        // A purge that waits needs a checked connection: its timeout is too long to find a dead one.
+        // A purge that waits for the nodes needs a freshly checked connection, because its timeout
+        // is too long to detect a dead one.
         let kept = self.purge_connection.load_full().filter(|_| request.wait.is_none());
         if let Some((url, channel)) = kept.as_deref()
             && self.followed().as_ref() == Some(url)
@@ -230,6 +243,7 @@ impl Orchestrators {
         {
             return Some(purged);
         }
+
         self.purge_connection.store(None);
         let (url, channel) = self.connect_followed().await?;
         self.purge_connection.store(Some(Arc::new((url, channel.clone()))));
@@ -240,6 +254,7 @@ impl Orchestrators {
         let mut client = PurgeServiceClient::new(channel);
         let call = client.purge(self.request(request.forwarded()));
         let answer = tokio::time::timeout(PURGE_TIMEOUT + request.wait.unwrap_or_default(), call);
+
         match answer.await.ok()? {
             Ok(answer) => Purged::from_message(answer.into_inner()).ok(),
             Err(status) => {
@@ -249,7 +264,8 @@ impl Orchestrators {
         }
     }
 
-    /// The document of `GET /v1/fleet`. Keeps the connection in `channel` for the next time.
+    /// Fetches the document for `GET /v1/fleet`. Keeps the connection in `channel` for the next
+    /// call.
     pub(crate) async fn fleet_document(
         &self,
         channel: &mut Option<Channel>,
@@ -259,10 +275,12 @@ impl Orchestrators {
         if channel.is_none() {
             *channel = self.connect_followed().await.map(|(_, channel)| channel);
         }
+
         let mut client =
             FleetServiceClient::new(channel.clone()?).max_decoding_message_size(DOCUMENT_BYTES);
         let mut request = self.request(GetFleetRequest::from(selection.clone()));
         wanted.write(request.metadata_mut());
+
         match tokio::time::timeout(DOCUMENT, client.get_fleet(request)).await {
             Ok(Ok(answer)) => Some(answer.into_inner().document),
             _ => {
@@ -272,8 +290,8 @@ impl Orchestrators {
         }
     }
 
-    /// The keys that open the private keys of the fleet's certificates. Orchestrators give them to nodes
-    /// with a certificate.
+    /// Fetches the keys that decrypt the private keys of the fleet's certificates. Only nodes with
+    /// a certificate receive them.
     pub(crate) async fn sealing_keys(&self) -> Option<Vec<SealingKey>> {
         let (_, channel) = self.connect_followed().await?;
         let mut client = CertificateServiceClient::new(channel);
@@ -282,7 +300,8 @@ impl Orchestrators {
         Some(answer.get_ref().keys.iter().filter_map(|key| SealingKey::read(key)).collect())
     }
 
-    /// Wants a certificate for a name; says whether there will be one, if an orchestrator answers.
+    /// Requests a certificate for `name`. Returns whether the orchestrator has agreed, or `None` if
+    /// the call failed.
     pub(crate) async fn request_certificate(&self, name: &str) -> Option<bool> {
         let (_, channel) = self.connect_followed().await?;
         let mut client = CertificateServiceClient::new(channel);
@@ -291,14 +310,16 @@ impl Orchestrators {
         Some(answer.ok()?.ok()?.get_ref().agreed)
     }
 
-    /// A connection to the orchestrator that the node follows. Waits for the next one if it is gone,
-    /// unless none can be reached.
+    /// Connects to the orchestrator that the node follows. If that fails, waits until the node
+    /// follows one again, provided that any orchestrator is reachable.
     async fn connect_followed(&self) -> Option<(String, Channel)> {
         if let Some(url) = self.membership.followed()
             && let Some(channel) = self.connect(&url).await
         {
             return Some((url, channel));
         }
+
+        // Waiting for the next stream is only worthwhile if some orchestrator is reachable.
         let candidates = self.membership.candidates(&self.known.load());
         let mut connecting = JoinSet::new();
         for url in candidates.iter().cloned() {
@@ -310,6 +331,7 @@ impl Orchestrators {
                 break connected;
             }
         };
+
         let url = self.membership.next_followed(&candidates).await?;
         let channel = if url == *reached { channel } else { self.connect(&url).await? };
         Some((url, channel))
@@ -331,7 +353,7 @@ impl Orchestrators {
 }
 
 /// Connects and sends a health check. A server that accepts the connection but does not answer the
-/// check counts as unreachable, which is safe because the write has not been sent yet.
+/// check is treated as unreachable, which is safe because the write has not been sent yet.
 async fn connect(endpoint: &Endpoint, connector: Connector) -> Option<Channel> {
     let channel = endpoint.connect_with_connector(connector).await.ok()?;
     let check = HealthCheckRequest { service: String::new() };
@@ -348,10 +370,12 @@ fn is_on_loopback(url: &str) -> bool {
 
 fn refused(status: &tonic::Status) -> Forwarded {
     let details = status.get_error_details();
-    // It can do as little as one that is gone, and has written nothing.
+    // An orchestrator without its store has written nothing, and is as useless as an unreachable
+    // one.
     if details.error_info().is_some_and(|info| info.reason == "STORE_UNAVAILABLE") {
         return Forwarded::Unreachable;
     }
+
     let kind = match status.code() {
         Code::InvalidArgument | Code::OutOfRange => RefusalKind::Invalid,
         Code::Aborted | Code::AlreadyExists => RefusalKind::Precondition,
@@ -361,28 +385,32 @@ fn refused(status: &tonic::Status) -> Forwarded {
         Code::ResourceExhausted => RefusalKind::Busy,
         _ => return Forwarded::Unknown,
     };
+
     let bad = details.bad_request().map(|bad| bad.field_violations.iter());
     let bad = bad.into_iter().flatten().map(|one| (one.field.clone(), one.description.clone()));
     let failed = details.precondition_failure().map(|failed| failed.violations.iter());
     let failed = failed.into_iter().flatten();
     let failed = failed.map(|one| (format!("/{}", one.subject), one.description.clone()));
     let fields = bad.chain(failed).collect();
+
     let current = details
         .error_info()
         .and_then(|info| info.metadata.get("current_version"))
         .and_then(|version| version.parse().ok());
+
     Forwarded::Refused(Refusal { kind, message: status.message().to_string(), fields, current })
 }
 
-/// Time to connect and to answer the health check.
+/// The timeout for connecting, including the health check.
 const CONNECT: Duration = Duration::from_secs(2);
-/// Time for the answer to a write.
 const ANSWER: Duration = Duration::from_secs(10);
-/// Time for the answer to a purge, besides its wait for the nodes.
+/// The timeout of a purge, in addition to the time that it waits for the nodes.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for the document, which is read again a second later.
+/// The timeout for the fleet document, which is fetched again a second later, and for the
+/// certificate calls.
 const DOCUMENT: Duration = Duration::from_secs(3);
-/// The largest document.
+/// The size limit for the fleet document.
 const DOCUMENT_BYTES: usize = 8 << 20;
-/// The largest configuration that the peer port accepts.
+/// The size limit for a forwarded write, which is the largest configuration that the peer port
+/// accepts.
 const WRITE_BYTES: usize = 64 << 20;

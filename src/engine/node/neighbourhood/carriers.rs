@@ -1,4 +1,7 @@
-//! Keeps neighbours that carry purges, in a fleet where nodes of earlier releases carry none.
+//! Ensures that some neighbours can pass on purges.
+//!
+//! Nodes of earlier releases do not carry purges, so gossip would bring none to a node that has
+//! only such neighbours. That node adds far neighbours until enough of them are *carriers*.
 
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
@@ -8,11 +11,11 @@ use tradewind_model::protocol::peer::NeighbourKind;
 
 use super::Neighbourhood;
 
-/// Neighbours that carry purges: one may fail.
+/// The number of neighbours that should carry purges. With two, one of them may fail.
 const MIN_CARRIERS: usize = 2;
 
 impl Neighbourhood {
-    /// A digest of a peer has shown whether its release carries purges.
+    /// Records whether a peer's release carries purges, as its digest has shown.
     pub(crate) fn note_carrier(&mut self, peer: PeerAddr, carries: bool) {
         if carries {
             self.without_purges.remove(&peer);
@@ -27,15 +30,18 @@ impl Neighbourhood {
         if self.without_purges.is_empty() || self.answering().is_none() {
             return;
         }
+
         let (active, passive) = (&self.active, &self.passive);
         self.without_purges.retain(|peer| active.contains_key(peer) || passive.contains_key(peer));
         let may_carry = |peer: &PeerAddr| !self.without_purges.contains(peer);
         if self.addresses().filter(may_carry).count() >= MIN_CARRIERS {
             return;
         }
+
         let measured = self.passive.iter().filter(|(_, candidate)| candidate.rtt.is_some());
         let candidates: Vec<PeerAddr> = measured.map(|(peer, _)| *peer).filter(may_carry).collect();
         let Some(candidate) = candidates.choose(rng).copied() else { return };
+
         let held = self.of_kind(NeighbourKind::Far);
         let replaced = held.iter().copied().find(|peer| !may_carry(peer));
         if let Some(replaced) = replaced.filter(|_| held.len() >= far + MIN_CARRIERS) {
