@@ -143,7 +143,8 @@ impl Judge<'_> {
     }
 
     fn only_in_joined(&self, record: &Arc<Record>, merge: &mut Merge) {
-        let (mine, other) = (self.base.head(), self.joined.head());
+        let mine = self.base.head();
+        let other = self.joined.head();
         let version = record.version.get();
         if record.revision > mine.floor {
             let free = version > mine.top.max(other.top);
@@ -175,9 +176,8 @@ impl Judge<'_> {
 
 impl Merge {
     fn take(&mut self, record: &Arc<Record>, version: Version) {
-        let (id, body) = (record.id.clone(), record.body.clone());
-        self.created.insert(id.clone(), record.created);
-        self.changes.push(Change { id, version, body });
+        self.created.insert(record.id.clone(), record.created);
+        self.changes.push(Change { id: record.id.clone(), version, body: record.body.clone() });
     }
 
     fn retire(&mut self, record: &Arc<Record>, version: Version) {

@@ -26,6 +26,9 @@ use tradewind_model::protocol::follow::{RelayList, RelayNode};
 
 use crate::fleet::followers::{Follower, Followers};
 
+/// How long after the end of its stream a relay is still expected to reconnect.
+const RECENT_LOSS: Duration = Duration::from_secs(60);
+
 /// Everything that an orchestrator knows about relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AnnouncedRelays {
@@ -87,28 +90,36 @@ impl AnnouncedRelays {
 
 /// Returns all relays of the fleet that have not shut down, sorted by node name.
 pub fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
-    let relay = |node: &Follower| {
-        let at: SocketAddr = node.hello.relay_address.parse().ok()?;
-        let is_everywhere = at.ip().is_unspecified();
-        let ip = if is_everywhere { node.hello.peer_address?.0.ip() } else { at.ip() };
-        let (region, address) = (node.hello.region.clone(), SocketAddr::new(ip, at.port()));
-        let presence = if node.stream.is_some() {
-            Presence::Connected
-        } else if node.lost.is_some_and(|lost| now.since(lost) < RECENT_LOSS) {
-            Presence::RecentlyLost
-        } else {
-            Presence::Lost
-        };
-        Some(AnnouncedRelay {
-            relay: RelayNode { region, node: node.hello.node.clone(), address },
-            is_here: is_everywhere && node.hello.beside_orchestrator && node.via.is_none(),
-            presence,
-            is_draining: node.report.as_ref().is_some_and(|report| report.draining),
-            caches: node.hello.caches,
-        })
-    };
     let running = followers.iter().filter(|node| !node.shut_down && !node.hello.region.is_empty());
-    running.filter_map(relay).collect()
+    running.filter_map(|node| announced_relay(node, now)).collect()
+}
+
+/// Describes a node as a relay. Returns `None` if it has announced no usable relay address.
+fn announced_relay(node: &Follower, now: Moment) -> Option<AnnouncedRelay> {
+    let announced: SocketAddr = node.hello.relay_address.parse().ok()?;
+    let is_everywhere = announced.ip().is_unspecified();
+    let ip = if is_everywhere { node.hello.peer_address?.0.ip() } else { announced.ip() };
+    let address = SocketAddr::new(ip, announced.port());
+
+    let presence = if node.stream.is_some() {
+        Presence::Connected
+    } else if node.lost.is_some_and(|lost| now.since(lost) < RECENT_LOSS) {
+        Presence::RecentlyLost
+    } else {
+        Presence::Lost
+    };
+
+    Some(AnnouncedRelay {
+        relay: RelayNode {
+            region: node.hello.region.clone(),
+            node: node.hello.node.clone(),
+            address,
+        },
+        is_here: is_everywhere && node.hello.beside_orchestrator && node.via.is_none(),
+        presence,
+        is_draining: node.report.as_ref().is_some_and(|report| report.draining),
+        caches: node.hello.caches,
+    })
 }
 
 /// Returns the relays of other regions for `node`, which reaches the orchestrator at `here`. If a
@@ -164,9 +175,6 @@ pub fn is_revoked(ledger: &Ledger, node: &NodeId) -> bool {
     let Some(revoked) = written(revocation_of_node(node.as_str())) else { return false };
     written(RuleId::parse(&format!("{JOINED}{node}"))).is_none_or(|joined| joined <= revoked)
 }
-
-/// How long after the end of its stream a relay is still expected to reconnect.
-const RECENT_LOSS: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 #[path = "tests/relays.rs"]

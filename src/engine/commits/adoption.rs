@@ -26,6 +26,9 @@ use super::sequencer::{Commits, Filed, FiledKind};
 use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
 
+/// The commit message in the history entry of an override.
+const ADOPTED: &str = "written at a node while it had no orchestrator";
+
 /// The result of settling the overrides that a node handed in.
 #[derive(Clone, Debug, Default)]
 pub struct Adoption {
@@ -64,16 +67,16 @@ impl Commits {
         let refusals = self.refusals(handed_in, is_first);
         for at in in_order(handed_in) {
             let offered = &handed_in[at];
-            // An author may have been pinned since.
-            settled[at] =
-                Some(match refusals[at].or_else(|| self.author_refusal(offered, is_first)) {
-                    Some(why) => Settled {
-                        mark: offered.mark(),
-                        outcome: SettledOutcome::Refused,
-                        why: why.to_owned(),
-                    },
-                    None => self.settle(offered, now, &mut adoption),
-                });
+            // The author is checked again, because an earlier iteration may have pinned its key.
+            let refusal = refusals[at].or_else(|| self.author_refusal(offered, is_first));
+            settled[at] = Some(match refusal {
+                Some(why) => Settled {
+                    mark: offered.mark(),
+                    outcome: SettledOutcome::Refused,
+                    why: why.to_owned(),
+                },
+                None => self.settle(offered, now, &mut adoption),
+            });
         }
 
         adoption.settled = settled.into_iter().flatten().collect();
@@ -105,8 +108,8 @@ impl Commits {
         // Forgotten rules may have used any version up to `top`, so the version of a new rule is
         // raised above `top`.
         let is_new = held.is_none() && offered.base == 0 && !offered.body.is_retired();
-        let raised = is_new && !self.adopted.knows(offered);
-        let raised = self.ledger.next_version(&offered.id).filter(|_| raised);
+        let may_raise = is_new && !self.adopted.knows(offered);
+        let raised = if may_raise { self.ledger.next_version(&offered.id) } else { None };
 
         match offered.void_beside(Some(&self.ledger)) {
             Some(Void::Overtaken) if raised.is_some() => {}
@@ -156,7 +159,8 @@ impl Commits {
         if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
             let why =
                 format!("replaced by {version}, which {} wrote without knowing it", offered.node);
-            let (record, note) = ((*displaced).clone(), CommitNote::new("", &why));
+            let record = (*displaced).clone();
+            let note = CommitNote::new("", &why);
             adoption.filed.push(Filed { record, kind: FiledKind::Conflict, node: None, note });
         }
         adoption.conflicts.push(offered.id.clone());
@@ -202,16 +206,16 @@ impl Commits {
 
     /// Returns why an author certificate is invalid, or `None` if it is valid.
     fn certificate_refusal(&self, certificate: &AuthorCertificate) -> Option<&'static str> {
-        let accepted = self.trust.accepts_certificate(certificate, self.ledger.head().cluster);
-        // Who has the former key can certify anybody. Nodes that connected since are known.
+        if !self.trust.accepts_certificate(certificate, self.ledger.head().cluster) {
+            return Some("its certificate is not of this fleet");
+        }
+
+        // A holder of a retired cluster key can certify any node, so such a certificate is only
+        // accepted for a node that has connected since.
         let retired = retirement_of_key(&certificate.issuer);
         let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
         let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
-        match accepted {
-            false => Some("its certificate is not of this fleet"),
-            true if is_retired && !is_member => Some("its certificate is of a replaced key"),
-            true => None,
-        }
+        (is_retired && !is_member).then_some("its certificate is of a replaced key")
     }
 
     /// Returns why the author of an override without a certificate may not write, or `None` if it
@@ -281,9 +285,6 @@ fn in_order(handed_in: &[Override]) -> Vec<usize> {
     order.sort_by_key(|at| written.get(&handed_in[*at].id));
     order
 }
-
-/// The commit message in the history entry of an override.
-const ADOPTED: &str = "written at a node while it had no orchestrator";
 
 #[cfg(test)]
 #[path = "../tests/adoption.rs"]

@@ -95,7 +95,8 @@ impl Fence {
         };
 
         let node = NodeId::parse(node)?;
-        let (epoch, revision) = (Epoch(epoch.parse().ok()?), Revision(revision.parse().ok()?));
+        let epoch = Epoch(epoch.parse().ok()?);
+        let revision = Revision(revision.parse().ok()?);
         let position = Position { epoch, revision };
 
         match kind {
@@ -142,9 +143,10 @@ pub fn judge_head(
     known: &KnownHeads,
 ) -> HeadVerdict {
     let founded = signed.head.cluster == ledger.head().cluster && trust.accepts_head(signed);
-    match signed.head == *ledger.head() || founded {
-        true => classify_head(&signed.head, ledger, known),
-        false => HeadVerdict::Unfounded,
+    if signed.head == *ledger.head() || founded {
+        classify_head(&signed.head, ledger, known)
+    } else {
+        HeadVerdict::Unfounded
     }
 }
 

@@ -5,6 +5,12 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::words;
 
+/// The commit message that marks an edit as having lost against a later edit.
+///
+/// The text is stored and must not change. It takes the place of a new `FiledKind`, which earlier
+/// releases could not read.
+pub(super) const SUPERSEDED: &str = "replaced by a later edit at another node";
+
 /// One entry in the history of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filed {
@@ -59,9 +65,3 @@ impl Filed {
         Filed { record, kind, node: None, note }
     }
 }
-
-/// The commit message that marks an edit as having lost against a later edit.
-///
-/// The text is stored and must not change. It takes the place of a new `FiledKind`, which earlier
-/// releases could not read.
-pub(super) const SUPERSEDED: &str = "replaced by a later edit at another node";

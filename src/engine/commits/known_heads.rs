@@ -9,6 +9,10 @@ use tradewind_model::ids::{Epoch, Revision};
 use tradewind_model::ledger::fingerprint::Fingerprint;
 use tradewind_model::ledger::head::{Head, Position};
 
+/// The limit on known heads, which take 80 bytes each. It covers about a day with a commit every
+/// five seconds.
+const MAX_HEADS: usize = 16_384;
+
 /// The heads whose content the orchestrator's ledger contains, or once contained.
 #[derive(Clone, Debug, Default)]
 pub struct KnownHeads {
@@ -28,8 +32,11 @@ impl KnownHeads {
     /// Remembers a head. Returns the head that was evicted to make room, if any.
     pub fn insert(&mut self, head: &Head, line: Line) -> Option<(Position, Fingerprint)> {
         self.heads.insert((head.position(), head.fingerprint), line);
-        let full = self.heads.len() > MAX_HEADS;
-        let lowest = full.then(|| self.heads.get_min().map(|(key, _)| *key)).flatten()?;
+        if self.heads.len() <= MAX_HEADS {
+            return None;
+        }
+
+        let lowest = self.heads.get_min().map(|(key, _)| *key)?;
         self.heads.remove(&lowest);
         Some(lowest)
     }
@@ -93,7 +100,3 @@ impl KnownHeads {
         self.heads.insert((position, Fingerprint(fingerprint)), line);
     }
 }
-
-/// The limit on known heads, which take 80 bytes each. It covers about a day with a commit every
-/// five seconds.
-const MAX_HEADS: usize = 16_384;

@@ -38,7 +38,8 @@ impl LogEntry {
     /// Builds the entry that leads from `before` to `after`, with its delta, pinned authors and
     /// links. The caller fills in the other fields.
     pub fn between(before: &Commits, after: &Commits) -> LogEntry {
-        let (from, to) = (before.ledger(), after.ledger());
+        let from = before.ledger();
+        let to = after.ledger();
 
         // A merge may continue the other history, which only a replacement can reach.
         let leads_on = |delta: &Delta| {
@@ -54,7 +55,8 @@ impl LogEntry {
         let new = after.pinned().filter(|(node, key)| before.pinned.get(*node) != Some(*key));
         let pinned = new.map(|(node, key)| (node.clone(), *key)).collect();
 
-        let (left, reached) = (from.head().epoch, to.head().epoch);
+        let left = from.head().epoch;
+        let reached = to.head().epoch;
         let is_new = |link: &&KeyLink| left < link.first_epoch && link.first_epoch <= reached;
         let links = after.trust.links().iter().filter(is_new).copied().collect();
 
@@ -108,8 +110,12 @@ impl Commits {
         for (node, key) in &entry.pinned {
             self.pin(node.clone(), *key);
         }
-        entry.dismissed.iter().for_each(|node| self.dismiss(node));
-        entry.filed.iter().for_each(|filed| self.remember_settled(filed));
+        for node in &entry.dismissed {
+            self.dismiss(node);
+        }
+        for filed in &entry.filed {
+            self.remember_settled(filed);
+        }
 
         let answers = entry.answers.iter().cloned();
         let forgotten = answers.map(|(id, answer)| self.memory.insert(id, answer)).sum();

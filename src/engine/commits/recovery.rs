@@ -119,7 +119,8 @@ impl Commits {
             return true;
         }
 
-        let (node, position) = (node.clone(), signed.position());
+        let node = node.clone();
+        let position = signed.position();
         self.raise_fence(match verdict {
             HeadVerdict::Ahead => Fence::Ahead { node, position },
             _ => Fence::Forked { node, position },
@@ -143,8 +144,8 @@ impl Commits {
             return Ok(Vec::new());
         }
         if self.is_continued_by(&offer.ledger) {
-            let (node, position) = (offer.from.clone(), theirs.position());
-            self.fence = Some(Fence::Twin { node, position });
+            self.fence =
+                Some(Fence::Twin { node: offer.from.clone(), position: theirs.position() });
             return Ok(Vec::new());
         }
 
@@ -204,10 +205,13 @@ impl Commits {
     fn is_continued_by(&self, theirs: &Ledger) -> bool {
         let mine = self.ledger.branches();
         let left_here = |branch: &&Branch| {
-            let (epoch, revision, fingerprint) =
-                (branch.parent, branch.revision, branch.fingerprint);
-            let left = Head { epoch, revision, fingerprint, ..*self.ledger.head() };
-            Some(epoch) == self.unmerged.opened && self.known.line(&left) == Some(Line::Own)
+            let left = Head {
+                epoch: branch.parent,
+                revision: branch.revision,
+                fingerprint: branch.fingerprint,
+                ..*self.ledger.head()
+            };
+            Some(branch.parent) == self.unmerged.opened && self.known.line(&left) == Some(Line::Own)
         };
 
         theirs.branches().iter().filter(left_here).any(|branch| !mine.contains(branch))
@@ -222,9 +226,12 @@ impl Commits {
 
     /// Drops the awaited heads that have been merged, and lifts their fence if none remains.
     pub(super) fn end_fence(&mut self) {
-        self.unmerged.retain(|head| match head.fingerprint == NOT_KNOWN {
-            true => head.position() > self.ledger.position(),
-            false => classify_head(head, &self.ledger, &self.known).is_news(),
+        self.unmerged.retain(|head| {
+            if head.fingerprint == NOT_KNOWN {
+                head.position() > self.ledger.position()
+            } else {
+                classify_head(head, &self.ledger, &self.known).is_news()
+            }
         });
 
         if self.fence.as_ref().is_some_and(Fence::awaits_merge) {
@@ -251,7 +258,8 @@ impl Commits {
         }
 
         offers.sort_by_key(|offer| std::cmp::Reverse(offer.ledger.position()));
-        let (mut filed, mut found) = (Vec::new(), false);
+        let mut filed = Vec::new();
+        let mut found = false;
         for offer in &offers {
             if next.judge(offer.ledger.signed()) == HeadVerdict::Unfounded {
                 // A ledger of a replaced key or another cluster is only archived, for an operator
@@ -268,9 +276,11 @@ impl Commits {
         let held = next.unmerged.heads();
         let lacking: Vec<_> = held.map(|(head, node)| (node.clone(), head.position())).collect();
         let furthest = lacking.iter().max_by_key(|(_, position)| *position);
-        if let Some((node, known)) = furthest.filter(|_| !consent.loss) {
-            let (found, node) = (next.ledger.position(), node.clone());
-            return Err(RecoverError::Less { found, known: *known, node });
+        if let Some((node, known)) = furthest
+            && !consent.loss
+        {
+            let found = next.ledger.position();
+            return Err(RecoverError::Less { found, known: *known, node: node.clone() });
         }
         let lost = next.fence == Some(Fence::LostStore) && !found;
         if lost && !consent.new_fleet {
@@ -283,15 +293,11 @@ impl Commits {
         next.fence = None;
         next.seal(key);
 
-        let left = next
-            .ledger
-            .branches()
-            .last()
-            .filter(|_| next.ledger.position() != self.ledger.position());
-        let branch = left.map_or(next.ledger.position(), |branch| Position {
-            epoch: branch.parent,
-            revision: branch.revision,
-        });
+        let has_moved = next.ledger.position() != self.ledger.position();
+        let branch = match next.ledger.branches().last() {
+            Some(last) if has_moved => Position { epoch: last.parent, revision: last.revision },
+            _ => next.ledger.position(),
+        };
         *self = next;
         Ok(Recovered { branch, filed, lacking })
     }
@@ -315,11 +321,17 @@ impl Offer {
     /// Builds the history entry for a losing version from either ledger. Returns `None` for a
     /// retired record, which has no body to keep.
     fn archived(&self, record: &Arc<Record>) -> Option<Filed> {
-        let theirs = self.ledger.record(&record.id) == Some(record);
-        let node = self.from.clone().filter(|_| theirs);
-        let (kind, note) = (FiledKind::Archived, CommitNote::default());
-        let filed = Filed { record: (**record).clone(), kind, node, note };
-        (!record.body.is_retired()).then_some(filed)
+        if record.body.is_retired() {
+            return None;
+        }
+
+        let is_offered = self.ledger.record(&record.id) == Some(record);
+        Some(Filed {
+            record: (**record).clone(),
+            kind: FiledKind::Archived,
+            node: if is_offered { self.from.clone() } else { None },
+            note: CommitNote::default(),
+        })
     }
 }
 

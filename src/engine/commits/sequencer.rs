@@ -30,6 +30,9 @@ pub use super::write::{Answer, Intent, IntentResult, Outcome, Write};
 use super::write_error::{Fault, FaultKind, Faults, WriteError};
 use super::write_memory::{Remembered, WriteMemory, WritePrint};
 
+/// The placeholder signature of a head that has not been sealed yet.
+const UNSIGNED: Signature = Signature([0; 64]);
+
 /// The orchestrator's ledger and its memory of writes.
 #[derive(Clone, Debug)]
 pub struct Commits {
@@ -80,7 +83,10 @@ impl Commits {
     /// Opens the first epoch that `key` may sign, if the ledger is still in an epoch of the
     /// previous key. Returns whether an epoch was opened.
     pub fn begin_epoch_of_key(&mut self, key: &PrivateKey) -> bool {
-        let Some(first) = self.first_epoch().filter(|_| self.fence.is_none()) else { return false };
+        if self.fence.is_some() {
+            return false;
+        }
+        let Some(first) = self.first_epoch() else { return false };
         if self.ledger.head().epoch >= first {
             return false;
         }
@@ -182,25 +188,22 @@ impl Commits {
             return Err(WriteError::Marked);
         }
 
-        let (mut changes, results) = match write.marks.is_empty() || !write.intents.is_empty() {
-            true => self.plan(&write.intents)?,
-            false => (Vec::new(), Vec::new()),
-        };
+        let has_only_marks = write.intents.is_empty() && !write.marks.is_empty();
+        let (mut changes, results) =
+            if has_only_marks { (Vec::new(), Vec::new()) } else { self.plan(&write.intents)? };
         changes.extend(write.marks.iter().filter_map(|id| {
             let version = self.ledger.next_version(id)?;
             Some(Change { id: id.clone(), version, body: Body::Retired })
         }));
 
-        let ledger = match changes.is_empty() {
-            true => self.ledger.clone(),
-            // The plan was checked against the same ledger: only the number of rules is left.
-            false => {
-                let mut created = self.created_before(&write.renamed);
-                let kept = self.kept_marks(&changes, now, &mut created);
-                let all: Vec<Change> = changes.iter().cloned().chain(kept).collect();
-                let ledger = self.commit_created(&all, &created, now);
-                ledger.map_err(|_| WriteError::TooMany)?
-            }
+        let ledger = if changes.is_empty() {
+            self.ledger.clone()
+        } else {
+            let mut created = self.created_before(&write.renamed);
+            let kept = self.kept_marks(&changes, now, &mut created);
+            let all: Vec<Change> = changes.iter().cloned().chain(kept).collect();
+            // The plan was checked against this ledger, so only the limit on rules can still fail.
+            self.commit_created(&all, &created, now).map_err(|_| WriteError::TooMany)?
         };
 
         let answer = Answer { results, position: ledger.position() };
@@ -250,8 +253,8 @@ impl Commits {
 
         let again = kept.take(limits::KEPT_MARKS).filter_map(|record| {
             created.insert(record.id.clone(), record.created);
-            let (id, version) = (record.id.clone(), self.ledger.next_version(&record.id)?);
-            Some(Change { id, version, body: Body::Retired })
+            let version = self.ledger.next_version(&record.id)?;
+            Some(Change { id: record.id.clone(), version, body: Body::Retired })
         });
         again.collect()
     }
@@ -335,8 +338,7 @@ impl Commits {
         let version = intent.version.unwrap_or(next);
         let highest = next.get().saturating_add(limits::VERSION_JUMP - 1).min(Version::MAX.get());
         if version < next || version.get() > highest {
-            let (named, lowest) = (version.get(), next.get());
-            fault(FaultKind::VersionRange { named, lowest, highest });
+            fault(FaultKind::VersionRange { named: version.get(), lowest: next.get(), highest });
             return None;
         }
 
@@ -376,9 +378,6 @@ impl Default for Decision {
 pub(super) fn unsigned(head: Head, key: PublicKey) -> SignedHead {
     SignedHead { head, key, signature: UNSIGNED }
 }
-
-/// The placeholder signature of a head that has not been sealed yet.
-const UNSIGNED: Signature = Signature([0; 64]);
 
 #[cfg(test)]
 #[path = "../tests/commits.rs"]

@@ -10,6 +10,11 @@ use tradewind_model::ledger::head::{Head, Position};
 
 use super::fence::Fence;
 
+/// The placeholder fingerprint of a head of which only the position is known.
+pub(super) const NOT_KNOWN: Fingerprint = Fingerprint([0; 32]);
+/// The limit on unmerged heads. A real fleet has only a few.
+const MAX_HEADS: usize = 1_024;
+
 /// Heads that nodes hold and whose content the orchestrator lacks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unmerged {
@@ -27,7 +32,7 @@ impl Unmerged {
     pub(super) fn from_fence(fence: Option<&Fence>, own: &Head) -> Unmerged {
         let mut unmerged = Unmerged::default();
         if let Some(Fence::Ahead { node, position } | Fence::Forked { node, position }) = fence {
-            let (epoch, revision) = (position.epoch, position.revision);
+            let Position { epoch, revision } = *position;
             unmerged.insert(Head { epoch, revision, fingerprint: NOT_KNOWN, ..*own }, node);
         }
         unmerged
@@ -62,8 +67,3 @@ impl Unmerged {
         self.excused = self.heads.keys().copied().collect();
     }
 }
-
-/// The placeholder fingerprint of a head of which only the position is known.
-pub(super) const NOT_KNOWN: Fingerprint = Fingerprint([0; 32]);
-/// The limit on unmerged heads. A real fleet has only a few.
-const MAX_HEADS: usize = 1_024;

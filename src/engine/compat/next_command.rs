@@ -34,8 +34,8 @@ pub(super) fn next_command(next: &str) -> Option<String> {
 
 /// Quotes a word for a shell. Returns `None` for a placeholder.
 fn shell_word(word: &str) -> Option<String> {
-    let has_capitals = word.contains(|it: char| it.is_ascii_uppercase());
-    if has_capitals && word.chars().all(|it| it.is_ascii_uppercase() || "_:/".contains(it)) {
+    let has_capitals = word.contains(|c: char| c.is_ascii_uppercase());
+    if has_capitals && word.chars().all(|c| c.is_ascii_uppercase() || "_:/".contains(c)) {
         return None;
     }
     Some(quoted(word))

@@ -37,8 +37,18 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem whose optional fields are all `None`.
     pub fn new(severity: Severity, kind: &'static str, text: String, next: String) -> Problem {
-        let (node, region, rule, target, since) = (None, None, None, None, None);
-        Problem { severity, kind, node, region, rule, target, revision: None, since, text, next }
+        Problem {
+            severity,
+            kind,
+            node: None,
+            region: None,
+            rule: None,
+            target: None,
+            revision: None,
+            since: None,
+            text,
+            next,
+        }
     }
 
     /// The command in the next step, ready for a shell, if there is exactly one.

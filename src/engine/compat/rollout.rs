@@ -75,7 +75,8 @@ impl Groups {
             NodeFigures { node: node.cloned(), uses_new, now, before, ..NodeFigures::default() }
         };
 
-        let (mut nodes, mut rest) = (Vec::<NodeFigures>::new(), self.new.clone());
+        let mut nodes = Vec::<NodeFigures>::new();
+        let mut rest = self.new.clone();
         for single in self.worst.iter().chain(&self.busiest) {
             if nodes.iter().all(|known| known.node.as_ref() != Some(&single.node)) {
                 nodes.push(one(Some(&single.node), true, [single.now, single.before]));

@@ -91,7 +91,7 @@ impl FleetTraffic {
         let mut latest: BTreeMap<&RuleId, Requests> = BTreeMap::new();
         for (id, row) in self.rules.iter() {
             let seconds = row.seconds.within(second(now).saturating_sub(2)..);
-            for requests in seconds.filter_map(|it| it.requests) {
+            for requests in seconds.filter_map(|figures| figures.requests) {
                 latest.entry(id).or_default().add(requests);
             }
         }

@@ -116,7 +116,8 @@ impl Feed {
             return Some(Step::Ask(self.orchestrators.ask()));
         }
 
-        if stream.open && self.state == FeedState::Live && std::mem::take(&mut self.has_news) {
+        if stream.open && self.state == FeedState::Live && self.has_news {
+            self.has_news = false;
             return self.orchestrators.nearer(&stream.url, now).map(Step::Open);
         }
         None
@@ -178,7 +179,8 @@ impl Feed {
         };
 
         stream.open = true;
-        (stream.last_beacon, stream.last_received) = (now, now);
+        stream.last_beacon = now;
+        stream.last_received = now;
         stream.interval = interval.clamp(TIMES.beacon_range.0, TIMES.beacon_range.1);
 
         if several {
@@ -257,8 +259,10 @@ impl Feed {
     /// Records that a valid, new beacon has arrived on the stream.
     pub(super) fn beacon(&mut self, now: Moment) {
         if let Some(stream) = &mut self.stream {
-            (stream.last_beacon, stream.last_received) = (now, now);
-            (stream.proven, stream.excused) = (true, None);
+            stream.last_beacon = now;
+            stream.last_received = now;
+            stream.proven = true;
+            stream.excused = None;
             self.wait = self.pace.0;
         }
     }
@@ -327,9 +331,9 @@ impl Feed {
 
     /// Whether the stream has kept up for long enough to be live again.
     fn settled(&self, now: Moment) -> bool {
-        let patience =
+        let required =
             if self.state == FeedState::Lagging { TIMES.keeps_up } else { Duration::ZERO };
-        self.calm_since.is_some_and(|since| now.since(since) >= patience)
+        self.calm_since.is_some_and(|since| now.since(since) >= required)
     }
 
     /// Returns the next time at which the state can change, the stream can time out, or an action
@@ -374,9 +378,9 @@ impl Stream {
     /// The timeout is shorter if there are `several` orchestrators, but only after the first
     /// beacon, which may be queued behind a lot of data.
     fn silent_at(&self, several: bool) -> Moment {
-        let patience =
+        let timeout =
             if several && self.proven { self.interval * 5 / 2 } else { self.interval * 6 };
-        let at = self.last_received + patience;
+        let at = self.last_received + timeout;
         self.excused.map_or(at, |until| until.max(at))
     }
 }

@@ -24,6 +24,11 @@ use super::Engine;
 use super::override_comparison::Question;
 use super::replica::HeadNews;
 
+/// How many times longer the pull of a whole ledger may take than that of a delta.
+const WHOLE_LEDGER: u32 = 10;
+/// The round trip that is assumed for a peer that has not been measured.
+const FAR: Duration = Duration::from_secs(1);
+
 impl Engine {
     /// Records the details that accompany a peer's digest or reply, whose head is `head`. Call this
     /// before passing the message itself to `handle`.
@@ -47,8 +52,11 @@ impl Engine {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_details(&mut self, has_alarm: bool) -> DigestDetails {
         let mut details = self.polled_details.take().unwrap_or_default();
-        let own = details.sightings.iter_mut().flatten().filter(|it| it.node == self.config.node);
-        own.for_each(|own| own.has_alarm |= has_alarm);
+        for sighting in details.sightings.iter_mut().flatten() {
+            if sighting.node == self.config.node {
+                sighting.has_alarm |= has_alarm;
+            }
+        }
         details
     }
 
@@ -68,7 +76,7 @@ impl Engine {
         self.neighbourhood.received_from(&digest.from, now);
 
         // A digest describes its sender just as a reply does, so both are processed as replies.
-        let said = DigestReply {
+        let remote = DigestReply {
             head: digest.head,
             beacon: digest.beacon,
             overrides: digest.overrides,
@@ -78,10 +86,10 @@ impl Engine {
             orchestrator: digest.orchestrator,
             purges: digest.purges,
         };
-        let (want, newer) = self.receive(peer, &said, now);
-        let Question { marks, buckets } = self.answer_comparison(peer, &said);
+        let (want, newer) = self.receive(peer, &remote, now);
+        let Question { marks, buckets } = self.answer_comparison(peer, &remote);
 
-        let is_news = |own: &Beacon| said.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
+        let is_news = |own: &Beacon| remote.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
         let reply = DigestReply {
             head: self.replica.set.ledger.as_ref().map(|ledger| *ledger.signed()),
             beacon: self.replica.beacon().copied().filter(is_news),
@@ -105,10 +113,11 @@ impl Engine {
         now: Moment,
     ) {
         self.neighbourhood.measured(to, rtt, now);
-        let again = self.peers.end_digest(to);
+        let has_queued_digest = self.peers.end_digest(to);
         self.receive(to, &reply, now);
 
-        if self.continue_comparison(to, &reply, now) || again {
+        let comparison_needs_digest = self.continue_comparison(to, &reply, now);
+        if comparison_needs_digest || has_queued_digest {
             self.announce_to(to, &[], now);
         }
     }
@@ -120,31 +129,32 @@ impl Engine {
     fn receive(
         &mut self,
         peer: PeerAddr,
-        said: &DigestReply,
+        remote: &DigestReply,
         now: Moment,
     ) -> (Vec<RuleId>, Vec<(RuleId, Version)>) {
         let link = self.peers.link(peer);
-        if !said.orchestrator.is_empty() {
-            link.orchestrator.clone_from(&said.orchestrator);
+        if !remote.orchestrator.is_empty() {
+            link.orchestrator.clone_from(&remote.orchestrator);
         }
-        if self.is_foreign(peer, said.head.as_ref()) {
+        if self.is_foreign(peer, remote.head.as_ref()) {
             return Default::default();
         }
 
-        self.receive_beacon(said.beacon.as_ref(), peer, now);
-        self.purges_stated(peer, said.purges, now);
-        if said.overrides.is_some() {
+        self.receive_beacon(remote.beacon.as_ref(), peer, now);
+        self.purges_stated(peer, remote.purges, now);
+        if remote.overrides.is_some() {
             let link = self.peers.link(peer);
-            link.overrides = said.overrides;
-            link.comparison.agrees |= said.overrides == Some(self.replica.set.overrides.summary());
+            link.overrides = remote.overrides;
+            link.comparison.agrees |=
+                remote.overrides == Some(self.replica.set.overrides.summary());
         }
 
-        let (mut want, mut newer) = match &said.head {
-            Some(head) => self.compare_heads(peer, head, &said.newer, now),
+        let (mut want, mut newer) = match &remote.head {
+            Some(head) => self.compare_heads(peer, head, &remote.newer, now),
             None => Default::default(),
         };
 
-        let is_ahead = said.head.map(|head| head.position()) > self.replica.position();
+        let is_ahead = remote.head.map(|head| head.position()) > self.replica.position();
         if is_ahead && self.replica.behind_since().is_some() && self.replica.may_pull() {
             // The peer's ledger is pulled first, because it may contain the sites that protect the
             // peer's overrides.
@@ -152,9 +162,9 @@ impl Engine {
         }
 
         let mut what: fn(Vec<RuleId>) -> PullWhat = PullWhat::Overrides;
-        if said.head.is_none() && said.overrides.is_none() {
+        if remote.head.is_none() && remote.overrides.is_none() {
             // A plain peer implements only the minimal protocol, with unsigned rules and versions.
-            newer = self.newer_than(&said.newer);
+            newer = self.newer_than(&remote.newer);
             if !self.replica.open_mode() {
                 return (want, newer);
             }
@@ -162,8 +172,8 @@ impl Engine {
         }
 
         // Versions that come with a newer ledger are already in `want`.
-        let versions = if want.is_empty() { &said.newer[..] } else { &[] };
-        let lacking = self.lacking(versions, said);
+        let versions = if want.is_empty() { &remote.newer[..] } else { &[] };
+        let lacking = self.lacking(versions, remote);
         want.extend(self.pull_rules(peer, &lacking, what, now));
         (want, newer)
     }
@@ -242,21 +252,21 @@ impl Engine {
 
     /// Returns the rules for which `versions` or the peer's override marks name something that this
     /// node lacks.
-    fn lacking(&self, versions: &[(RuleId, Version)], said: &DigestReply) -> Vec<RuleId> {
+    fn lacking(&self, versions: &[(RuleId, Version)], remote: &DigestReply) -> Vec<RuleId> {
         let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
         let mine = |id| in_force(id).max(self.replica.waiting.version(id));
         let versions = versions.iter().take(limits::DIGEST_VERSIONS);
         let rules = versions.filter(|(id, theirs)| mine(id) < Some(*theirs)).map(|(id, _)| id);
-        let marks = said.marks.iter().take(limits::OVERRIDE_MARKS);
+        let marks = remote.marks.iter().take(limits::OVERRIDE_MARKS);
         let overrides = marks.filter(|mark| self.lacks(mark)).map(|mark| &mark.id);
         let lacking: Vec<RuleId> = rules.chain(overrides).cloned().collect();
 
         let mine = self.replica.set.overrides.summary();
         let differs = |theirs: OverrideSummary| theirs.count == mine.count && theirs != mine;
-        if lacking.is_empty() && said.overrides.is_some_and(differs) {
+        if lacking.is_empty() && remote.overrides.is_some_and(differs) {
             // Equal marks with different content mean that two copies of one machine wrote the
             // overrides.
-            return said.marks.iter().map(|mark| mark.id.clone()).collect();
+            return remote.marks.iter().map(|mark| mark.id.clone()).collect();
         }
         lacking
     }
@@ -360,18 +370,20 @@ impl Engine {
     /// the next comparison.
     pub(super) fn compare(&mut self, now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
-        let (position, overrides) = (self.replica.position(), self.replica.set.overrides.summary());
+        let position = self.replica.position();
+        let overrides = self.replica.set.overrides.summary();
         let differs = |peer: &PeerAddr| {
-            let theirs = self.peers.holds(*peer);
-            theirs.0 > position
+            let (their_position, their_overrides) = self.peers.holds(*peer);
+            their_position > position
                 || self.may_be_behind(*peer)
-                || theirs.1 != Some(overrides)
+                || their_overrides != Some(overrides)
                 || self.purges_differ(*peer)
         };
         let differing: Vec<PeerAddr> = neighbours.iter().copied().filter(differs).collect();
 
-        let one = if self.rng.random_bool(0.75) { differing.choose(&mut self.rng) } else { None };
-        if let Some(peer) = one.or_else(|| neighbours.choose(&mut self.rng)).copied() {
+        let preferred =
+            if self.rng.random_bool(0.75) { differing.choose(&mut self.rng) } else { None };
+        if let Some(peer) = preferred.or_else(|| neighbours.choose(&mut self.rng)).copied() {
             self.announce_to(peer, &[], now);
         }
 
@@ -398,19 +410,18 @@ impl Engine {
     /// Pulls the ledger from a peer if a newer revision exists and the stream is not live.
     pub(super) fn pull_if_behind(&mut self, now: Moment) {
         let behind = self.replica.behind_since().is_some() || self.replica.resync;
-        let stream_will = self.feed.state == FeedState::Live;
-        let unmerged = !self.replica.may_pull();
-        if !behind || stream_will || unmerged || self.peers.pulls_ledger() {
+        let is_live = self.feed.state == FeedState::Live;
+        if !behind || is_live || !self.replica.may_pull() || self.peers.pulls_ledger() {
             return;
         }
         let Some(from) = self.best_source(now) else { return };
 
-        let since = self.replica.position().filter(|_| !self.replica.resync);
-        let ticket = self.ticket();
+        let since = if self.replica.resync { None } else { self.replica.position() };
         // A whole ledger needs more time, whereas a slow delta is better pulled from another peer.
         let deadline =
             self.config.pace.pull_deadline * if since.is_none() { WHOLE_LEDGER } else { 1 };
 
+        let ticket = self.ticket();
         self.peers.begin_pull(ticket, from, Vec::new(), now + deadline);
         self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Since(since) });
     }
@@ -453,8 +464,3 @@ impl Engine {
         self.take_plain(pulled.plain, from, now);
     }
 }
-
-/// How many times longer the pull of a whole ledger may take than that of a delta.
-const WHOLE_LEDGER: u32 = 10;
-/// The round trip that is assumed for a peer that has not been measured.
-const FAR: Duration = Duration::from_secs(1);

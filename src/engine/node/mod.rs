@@ -52,6 +52,9 @@ use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;
 
+/// A beacon's tick is in milliseconds.
+const TICKS_PER_HOUR: u64 = 3_600_000;
+
 /// The state machine that decides where a node gets its rules, which it accepts, and which peers it
 /// announces them to.
 ///
@@ -449,8 +452,6 @@ impl Engine {
     /// The first beacon of each hour is stored, even if nothing changes in the fleet. After a
     /// restart, the stored tick shows which expired certificates could have been renewed.
     fn offer_beacon(&mut self, beacon: &Beacon, now: Moment) -> Result<bool, ()> {
-        const TICKS_PER_HOUR: u64 = 3_600_000;
-
         let held_hour = self.replica.beacon().map(|held| held.tick / TICKS_PER_HOUR);
         let is_new = self.replica.offer_beacon(beacon, now)?;
         if is_new && held_hour != Some(beacon.tick / TICKS_PER_HOUR) {

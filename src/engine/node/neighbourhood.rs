@@ -26,6 +26,17 @@ use super::super::config::{Pace, Topology};
 use super::super::times::TIMES;
 use super::unverified_addresses::UnverifiedAddresses;
 
+/// The limit on the peers that are taken from a `Welcome`, and on the neighbours that are stored.
+const INTRODUCED: usize = 16;
+/// The number of unmeasured candidates that one round of discovery contacts.
+const ASK_AT_ONCE: usize = 4;
+/// The number of consecutive failures after which a peer is dropped.
+const FAILURES: u32 = 3;
+/// Round trips that differ by less than this are treated as equal.
+const STICKY: Duration = Duration::from_micros(200);
+/// The round trip that is assumed for an unmeasured neighbour. It is longer than any real one.
+const UNMEASURED: Duration = Duration::from_secs(60);
+
 /// A node's neighbours, the candidates to replace them, and the timers of discovery.
 pub(super) struct Neighbourhood {
     /// The card that this node presents to its peers.
@@ -149,9 +160,10 @@ impl Neighbourhood {
     /// Returns the neighbours to store: those that answer or, if none does, those from before the
     /// restart.
     pub(super) fn known(&self) -> Vec<PeerAddr> {
-        let answers = self.active.iter().filter(|(_, one)| one.rtt.is_some() && one.failures == 0);
-        let now: Vec<PeerAddr> = answers.map(|(at, _)| *at).take(INTRODUCED).collect();
-        if now.is_empty() { self.remembered.clone() } else { now }
+        let answering =
+            self.active.iter().filter(|(_, peer)| peer.rtt.is_some() && peer.failures == 0);
+        let current: Vec<PeerAddr> = answering.map(|(at, _)| *at).take(INTRODUCED).collect();
+        if current.is_empty() { self.remembered.clone() } else { current }
     }
 
     /// Returns the addresses at which discovery starts.
@@ -310,16 +322,18 @@ impl Neighbourhood {
         if let Topology::Fixed(list) = &mut self.topology {
             let fixed: Vec<PeerAddr> = others(fixed).collect();
             for gone in list.iter().filter(|at| !fixed.contains(at)) {
-                self.turnover.down.extend(self.active.remove(gone).map(|_| *gone));
+                if self.active.remove(gone).is_some() {
+                    self.turnover.down.push(*gone);
+                }
             }
 
-            for come in &fixed {
-                if self.active.contains_key(come) {
+            for address in &fixed {
+                if self.active.contains_key(address) {
                     continue;
                 }
-                let card = PeerCard::unknown(*come);
-                self.active.insert(*come, Active::new(card, NeighbourKind::Fixed, None, now));
-                self.turnover.up.push(*come);
+                let card = PeerCard::unknown(*address);
+                self.active.insert(*address, Active::new(card, NeighbourKind::Fixed, None, now));
+                self.turnover.up.push(*address);
             }
 
             *list = fixed;
@@ -424,13 +438,13 @@ impl Neighbourhood {
             self.return_to_beginning(rng);
         }
 
-        let (asking, unverified) = (&self.asking, &self.unverified);
+        let asking = &self.asking;
         let unmeasured: Vec<PeerAddr> = self
             .passive
             .iter()
             .filter(|(at, candidate)| candidate.rtt.is_none() && !asking.contains_key(at))
             .map(|(at, _)| *at)
-            .filter(|at| self.is_given(*at) || !unverified.must_wait(*at, now))
+            .filter(|at| self.is_given(*at) || !self.unverified.must_wait(*at, now))
             .collect();
         let mut ask: Vec<PeerAddr> = unmeasured.sample(rng, ASK_AT_ONCE).copied().collect();
         ask.retain(|at| self.seeds.contains(at) || self.unverified.may_ask(*at, now));
@@ -446,7 +460,8 @@ impl Neighbourhood {
         let gone: Vec<PeerAddr> = self
             .active
             .iter()
-            .filter(|(_, a)| a.kind == NeighbourKind::Inbound && now.since(a.last_received) > limit)
+            .filter(|(_, peer)| peer.kind == NeighbourKind::Inbound)
+            .filter(|(_, peer)| now.since(peer.last_received) > limit)
             .map(|(at, _)| *at)
             .collect();
 
@@ -459,28 +474,13 @@ impl Neighbourhood {
     /// Makes the closest peers the near neighbours. An existing near neighbour is only replaced for
     /// a clear gain.
     fn fill_near(&mut self, near: usize, now: Moment) {
-        loop {
-            let best = self
-                .active
-                .iter()
-                .filter(|(_, a)| a.kind == NeighbourKind::Inbound)
-                .filter_map(|(at, a)| a.rtt.map(|rtt| (rtt, *at)))
-                .chain(self.passive.iter().filter_map(|(at, c)| c.rtt.map(|rtt| (rtt, *at))))
-                .min();
-            let Some((rtt, address)) = best else { return };
-
+        while let Some((rtt, address)) = self.closest_unchosen() {
             if self.count(NeighbourKind::Near) < near {
                 self.promote(address, NeighbourKind::Near, now);
                 continue;
             }
 
-            let worst = self
-                .active
-                .iter()
-                .filter(|(_, a)| a.kind == NeighbourKind::Near)
-                .map(|(at, a)| (a.rtt.unwrap_or(UNMEASURED), *at))
-                .max();
-            let Some((worst_rtt, worst)) = worst else { return };
+            let Some((worst_rtt, worst)) = self.slowest_near() else { return };
             if rtt + STICKY > worst_rtt.mul_f64(0.8) {
                 return;
             }
@@ -490,37 +490,61 @@ impl Neighbourhood {
         }
     }
 
+    /// Returns the inbound neighbour or candidate with the shortest measured round trip.
+    fn closest_unchosen(&self) -> Option<(Duration, PeerAddr)> {
+        let inbound = self.active.iter().filter(|(_, peer)| peer.kind == NeighbourKind::Inbound);
+        let inbound = inbound.filter_map(|(address, peer)| Some((peer.rtt?, *address)));
+        let candidates =
+            self.passive.iter().filter_map(|(address, peer)| Some((peer.rtt?, *address)));
+        inbound.chain(candidates).min()
+    }
+
+    /// Returns the near neighbour with the longest round trip.
+    fn slowest_near(&self) -> Option<(Duration, PeerAddr)> {
+        let near = self.active.iter().filter(|(_, peer)| peer.kind == NeighbourKind::Near);
+        near.map(|(address, peer)| (peer.rtt.unwrap_or(UNMEASURED), *address)).max()
+    }
+
     /// Fills the places for far neighbours with random candidates, and regularly replaces one of
     /// them.
     fn fill_far(&mut self, far: usize, now: Moment, rng: &mut ChaCha8Rng) {
         if now >= self.redraw_at {
             self.redraw_at = now + self.pace.redraw.mul_f64(rng.random_range(1.0..1.5));
             let held: Vec<PeerAddr> = self.of_kind(NeighbourKind::Far);
-            let reserve = self.passive.values().any(|candidate| candidate.rtt.is_some());
-            if let Some(old) = held.choose(rng).filter(|_| reserve && held.len() >= far) {
+            let has_replacement = self.passive.values().any(|candidate| candidate.rtt.is_some());
+            if let Some(old) = held.choose(rng)
+                && has_replacement
+                && held.len() >= far
+            {
                 self.demote(*old);
             }
         }
 
         while self.count(NeighbourKind::Far) < far {
-            let regions: Vec<&str> = self
-                .active
-                .values()
-                .filter(|a| a.kind != NeighbourKind::Inbound)
-                .map(|a| a.card.region.as_str())
-                .chain([self.own.region.as_str()])
-                .collect();
-            let usable = || self.passive.iter().filter(|(_, c)| c.rtt.is_some());
-            let elsewhere: Vec<PeerAddr> = usable()
-                .filter(|(_, c)| !regions.contains(&c.card.region.as_str()))
-                .map(|(at, _)| *at)
-                .collect();
-            let anywhere: Vec<PeerAddr> = usable().map(|(at, _)| *at).collect();
-
-            let drawn = elsewhere.choose(rng).or_else(|| anywhere.choose(rng)).copied();
-            let Some(address) = drawn else { return };
+            let Some(address) = self.draw_far(rng) else { return };
             self.promote(address, NeighbourKind::Far, now);
         }
+    }
+
+    /// Draws a measured candidate, preferably from another region in which this node has not chosen
+    /// a neighbour yet.
+    fn draw_far(&self, rng: &mut ChaCha8Rng) -> Option<PeerAddr> {
+        let covered_regions: Vec<&str> = self
+            .active
+            .values()
+            .filter(|peer| peer.kind != NeighbourKind::Inbound)
+            .map(|peer| peer.card.region.as_str())
+            .chain([self.own.region.as_str()])
+            .collect();
+
+        let measured = || self.passive.iter().filter(|(_, peer)| peer.rtt.is_some());
+        let elsewhere: Vec<PeerAddr> = measured()
+            .filter(|(_, peer)| !covered_regions.contains(&peer.card.region.as_str()))
+            .map(|(address, _)| *address)
+            .collect();
+        let anywhere: Vec<PeerAddr> = measured().map(|(address, _)| *address).collect();
+
+        elsewhere.choose(rng).or_else(|| anywhere.choose(rng)).copied()
     }
 
     fn promote(&mut self, address: PeerAddr, kind: NeighbourKind, now: Moment) {
@@ -600,14 +624,3 @@ impl Candidate {
 fn smooth(old: Option<Duration>, sample: Duration) -> Duration {
     old.map_or(sample, |old| (old * 7 + sample) / 8)
 }
-
-/// The limit on the peers that are taken from a `Welcome`, and on the neighbours that are stored.
-const INTRODUCED: usize = 16;
-/// The number of unmeasured candidates that one round of discovery contacts.
-const ASK_AT_ONCE: usize = 4;
-/// The number of consecutive failures after which a peer is dropped.
-const FAILURES: u32 = 3;
-/// Round trips that differ by less than this are treated as equal.
-const STICKY: Duration = Duration::from_micros(200);
-/// The round trip that is assumed for an unmeasured neighbour. It is longer than any real one.
-const UNMEASURED: Duration = Duration::from_secs(60);

@@ -14,6 +14,9 @@ use tradewind_model::moment::Moment;
 
 use super::super::times::TIMES;
 
+/// The smallest gain in connect time for which a node moves to another orchestrator.
+const MARGIN: Duration = Duration::from_millis(5);
+
 pub(super) struct Orchestrators {
     known: Vec<Known>,
     /// The number of leading entries in `known` that come from the configuration.
@@ -51,7 +54,7 @@ impl Orchestrators {
     pub(super) fn new(configured: &[String]) -> Orchestrators {
         let mut known: Vec<Known> = Vec::new();
         for url in configured {
-            if !known.iter().any(|one| *one.url == **url) {
+            if !known.iter().any(|entry| *entry.url == **url) {
                 known.push(Known::new(url));
             }
         }
@@ -68,11 +71,13 @@ impl Orchestrators {
         let former = self.known.split_off(self.configured);
         let mut former: Vec<Option<Known>> = former.into_iter().map(Some).collect();
         for url in urls {
-            if self.known.iter().any(|one| *one.url == **url) {
+            if self.known.iter().any(|entry| *entry.url == **url) {
                 continue;
             }
 
-            let same = |one: &&mut Option<Known>| one.as_ref().is_some_and(|one| *one.url == **url);
+            let same = |entry: &&mut Option<Known>| {
+                entry.as_ref().is_some_and(|entry| *entry.url == **url)
+            };
             let held = former.iter_mut().find(same).and_then(Option::take);
             self.known.push(held.unwrap_or_else(|| Known::new(url)));
         }
@@ -80,11 +85,11 @@ impl Orchestrators {
 
     /// Returns the URL of each orchestrator, with its connect time if known.
     pub(super) fn list(&self) -> Vec<(Arc<str>, Option<Duration>)> {
-        self.known.iter().map(|one| (one.url.clone(), one.distance)).collect()
+        self.known.iter().map(|entry| (entry.url.clone(), entry.distance)).collect()
     }
 
     pub(super) fn is_configured(&self, url: &str) -> bool {
-        self.known[..self.configured].iter().any(|one| *one.url == *url)
+        self.known[..self.configured].iter().any(|entry| *entry.url == *url)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -96,44 +101,45 @@ impl Orchestrators {
     }
 
     pub(super) fn first(&self) -> Option<Arc<str>> {
-        self.known.first().map(|one| one.url.clone())
+        self.known.first().map(|entry| entry.url.clone())
     }
 
     /// Marks all orchestrators as being measured, and returns their URLs.
     pub(super) fn ask(&mut self) -> Vec<Arc<str>> {
-        let ask = |one: &mut Known| {
-            one.is_asked = true;
-            one.url.clone()
-        };
-        self.known.iter_mut().map(ask).collect()
+        for entry in &mut self.known {
+            entry.is_asked = true;
+        }
+        self.known.iter().map(|entry| entry.url.clone()).collect()
     }
 
     /// Records the result of a measurement: the connect time, or `None` for a failure.
     pub(super) fn answered(&mut self, url: &str, time: Option<Duration>, now: Moment) {
-        let Some(one) = self.known.iter_mut().find(|one| *one.url == *url) else { return };
-        one.is_asked = false;
+        let Some(entry) = self.known.iter_mut().find(|entry| *entry.url == *url) else { return };
+        entry.is_asked = false;
 
         let Some(time) = time else {
             // The failure of an earlier measurement may arrive after the success of a later one.
-            if !one.answers(now) {
-                (one.answered, one.steady_since) = (None, None);
+            if !entry.answers(now) {
+                entry.answered = None;
+                entry.steady_since = None;
             }
             return;
         };
 
-        one.answered = Some(now);
-        one.distance = Some(one.distance.map_or(time, |held| (held + time) / 2));
-        let since = *one.steady_since.get_or_insert(now);
+        entry.answered = Some(now);
+        entry.distance = Some(entry.distance.map_or(time, |held| (held + time) / 2));
+        let since = *entry.steady_since.get_or_insert(now);
         if now.since(since) >= TIMES.forgiven {
-            one.failures = 0;
+            entry.failures = 0;
         }
     }
 
     /// Records that a stream to `url` broke or could not be opened.
     pub(super) fn failed(&mut self, url: &str) {
-        if let Some(one) = self.known.iter_mut().find(|one| *one.url == *url) {
-            one.failures = one.failures.saturating_add(1);
-            (one.answered, one.steady_since) = (None, None);
+        if let Some(entry) = self.known.iter_mut().find(|entry| *entry.url == *url) {
+            entry.failures = entry.failures.saturating_add(1);
+            entry.answered = None;
+            entry.steady_since = None;
         }
     }
 
@@ -143,13 +149,13 @@ impl Orchestrators {
     /// chosen at once, unless another with fewer recent failures may still answer.
     pub(super) fn choose(&self, asked: Moment, now: Moment) -> Choice {
         let is_late = now.since(asked) >= TIMES.answer;
-        let answering = self.known.iter().filter(|one| one.answers(now));
-        let best = answering.min_by_key(|one| (one.penalty(now), one.distance));
-        let rest = self.known.iter().filter(|one| one.is_asked && !one.answers(now));
+        let answering = self.known.iter().filter(|entry| entry.answers(now));
+        let best = answering.min_by_key(|entry| (entry.penalty(now), entry.distance));
+        let rest = self.known.iter().filter(|entry| entry.is_asked && !entry.answers(now));
 
         match best {
             Some(best) if is_late => Choice::Open(best.url.clone()),
-            Some(best) if rest.clone().all(|one| one.penalty(now) >= best.penalty(now)) => {
+            Some(best) if rest.clone().all(|entry| entry.penalty(now) >= best.penalty(now)) => {
                 Choice::Open(best.url.clone())
             }
             None if is_late || rest.clone().next().is_none() => Choice::Nobody,
@@ -159,23 +165,25 @@ impl Orchestrators {
 
     /// Whether an orchestrator other than `url` answers, and has no more recent failures.
     pub(super) fn has_alternative(&self, url: &str, now: Moment) -> bool {
-        let Some(this) = self.known.iter().find(|one| *one.url == *url) else { return true };
-        let others = self.known.iter().filter(|one| *one.url != *url);
-        others.into_iter().any(|one| one.answers(now) && one.penalty(now) <= this.penalty(now))
+        let Some(this) = self.known.iter().find(|entry| *entry.url == *url) else { return true };
+        let others = self.known.iter().filter(|entry| *entry.url != *url);
+        others
+            .into_iter()
+            .any(|entry| entry.answers(now) && entry.penalty(now) <= this.penalty(now))
     }
 
     /// Whether another orchestrator has fewer recent failures than `url`.
     pub(super) fn has_better(&self, url: &str, now: Moment) -> bool {
-        let this = self.known.iter().find(|one| *one.url == *url);
-        let failures = this.map_or(u32::MAX, |one| one.penalty(now));
-        self.known.iter().any(|one| *one.url != *url && one.penalty(now) < failures)
+        let this = self.known.iter().find(|entry| *entry.url == *url);
+        let failures = this.map_or(u32::MAX, |entry| entry.penalty(now));
+        self.known.iter().any(|entry| *entry.url != *url && entry.penalty(now) < failures)
     }
 
     /// Returns an orchestrator that is clearly nearer than `followed` and has answered steadily.
     pub(super) fn nearer(&self, followed: &str, now: Moment) -> Option<Arc<str>> {
-        let held = self.known.iter().find(|one| *one.url == *followed)?.distance?;
-        let steady = self.known.iter().filter(|one| one.answers(now) && one.is_steady(now));
-        let nearest = steady.min_by_key(|one| one.distance)?;
+        let held = self.known.iter().find(|entry| *entry.url == *followed)?.distance?;
+        let steady = self.known.iter().filter(|entry| entry.answers(now) && entry.is_steady(now));
+        let nearest = steady.min_by_key(|entry| entry.distance)?;
         let is_clear = nearest.distance? * 3 / 2 + MARGIN <= held;
         is_clear.then(|| nearest.url.clone())
     }
@@ -200,8 +208,8 @@ impl Known {
     /// Whether the orchestrator has answered for long enough. The required time doubles with each
     /// failure, up to five times.
     fn is_steady(&self, now: Moment) -> bool {
-        let patience = TIMES.steady * (1 << self.failures.min(5));
-        self.steady_since.is_some_and(|since| now.since(since) >= patience)
+        let required = TIMES.steady * (1 << self.failures.min(5));
+        self.steady_since.is_some_and(|since| now.since(since) >= required)
     }
 
     /// Returns the number of failed streams, or 0 once the orchestrator is steady again.
@@ -209,6 +217,3 @@ impl Known {
         if self.is_steady(now) { 0 } else { self.failures }
     }
 }
-
-/// The smallest gain in connect time for which a node moves to another orchestrator.
-const MARGIN: Duration = Duration::from_millis(5);

@@ -30,6 +30,24 @@ pub(super) struct Comparison {
     pub(super) next: Question,
 }
 
+impl Comparison {
+    /// Records that the summaries differ. Returns whether the difference has lasted long enough to
+    /// be examined now.
+    fn note_difference(&mut self, now: Moment) -> bool {
+        if self.agrees {
+            self.agrees = false;
+            self.differs_since = now;
+            return false;
+        }
+        if now.since(self.differs_since) < LASTING_DIFFERENCE {
+            return false;
+        }
+
+        self.differs_since = now;
+        true
+    }
+}
+
 /// The part of a digest or reply that serves to compare overrides.
 #[derive(Default)]
 pub(super) struct Question {
@@ -39,7 +57,7 @@ pub(super) struct Question {
 
 impl Engine {
     /// Returns the marks and buckets for the reply to a peer's digest.
-    pub(super) fn answer_comparison(&mut self, peer: PeerAddr, said: &DigestReply) -> Question {
+    pub(super) fn answer_comparison(&mut self, peer: PeerAddr, remote: &DigestReply) -> Question {
         let link = self.peers.link(peer);
         if let Some(theirs) = link.comparison.theirs.take() {
             let own = OverrideBuckets::of(&self.replica.set.overrides, theirs.0.len());
@@ -47,8 +65,9 @@ impl Engine {
         }
 
         // A digest that only announces new versions is no request for a comparison.
-        let compares = said.newer.is_empty() || !said.marks.is_empty();
-        let differs = said.overrides.is_some_and(|it| it != self.replica.set.overrides.summary());
+        let compares = remote.newer.is_empty() || !remote.marks.is_empty();
+        let differs =
+            remote.overrides.is_some_and(|theirs| theirs != self.replica.set.overrides.summary());
         let wants_all = link.is_live.is_none() && differs && compares;
         let marks = if wants_all { self.marks(&OverrideBuckets::default()) } else { Vec::new() };
         Question { marks, buckets: None }
@@ -61,24 +80,34 @@ impl Engine {
         reply: &DigestReply,
         now: Moment,
     ) -> bool {
-        let (link, overrides) = (self.peers.link(peer), &self.replica.set.overrides);
-        let comparison = &mut link.comparison;
-        let Some(summary) = reply.overrides.filter(|_| !link.is_foreign) else { return false };
-        let next = if let Some(theirs) = comparison.theirs.take() {
-            Question { marks: self.marks(&theirs), buckets: None }
-        } else if summary == overrides.summary() || !reply.want.is_empty() {
+        let link = self.peers.link(peer);
+        if link.is_foreign {
             return false;
-        } else if std::mem::take(&mut comparison.agrees) {
-            comparison.differs_since = now;
-            return false;
-        } else if now.since(comparison.differs_since) < LASTING_DIFFERENCE {
-            return false;
-        } else {
-            comparison.differs_since = now;
-            let count = OverrideBuckets::count_for(summary.count.max(overrides.summary().count));
-            let buckets = link.is_live.map(|_| OverrideBuckets::of(overrides, count));
-            let all = buckets.is_none().then(|| self.marks(&OverrideBuckets::default()));
-            Question { marks: all.unwrap_or_default(), buckets }
+        }
+        let Some(summary) = reply.overrides else { return false };
+
+        let next = match link.comparison.theirs.take() {
+            Some(theirs) => Question { marks: self.marks(&theirs), buckets: None },
+            None => {
+                let overrides = &self.replica.set.overrides;
+                if summary == overrides.summary() || !reply.want.is_empty() {
+                    return false;
+                }
+                let is_lasting = link.comparison.note_difference(now);
+                if !is_lasting {
+                    return false;
+                }
+
+                // Only a release that sends `is_live` understands buckets.
+                if link.is_live.is_some() {
+                    let count =
+                        OverrideBuckets::count_for(summary.count.max(overrides.summary().count));
+                    let buckets = OverrideBuckets::of(overrides, count);
+                    Question { marks: Vec::new(), buckets: Some(buckets) }
+                } else {
+                    Question { marks: self.marks(&OverrideBuckets::default()), buckets: None }
+                }
+            }
         };
 
         let is_asked = !next.marks.is_empty() || next.buckets.is_some();

@@ -17,6 +17,10 @@ use tradewind_model::moment::WallTime;
 use super::super::port::{Expected, OverrideWrite, Ticket, WriteRefused, Written};
 use super::replica::Replica;
 
+/// The largest plausible difference between the clocks of a fleet, in milliseconds: one day.
+const CLOCK_AHEAD: u64 = 24 * 3600 * 1000;
+const WAITING: usize = 1_024;
+
 /// The queued batches of writes, and the batch that is being stored.
 #[derive(Default)]
 pub(super) struct OverrideWrites {
@@ -66,7 +70,7 @@ pub(super) fn decide(
         return Err(WriteRefused::NotCertified);
     }
 
-    let certificate = certificate.filter(|_| !open);
+    let certificate = if open { None } else { certificate };
     // A renamed node keeps the name in its certificate until an orchestrator issues a new
     // certificate.
     let author = certificate.as_ref().map_or(node, |own| &own.node);
@@ -138,15 +142,15 @@ fn name_prerequisites(
     set: &RuleSet,
 ) -> Result<(), WriteRefused> {
     let new: BTreeMap<RuleId, OverrideMark> =
-        overrides.iter().map(|one| (one.id.clone(), one.mark())).collect();
+        overrides.iter().map(|signed| (signed.id.clone(), signed.mark())).collect();
     let asked: BTreeMap<&RuleId, &[RuleId]> =
         writes.iter().map(|write| (&write.id, &write.requires[..])).collect();
 
-    for one in overrides {
-        let asked = asked[&one.id];
+    for signed in overrides {
+        let asked = asked[&signed.id];
         let mut requires: Vec<OverrideMark> =
             asked.iter().filter_map(|id| new.get(id)).cloned().collect();
-        let data = one.body.data().map_or(0, |data| data.len());
+        let data = signed.body.data().map_or(0, |data| data.len());
         let used = data + requires.iter().map(OverrideMark::size).sum::<usize>();
         let mut room =
             limits::RULE_BYTES.checked_sub(used).ok_or(WriteRefused::TooManyPrerequisites)?;
@@ -155,14 +159,18 @@ fn name_prerequisites(
         let mut named: BTreeSet<RuleId> = requires.iter().map(|mark| mark.id.clone()).collect();
         let held = asked.iter().filter_map(|id| set.overrides.of(id)).map(|held| held.mark());
         let inherited =
-            set.overrides.of(&one.id).into_iter().flat_map(|held| held.requires.clone());
+            set.overrides.of(&signed.id).into_iter().flat_map(|held| held.requires.clone());
         for mark in held.chain(inherited) {
-            if mark.size() <= room && named.insert(mark.id.clone()) {
+            if mark.size() > room {
+                continue;
+            }
+            let is_new = named.insert(mark.id.clone());
+            if is_new {
                 room -= mark.size();
                 requires.push(mark);
             }
         }
-        one.requires = requires;
+        signed.requires = requires;
     }
     Ok(())
 }
@@ -229,7 +237,3 @@ fn next_version(
         || ledger.is_some() && version.get() - known > OVERRIDE_JUMP;
     if is_far { Err(too_high()) } else { Ok(version) }
 }
-
-/// The largest plausible difference between the clocks of a fleet, in milliseconds: one day.
-const CLOCK_AHEAD: u64 = 24 * 3600 * 1000;
-const WAITING: usize = 1_024;

@@ -19,6 +19,11 @@ use super::super::port::Ticket;
 use super::super::times::TIMES;
 use super::override_comparison::Comparison;
 
+/// The limit on tracked peers: all neighbours, and as many other peers.
+const LINKS: usize = limits::NEIGHBOURS * 2;
+/// The limit on concurrent pulls of single rules.
+const RULE_PULLS: usize = 8;
+
 /// The reported state of each peer, and the requests in flight.
 #[derive(Default)]
 pub(super) struct Peers {
@@ -83,7 +88,10 @@ impl Peers {
 
     /// Returns the orchestrator that a peer follows, if the peer's stream is live.
     pub(super) fn followed_by(&self, peer: PeerAddr) -> Option<&str> {
-        self.links.get(&peer).filter(|_| self.has_stream(peer)).map(|link| &link.orchestrator[..])
+        if !self.has_stream(peer) {
+            return None;
+        }
+        self.links.get(&peer).map(|link| link.orchestrator.as_str())
     }
 
     /// Stops assuming that a peer has a live stream, because the peer does not answer.
@@ -183,7 +191,9 @@ impl Peers {
         let mut slow = Vec::new();
         self.pulls.retain(|_, pull| {
             let late = now >= pull.until;
-            slow.extend(late.then_some(pull.from));
+            if late {
+                slow.push(pull.from);
+            }
             !late
         });
 
@@ -201,8 +211,3 @@ impl Peers {
         self.pulls.values().map(|pull| pull.until).chain(digests).min()
     }
 }
-
-/// The limit on tracked peers: all neighbours, and as many other peers.
-const LINKS: usize = limits::NEIGHBOURS * 2;
-/// The limit on concurrent pulls of single rules.
-const RULE_PULLS: usize = 8;

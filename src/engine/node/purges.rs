@@ -181,13 +181,15 @@ impl Engine {
     ) -> bool {
         self.leave_former_cluster();
 
-        let (mut empty, mut has_invalid, mut new) = (false, false, Vec::new());
+        let mut has_gap = false;
+        let mut has_invalid = false;
+        let mut new = Vec::new();
         for batch in batches {
             if !self.purges.logs.lacks(&batch) {
                 continue;
             }
             if self.accepts_batch(&batch) {
-                empty |= self.purges.logs.insert(batch.clone()) == Inserted::AfterGap;
+                has_gap |= self.purges.logs.insert(batch.clone()) == Inserted::AfterGap;
                 new.push(batch);
             } else {
                 has_invalid = true;
@@ -204,7 +206,7 @@ impl Engine {
 
         // The report shows the orchestrator whether it lacks batches that arrived by another path.
         self.report_due |= path != Path::Stream || new.iter().any(|batch| batch.is_awaited);
-        self.positions_moved(empty, new);
+        self.positions_moved(has_gap, new);
         self.announce_purges(self.is_lazy(path), from, now);
         true
     }

@@ -113,7 +113,7 @@ impl Replica {
 
         // Positions are only comparable within one cluster.
         let is_other = former.is_some() || is_new_trust && ledger.is_none();
-        let high_water = keep.high_water.filter(|_| !is_other);
+        let high_water = if is_other { None } else { keep.high_water };
         let high_water = high_water.max(ledger.as_ref().map(Ledger::position));
 
         let certificate =
@@ -242,20 +242,21 @@ impl Replica {
     /// If the node has rules of another cluster, they serve until the new cluster's rules arrive.
     pub(super) fn pin(&mut self, key: PublicKey, cluster: ClusterId) -> bool {
         let learned = key.cluster() == cluster && self.trust.learn(key, TrustSource::Pinned);
-        if learned {
-            let trust = &self.trust;
-            let foreign =
-                self.set.ledger.as_ref().is_some_and(|held| !trust.accepts_head(held.signed()));
-            if foreign {
-                self.set.former = self.set.ledger.take();
-                self.set_aside = None;
-                self.high_water = None;
-                self.known = None;
-                self.beacon = None;
-                self.resync = true;
-            }
+        if !learned {
+            return false;
         }
-        learned
+
+        let ledger = self.set.ledger.as_ref();
+        let is_foreign = ledger.is_some_and(|ledger| !self.trust.accepts_head(ledger.signed()));
+        if is_foreign {
+            self.set.former = self.set.ledger.take();
+            self.set_aside = None;
+            self.high_water = None;
+            self.known = None;
+            self.beacon = None;
+            self.resync = true;
+        }
+        true
     }
 
     /// Follows a rotation of the cluster key. Returns whether the link is valid and continues a
@@ -368,34 +369,11 @@ impl Replica {
     /// decreases.
     pub(super) fn apply(&mut self, delta: &Delta, path: Path) -> Result<Applied, Refusal> {
         self.learn_provisionally(&delta.to);
-        let next = match &self.set.ledger {
-            Some(ledger) => {
-                let next = ledger.apply(delta, &self.trust)?;
-                // Within an epoch the ledger itself sees to that.
-                let new_epoch = next.position().epoch != ledger.position().epoch;
-                let other = delta.is_replace() && path == Path::Peer && new_epoch;
-                if other && !next.keeps_versions_of(ledger) {
-                    self.unmerged = Some(next.position().epoch);
-                    return Err(Refusal::Unmerged);
-                }
-                // It may hold a version that lost, and that nobody else has.
-                if other && self.set_aside.is_none() && !merge(&next, ledger).is_settled() {
-                    self.set_aside = Some(ledger.clone());
-                }
-                next
-            }
-            None => {
-                let next = Ledger::from_replace(delta, &self.trust)?;
-                if self.high_water.is_some_and(|mark| next.position() < mark) {
-                    return Err(Refusal::NotNewer);
-                }
-                next
-            }
-        };
+        let next = self.ledger_after(delta, path)?;
 
-        let top_rose = self.set.ledger.as_ref().map_or(0, |l| l.head().top) < next.head().top;
+        let top_rose = self.set.ledger.as_ref().map_or(0, |old| old.head().top) < next.head().top;
         let had_no_rules = !self.has_rules();
-        let rises_epoch = self.position().is_some_and(|p| p.epoch < next.position().epoch);
+        let rises_epoch = self.position().is_some_and(|old| old.epoch < next.position().epoch);
 
         self.set.ledger = Some(next);
         self.high_water = self.high_water.max(self.position());
@@ -414,7 +392,7 @@ impl Replica {
 
         // A replacement or a higher `top` can also void overrides that the delta does not name.
         let mut void = if replaced || top_rose {
-            let all: Vec<RuleId> = self.set.overrides.iter().map(|o| o.id.clone()).collect();
+            let all: Vec<RuleId> = self.set.overrides.iter().map(|held| held.id.clone()).collect();
             self.drop_void(&all)
         } else {
             self.drop_void(&ids)
@@ -425,6 +403,33 @@ impl Replica {
         ids.extend(void.iter().map(|(id, _)| id.clone()));
         let changed = if replaced { Changed::Everything } else { Changed::Rules(ids) };
         Ok(Applied { changed, rules, void, uncertified: uncertified.len() })
+    }
+
+    /// Verifies a delta, and returns the ledger that results from it. If a peer sends a different
+    /// history, this also updates `unmerged` or `set_aside`.
+    fn ledger_after(&mut self, delta: &Delta, path: Path) -> Result<Ledger, Refusal> {
+        let Some(ledger) = &self.set.ledger else {
+            let next = Ledger::from_replace(delta, &self.trust)?;
+            if self.high_water.is_some_and(|mark| next.position() < mark) {
+                return Err(Refusal::NotNewer);
+            }
+            return Ok(next);
+        };
+        let next = ledger.apply(delta, &self.trust)?;
+
+        // Within an epoch, `Ledger::apply` already ensures that no version decreases.
+        let is_new_epoch = next.position().epoch != ledger.position().epoch;
+        let is_other_history = delta.is_replace() && path == Path::Peer && is_new_epoch;
+        if is_other_history && !next.keeps_versions_of(ledger) {
+            self.unmerged = Some(next.position().epoch);
+            return Err(Refusal::Unmerged);
+        }
+
+        // The old ledger may hold the only copy of a version that lost.
+        if is_other_history && self.set_aside.is_none() && !merge(&next, ledger).is_settled() {
+            self.set_aside = Some(ledger.clone());
+        }
+        Ok(next)
     }
 
     /// Drops the local ledger if it is damaged, and returns whether it was. Requests continue to
@@ -466,9 +471,10 @@ impl Replica {
     /// force until the orchestrator settles it. Otherwise the node's own overrides only remain on
     /// disk.
     fn drop_uncertified(&mut self) -> Vec<(RuleId, Version)> {
-        let Some(ledger) = self.set.ledger.as_ref().filter(|_| self.has_rules()) else {
+        if !self.has_rules() {
             return Vec::new();
-        };
+        }
+        let Some(ledger) = &self.set.ledger else { return Vec::new() };
 
         let cluster = ledger.head().cluster;
         let is_member = self.certificate.as_ref().is_some_and(|own| own.cluster == cluster);
@@ -480,8 +486,13 @@ impl Replica {
             held.cluster != cluster && !(is_member && held.certificate.is_none() && is_own(held))
         };
 
-        let dropped: Vec<(RuleId, Version)> =
-            self.set.overrides.iter().filter(foreign).map(|o| (o.id.clone(), o.version)).collect();
+        let dropped: Vec<(RuleId, Version)> = self
+            .set
+            .overrides
+            .iter()
+            .filter(foreign)
+            .map(|held| (held.id.clone(), held.version))
+            .collect();
         for (id, _) in &dropped {
             self.set.overrides.remove(id);
         }
@@ -580,7 +591,8 @@ impl Replica {
 
         // Overrides of a former cluster are left out. They would be refused, and so be withdrawn
         // while that cluster's rules still serve.
-        all.filter(|one| one.certificate.is_none() || Some(one.cluster) == self.cluster()).collect()
+        all.filter(|held| held.certificate.is_none() || Some(held.cluster) == self.cluster())
+            .collect()
     }
 
     /// Removes an override that an orchestrator has settled from `authored`. Returns whether it was
@@ -608,7 +620,7 @@ impl Replica {
         let ledger = self.set.ledger.as_ref();
         let ready = ready(&held, |mark| ledger.is_some_and(|ledger| mark.is_void_beside(ledger)));
         let unready = held.iter().zip(ready).filter(|(_, is_ready)| !is_ready);
-        let ids: Vec<RuleId> = unready.map(|(one, _)| one.id.clone()).collect();
+        let ids: Vec<RuleId> = unready.map(|(held, _)| held.id.clone()).collect();
 
         for id in &ids {
             self.set.overrides.remove(id);

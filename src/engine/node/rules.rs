@@ -26,6 +26,8 @@ use super::Engine;
 use super::override_writes::{self, Storing};
 use super::replica::{Applied, Taken};
 
+const NAMED: usize = 5;
+
 impl Engine {
     /// Activates, stores and announces the changes of a delta that the replica has accepted.
     pub(super) fn applied(
@@ -107,9 +109,9 @@ impl Engine {
     ) {
         let mut won = Vec::new();
         let mut has_news = false;
-        for one in offered {
-            let mark = one.mark();
-            let taken = self.replica.take_override(one, now);
+        for incoming in offered {
+            let mark = incoming.mark();
+            let taken = self.replica.take_override(incoming, now);
             has_news |= matches!(taken, Taken::Won | Taken::Waiting);
             match taken {
                 Taken::Won => {
@@ -158,8 +160,8 @@ impl Engine {
         self.announce(&won, from, now);
 
         if self.feed.open_ticket().is_some() {
-            let some = won.iter().filter_map(|id| self.replica.set.overrides.of(id));
-            let handed: Vec<Override> = some.map(|held| (**held).clone()).collect();
+            let overrides = won.iter().filter_map(|id| self.replica.set.overrides.of(id));
+            let handed: Vec<Override> = overrides.map(|held| (**held).clone()).collect();
             self.effects.push_back(Effect::HandIn(handed));
         }
         self.report_due = true;
@@ -344,7 +346,12 @@ impl Engine {
     /// Handles a signed head with different content at the local position. Either the local ledger
     /// is damaged, or the history has forked.
     pub(super) fn contradicted(&mut self, other: &Head, from: Option<PeerAddr>, now: Moment) {
-        if self.replica.set.ledger.is_some() && !self.drop_damaged_ledger() {
+        if self.replica.set.ledger.is_none() {
+            return;
+        }
+
+        let was_damaged = self.drop_damaged_ledger();
+        if !was_damaged {
             self.replica.resync = false;
             self.fork(other, from, now);
         }
@@ -370,12 +377,13 @@ impl Engine {
         let there =
             from.map_or_else(String::new, |peer| self.peers.link(peer).orchestrator.clone());
         let holder = from.map_or_else(|| "the orchestrator".to_owned(), |peer| format!("{peer}"));
-        let cause = match here.is_empty() || there.is_empty() || here == there {
-            true => "two orchestrators with one key and separate stores do that".to_owned(),
-            false => format!(
+        let cause = if here.is_empty() || there.is_empty() || here == there {
+            "two orchestrators with one key and separate stores do that".to_owned()
+        } else {
+            format!(
                 "two orchestrators run with the key of this fleet: {here}, which this node \
                  follows, and {there}, which {holder} follows"
-            ),
+            )
         };
 
         self.raise_alarm(
@@ -409,8 +417,6 @@ impl Engine {
         }
     }
 }
-
-const NAMED: usize = 5;
 
 #[cfg(test)]
 #[path = "../tests/overlays.rs"]

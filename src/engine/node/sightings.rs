@@ -56,42 +56,52 @@ impl Engine {
         &mut self,
         from: PeerAddr,
         head: Option<&SignedHead>,
-        said: Option<Vec<Sighting>>,
+        received: Option<Vec<Sighting>>,
         now: Moment,
     ) {
-        let Some(head) = head.filter(|it| Some(it.head.cluster) == self.replica.cluster()) else {
+        let Some(head) = head else { return };
+        if Some(head.head.cluster) != self.replica.cluster() {
             return;
-        };
-        let unconfirmed = || {
-            let node =
-                self.neighbours().into_iter().find(|it| it.card.address == from)?.card.node?;
-            Some(Sighting {
-                node,
-                age: Duration::ZERO,
-                position: head.position(),
-                rejected: None,
-                has_alarm: false,
-                summaries: Vec::new(),
-            })
-        };
-        let said = said.unwrap_or_else(|| unconfirmed().into_iter().collect());
+        }
+        let received =
+            received.unwrap_or_else(|| self.unconfirmed_sighting(from, head).into_iter().collect());
 
         let Sightings { newest, last, has_news, tell_at, .. } = &mut self.sightings;
         newest.retain(|_, held| held.age(now) < SIGHTING_TTL);
 
-        for new in said.into_iter().filter(|it| it.node != self.config.node) {
-            let held = newest.get(&new.node);
-            if held.map_or(newest.len() < MAX_SIGHTINGS, |held| new.age <= held.age(now)) {
-                let has_moved = held.is_none_or(|held| held.sighting.position < new.position);
-                let is_urgent = has_moved && new.rejected.is_some();
-                self.report_due |= is_urgent;
-                *has_news |= is_urgent;
-                *tell_at = tell_at.map(|at| at.min(now + FORWARD_SIGHTINGS));
-                *last += 1;
-                newest
-                    .insert(new.node.clone(), Heard { sighting: new, arrived: now, number: *last });
+        for sighting in received.into_iter().filter(|sighting| sighting.node != self.config.node) {
+            let held = newest.get(&sighting.node);
+            let is_accepted = match held {
+                Some(held) => sighting.age <= held.age(now),
+                None => newest.len() < MAX_SIGHTINGS,
+            };
+            if !is_accepted {
+                continue;
             }
+
+            // A confirmed new position is passed on at once. Other sightings are collected first.
+            let has_moved = held.is_none_or(|held| held.sighting.position < sighting.position);
+            let is_urgent = has_moved && sighting.rejected.is_some();
+            self.report_due |= is_urgent;
+            *has_news |= is_urgent;
+            *tell_at = tell_at.map(|at| at.min(now + FORWARD_SIGHTINGS));
+
+            *last += 1;
+            newest.insert(sighting.node.clone(), Heard { sighting, arrived: now, number: *last });
         }
+    }
+
+    /// Builds a sighting from a neighbour's head. Returns `None` if the neighbour's name is unknown.
+    fn unconfirmed_sighting(&self, from: PeerAddr, head: &SignedHead) -> Option<Sighting> {
+        let neighbour = self.neighbours().into_iter().find(|peer| peer.card.address == from)?;
+        Some(Sighting {
+            node: neighbour.card.node?,
+            age: Duration::ZERO,
+            position: head.position(),
+            rejected: None,
+            has_alarm: false,
+            summaries: Vec::new(),
+        })
     }
 
     /// Offers a traffic summary of this node for its sightings. `encode` is only called if
@@ -129,8 +139,9 @@ impl Engine {
             summaries: self.sightings.own_summaries.clone(),
         });
 
-        let told = std::mem::replace(&mut self.peers.link(peer).last_sighting, self.sightings.last);
-        limited(own.into_iter().chain(self.sightings.after(told, now)))
+        let last_sent =
+            std::mem::replace(&mut self.peers.link(peer).last_sighting, self.sightings.last);
+        limited(own.into_iter().chain(self.sightings.after(last_sent, now)))
     }
 
     /// Sends changes to the witnesses at once, and repeats the sightings before they expire.
@@ -141,9 +152,11 @@ impl Engine {
         } else if has_news || self.sightings.tell_at.is_none_or(|at| now >= at) {
             // A stream that is live again probably delivers the node's own reports, so a longer
             // interval is enough.
-            let (pace, is_live) = (&self.config.pace, self.feed.state == FeedState::Live);
-            self.sightings.tell_at =
-                Some(now + if is_live { pace.compare_calm } else { pace.report });
+            let pace = &self.config.pace;
+            let is_live = self.feed.state == FeedState::Live;
+            let interval = if is_live { pace.compare_calm } else { pace.report };
+            self.sightings.tell_at = Some(now + interval);
+
             for witness in self.witnesses(now) {
                 self.announce_to(witness, &[], now);
             }
@@ -166,8 +179,10 @@ impl Engine {
             }
         }
 
-        let further = self.sightings.beacon_source.filter(|_| nearest.is_empty());
-        nearest.into_values().map(|(_, peer)| peer).chain(further).collect()
+        if nearest.is_empty() {
+            return self.sightings.beacon_source.into_iter().collect();
+        }
+        nearest.into_values().map(|(_, peer)| peer).collect()
     }
 
     /// Whether an orchestrator is alive but may not receive this node's reports in time.
@@ -203,7 +218,7 @@ fn limited(all: impl Iterator<Item = Sighting>) -> Vec<Sighting> {
         sighting.rejected.take_if(|rejected| rejected.len() > room);
         room -= sighting.rejected.as_ref().map_or(0, Vec::len);
 
-        bytes += sighting.summaries.iter().map(|it| it.encoded.len()).sum::<usize>();
+        bytes += sighting.summaries.iter().map(|summary| summary.encoded.len()).sum::<usize>();
         if bytes > SUMMARY_BYTES {
             sighting.summaries.clear();
         }

@@ -66,7 +66,9 @@ impl Engine {
     }
 
     fn hello(&self) -> Hello {
-        let ledger = self.replica.ledger_to_offer();
+        // Without a head in the `Hello`, the orchestrator sends the whole ledger.
+        let ledger = if self.replica.resync { None } else { self.replica.ledger_to_offer() };
+
         Hello {
             node: self.config.node.clone(),
             region: self.config.region.clone(),
@@ -80,7 +82,7 @@ impl Engine {
             peer_auth: String::new(),
             relay_address: String::new(),
             caches: false,
-            head: ledger.filter(|_| !self.replica.resync).map(|ledger| *ledger.signed()),
+            head: ledger.map(|ledger| *ledger.signed()),
             key: self.config.key.public(),
             program_version: self.config.program_version.clone(),
             link_serial: self.replica.trust.links().last().map_or(0, |link| link.serial),
@@ -105,7 +107,8 @@ impl Engine {
         // A key is only pinned from a URL that the operator has configured.
         let followed = self.feed.followed();
         let is_configured = followed.is_some_and(|url| self.feed.orchestrators.is_configured(url));
-        if is_configured && self.replica.pin(welcome.key, welcome.cluster) {
+        let is_newly_trusted = is_configured && self.replica.pin(welcome.key, welcome.cluster);
+        if is_newly_trusted {
             self.feed.orchestrators.learn(self.replica.named_orchestrators());
             self.emit(Event::Trusted(welcome.key, TrustSource::Pinned));
             self.store();
@@ -113,7 +116,8 @@ impl Engine {
 
         let foreign = self.replica.cluster().is_some_and(|own| own != welcome.cluster);
         if foreign || !self.replica.trust.allows(&welcome.key, Epoch(u64::MAX)) {
-            let (cluster, key) = (welcome.cluster.short(), welcome.key);
+            let cluster = welcome.cluster.short();
+            let key = welcome.key;
             self.raise_alarm(
                 format!("an orchestrator of cluster {cluster} with key {key} is not trusted here"),
                 now,
@@ -159,7 +163,8 @@ impl Engine {
         }
 
         let of_ledger = matches!(message, StreamMessage::Delta(_) | StreamMessage::Beacon(_));
-        if of_ledger && self.replica.offer_was_seen() {
+        let dropped_set_aside = of_ledger && self.replica.offer_was_seen();
+        if dropped_set_aside {
             self.store();
         }
 
@@ -190,27 +195,27 @@ impl Engine {
 
     fn stream_beacon(&mut self, beacon: &Beacon, now: Moment) {
         let rises = self.last_streamed.is_none_or(|last| beacon.is_newer_than(&last));
-        match self.offer_beacon(beacon, now) {
-            Err(()) => self.refused("bad_beacon", None),
-            Ok(fresh) => {
-                // A peer may have passed it on before, or a later one of another orchestrator.
-                if fresh || rises && self.replica.accepts_beacon(beacon) {
-                    self.last_streamed = Some(*beacon);
-                    self.feed.beacon(now);
-                    self.know_orchestrators(beacon.key);
-                }
-                if fresh {
-                    self.replica.note_beacon_head(beacon, now);
-                }
-                let here = self.replica.set.ledger.as_ref().map(Ledger::head);
-                match here {
-                    Some(head) if *head == beacon.head => self.confirmed(now),
-                    Some(head) if head.position() == beacon.head.position() => {
-                        self.contradicted(&beacon.head, None, now);
-                    }
-                    _ => {}
-                }
+        let Ok(is_newest) = self.offer_beacon(beacon, now) else {
+            return self.refused("bad_beacon", None);
+        };
+
+        // A beacon that is not the newest can still show that the stream is alive. A peer may have
+        // delivered it first, or a later beacon of another orchestrator.
+        if is_newest || rises && self.replica.accepts_beacon(beacon) {
+            self.last_streamed = Some(*beacon);
+            self.feed.beacon(now);
+            self.know_orchestrators(beacon.key);
+        }
+        if is_newest {
+            self.replica.note_beacon_head(beacon, now);
+        }
+
+        match self.replica.set.ledger.as_ref().map(Ledger::head) {
+            Some(head) if *head == beacon.head => self.confirmed(now),
+            Some(head) if head.position() == beacon.head.position() => {
+                self.contradicted(&beacon.head, None, now);
             }
+            _ => {}
         }
     }
 
@@ -229,11 +234,10 @@ impl Engine {
     fn settled(&mut self, settled: Vec<Settled>) {
         let mut changed = false;
         let mut withdrawn = Vec::new();
-        for one in settled {
-            let mark = &one.mark;
-            if one.outcome == SettledOutcome::Refused
-                && self.replica.withdraw(&mark.id, mark.version, &mark.node)
-            {
+        for Settled { mark, outcome, .. } in settled {
+            let is_withdrawn = outcome == SettledOutcome::Refused
+                && self.replica.withdraw(&mark.id, mark.version, &mark.node);
+            if is_withdrawn {
                 withdrawn.push(mark.id.clone());
             }
             changed |= self.replica.settled(&mark.id, mark.version, &mark.node);

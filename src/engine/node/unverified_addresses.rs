@@ -18,6 +18,9 @@ use tradewind_model::moment::Moment;
 
 use super::super::times::TIMES;
 
+/// The burst of requests to unverified addresses, which lets a new node explore quickly.
+const BURST: u32 = 32;
+
 /// Unverified addresses, and the peers that named them.
 #[derive(Default)]
 pub(super) struct UnverifiedAddresses {
@@ -109,12 +112,11 @@ fn take(spent: &mut Moment, now: Moment, most: u32, every: Duration) -> bool {
 fn make_room<V>(held: &mut BTreeMap<PeerAddr, V>, new: PeerAddr, moment: fn(&V) -> Moment) {
     if held.len() >= limits::UNVERIFIED_ADDRESSES && !held.contains_key(&new) {
         let least = held.iter().min_by_key(|(_, value)| moment(value)).map(|(at, _)| *at);
-        least.map(|least| held.remove(&least));
+        if let Some(address) = least {
+            held.remove(&address);
+        }
     }
 }
-
-/// The burst of requests to unverified addresses, which lets a new node explore quickly.
-const BURST: u32 = 32;
 
 #[cfg(test)]
 #[path = "../tests/unverified_addresses.rs"]

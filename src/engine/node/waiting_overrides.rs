@@ -36,16 +36,16 @@ impl WaitingOverrides {
 
     /// Whether the override that `mark` identifies is waiting, or an override that wins over it.
     pub(super) fn has(&self, mark: &OverrideMark) -> bool {
-        self.waiting.of(&mark.id).is_some_and(|one| one.is_at_least(mark))
+        self.waiting.of(&mark.id).is_some_and(|waiting| waiting.is_at_least(mark))
     }
 
     /// Whether exactly this override is waiting.
     pub(super) fn contains(&self, offered: &Override) -> bool {
-        self.waiting.of(&offered.id).is_some_and(|one| one.hash() == offered.hash())
+        self.waiting.of(&offered.id).is_some_and(|waiting| waiting.hash() == offered.hash())
     }
 
     pub(super) fn version(&self, id: &RuleId) -> Option<Version> {
-        self.waiting.of(id).map(|one| one.version)
+        self.waiting.of(id).map(|waiting| waiting.version)
     }
 
     /// Moves the overrides whose prerequisites are met into `set`. Returns the marks of those that
@@ -54,7 +54,7 @@ impl WaitingOverrides {
         let candidates: Vec<&Override> = self.waiting.iter().map(Arc::as_ref).collect();
         let ready = ready(&candidates, |mark| set.has(mark));
         let ready = candidates.iter().zip(ready).filter(|(_, is_ready)| *is_ready);
-        let ids: Vec<RuleId> = ready.map(|(one, _)| one.id.clone()).collect();
+        let ids: Vec<RuleId> = ready.map(|(waiting, _)| waiting.id.clone()).collect();
 
         let new = ids.iter().filter(|id| set.overrides.of(id).is_none()).count();
         // The overrides may require each other, so there has to be room for all of them.
@@ -63,9 +63,14 @@ impl WaitingOverrides {
         }
 
         let mut won = Vec::new();
-        for one in ids.iter().filter_map(|id| self.waiting.remove(id)) {
-            let (mark, is_void) = (one.mark(), one.void_beside(set.ledger.as_ref()).is_some());
-            if !is_void && matches!(set.overrides.merge(one), Merged::Won(_)) {
+        for waiting in ids.iter().filter_map(|id| self.waiting.remove(id)) {
+            if waiting.void_beside(set.ledger.as_ref()).is_some() {
+                continue;
+            }
+
+            let mark = waiting.mark();
+            let merged = set.overrides.merge(waiting);
+            if matches!(merged, Merged::Won(_)) {
                 won.push(mark);
             }
         }
@@ -76,7 +81,7 @@ impl WaitingOverrides {
     /// pull.
     pub(super) fn missing(&self, set: &RuleSet) -> Vec<RuleId> {
         let mut missing = BTreeSet::new();
-        for mark in self.waiting.iter().flat_map(|one| &one.requires) {
+        for mark in self.waiting.iter().flat_map(|waiting| &waiting.requires) {
             if !set.has(mark) && !self.has(mark) {
                 missing.insert(mark.id.clone());
             }

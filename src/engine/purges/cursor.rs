@@ -63,7 +63,9 @@ impl Cursor {
     ) -> Option<PurgeUpdate> {
         let hash = positions.hash();
         let sent = self.sent.get_or_insert_default();
-        positions.iter().for_each(|(log, number)| sent.advance(log, number));
+        for (log, number) in positions.iter() {
+            sent.advance(log, number);
+        }
 
         // If the node stays behind, the cursor is rewound so that the batches are sent again.
         self.stalled = match self.stalled {

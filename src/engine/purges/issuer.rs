@@ -104,10 +104,15 @@ impl<R> Issuer<R> {
         now: Moment,
         time: WallTime,
     ) -> Option<(Arc<PurgeBatch>, Vec<R>)> {
-        self.deadline().filter(|due| now >= *due)?;
+        if now < self.deadline()? {
+            return None;
+        }
         self.next_at = now + BATCH_INTERVAL;
-        let (mut purges, mut requests) = (Vec::new(), Vec::new());
-        let (mut bytes, mut is_awaited) = (0, false);
+
+        let mut purges = Vec::new();
+        let mut requests = Vec::new();
+        let mut bytes = 0;
+        let mut is_awaited = false;
         while let Some(next) = self.queue.front()
             && purges.len() < MAX_PURGES
             && (purges.is_empty() || bytes + next.purge.size() <= MAX_BATCH_BYTES)

@@ -95,8 +95,9 @@ impl PurgeLogs {
         if position == 0 && self.heads.len() + 1 >= MAX_LOGS {
             // At the limit, other processes may have evicted a log, whose purges are then unknown.
             is_complete = false;
-            let oldest = self.applied.recent.get(MAX_LOGS - 1).copied();
-            oldest.into_iter().for_each(|log| self.remove(log));
+            if let Some(oldest) = self.applied.recent.get(MAX_LOGS - 1).copied() {
+                self.remove(oldest);
+            }
         }
 
         self.heads.insert(batch.log, Arc::new(batch.without_purges()));
@@ -115,7 +116,9 @@ impl PurgeLogs {
         let expired: Vec<LogId> = expired.map(|head| head.log).collect();
 
         if !expired.is_empty() {
-            expired.into_iter().for_each(|log| self.remove(log));
+            for log in expired {
+                self.remove(log);
+            }
             self.refresh();
         }
     }
@@ -139,7 +142,8 @@ impl PurgeLogs {
     ) -> impl Iterator<Item = &'a Arc<PurgeBatch>> {
         let heads = self.applied.recent.iter().filter_map(|log| self.heads.get(log));
         heads.filter(|head| head.number > positions.get(head.log)).flat_map(move |head| {
-            let (first, last) = ((head.log, positions.get(head.log) + 1), (head.log, head.number));
+            let first = (head.log, positions.get(head.log) + 1);
+            let last = (head.log, head.number);
             let retained = self.retained.range(first..=last).map(|(_, batch)| batch);
             retained.chain((!self.retained.contains_key(&last)).then_some(head))
         })

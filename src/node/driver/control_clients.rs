@@ -68,7 +68,8 @@ impl ControlClients {
         let mut relays =
             FleetRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
         let of_cluster = options.joined.as_ref().map(|joined| {
-            let (tls, token) = (joined.tls.clone(), options.port_token(view, clock));
+            let tls = joined.tls.clone();
+            let token = options.port_token(view, clock);
             Arc::new(Certificates { tls, token }) as Arc<_>
         });
         relays.identity = of_cluster.or(options.simulated_identity.clone());

@@ -22,6 +22,9 @@ use crate::subscriber;
 use crate::subscriber::failure::FollowFailure;
 use crate::view::Revocation;
 
+/// A server that has not answered for this long is probably not an orchestrator.
+const LONG: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// The current stream, and the failures since the node last followed an orchestrator.
 #[derive(Default)]
 pub(crate) struct Follow {
@@ -101,8 +104,15 @@ impl Follow {
             let _ = messages.send(Message::StreamEnded { ticket, failure }).await;
         });
 
-        let (phase, takes_goodbye) = (Phase::Opening, false);
-        let stream = Stream { ticket, url: name, phase, outgoing, task, takes_goodbye, since: now };
+        let stream = Stream {
+            ticket,
+            url: name,
+            phase: Phase::Opening,
+            outgoing,
+            task,
+            takes_goodbye: false,
+            since: now,
+        };
         if let Some(old) = self.stream.replace(stream) {
             old.task.abort();
         }
@@ -123,7 +133,8 @@ impl Follow {
         stream.phase = Phase::Following;
         let url = stream.url.clone();
 
-        if self.report.following() {
+        let had_warned = self.report.following();
+        if had_warned {
             tracing::info!(orchestrator = %url, "following an orchestrator again");
         } else if self.last.as_ref().is_some_and(|last| *last != url) {
             tracing::info!(orchestrator = %url, "following another orchestrator");
@@ -226,12 +237,10 @@ impl Follow {
 
     fn failed(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) {
         self.revocation = self.revocation.max(failure.revocation);
-        if self.report.failed(url, failure, now) {
+        let should_warn = self.report.failed(url, failure, now);
+        if should_warn {
             let why = self.report.text().unwrap_or_default();
             tracing::warn!(%why, "cannot follow an orchestrator; the last known rules stay active");
         }
     }
 }
-
-/// A server that has not answered for this long is probably not an orchestrator.
-const LONG: std::time::Duration = std::time::Duration::from_secs(5);

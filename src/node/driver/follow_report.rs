@@ -12,6 +12,11 @@ use tradewind_model::moment::Moment;
 
 use crate::subscriber::failure::FollowFailure;
 
+/// How long a failure that may resolve itself lasts before it is logged.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// Time between two warnings about the same failure.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The failures since the node last followed an orchestrator, and what was logged.
 #[derive(Debug, Default)]
 pub(crate) struct FollowReport {
@@ -39,7 +44,8 @@ impl FollowReport {
         };
 
         if is_due {
-            (self.warned, self.warned_at) = (true, Some(now));
+            self.warned = true;
+            self.warned_at = Some(now);
             self.warned_of.insert(url.clone(), failure.clone());
         }
 
@@ -53,7 +59,8 @@ impl FollowReport {
     /// been logged.
     pub(crate) fn following(&mut self) -> bool {
         self.failures.clear();
-        (self.since, self.text) = (None, None);
+        self.since = None;
+        self.text = None;
         std::mem::take(&mut self.warned)
     }
 
@@ -63,11 +70,6 @@ impl FollowReport {
         self.text.clone()
     }
 }
-
-/// How long a failure that may resolve itself lasts before it is logged.
-const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// Time between two warnings about the same failure.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

@@ -81,8 +81,9 @@ impl PurgeEffects {
     ) -> Input {
         self.requests += 1;
         self.waiting.insert(self.requests, reply);
-        let (request, wall) = (self.requests, self.clock.wall());
-        Input::Purges(PurgeInput::Issue { request, purges, is_awaited, wall })
+
+        let wall = self.clock.wall();
+        Input::Purges(PurgeInput::Issue { request: self.requests, purges, is_awaited, wall })
     }
 
     pub(super) fn run(
@@ -100,7 +101,8 @@ impl PurgeEffects {
             }
 
             PurgeEffect::Pull { from, since } => {
-                let (peers, messages) = (clients.peers.clone(), self.messages.clone());
+                let peers = clients.peers.clone();
+                let messages = self.messages.clone();
                 tokio::spawn(async move {
                     let batches =
                         peers.purges(from, &since).await.ok().map(|update| update.batches);
@@ -163,8 +165,10 @@ impl PurgeEffects {
 impl Unstored {
     fn answer(self) {
         let receipt = Receipt::from(&*self.batch);
-        // A caller may have given up.
-        self.replies.into_iter().for_each(|reply| _ = reply.send(Ok(receipt)));
+        for reply in self.replies {
+            // The caller may have given up.
+            let _ = reply.send(Ok(receipt));
+        }
     }
 }
 

@@ -37,6 +37,9 @@ use crate::reports::metrics::NodeMetrics;
 use crate::reports::problems::Problems;
 use crate::view::View;
 
+/// How long the shutdown waits for the last write to the disk.
+const DISK_DEADLINE: Duration = Duration::from_secs(3);
+
 /// The engine, and everything that is needed to carry out its effects.
 pub(crate) struct Driver {
     pub(crate) engine: Engine,
@@ -161,8 +164,8 @@ impl Driver {
                 Input::DigestAnswered { to, reply: *reply, rtt }
             }
             Message::Digest { digest, details, reply } => {
-                let (from, now) = (digest.from.address, self.clock.now());
-                self.engine.hear_details(from, digest.head.as_ref(), details, now);
+                let from = digest.from.address;
+                self.engine.hear_details(from, digest.head.as_ref(), details, self.clock.now());
                 let ticket = self.waiting.ticket();
                 self.waiting.digests.insert(ticket, reply);
                 Input::DigestReceived { ticket, digest: *digest }
@@ -171,8 +174,8 @@ impl Driver {
             Message::Write { writes, writer, reply } => {
                 let ticket = self.waiting.ticket();
                 self.waiting.writes.insert(ticket, reply);
-                let (writer, wall) = (writer.map(|writer| *writer), self.clock.wall());
-                Input::WriteByHand { ticket, writes, writer, wall }
+                let writer = writer.map(|writer| *writer);
+                Input::WriteByHand { ticket, writes, writer, wall: self.clock.wall() }
             }
             Message::Overlays { overlays, reply } => {
                 let ticket = self.waiting.ticket();
@@ -354,7 +357,8 @@ impl Driver {
 
     fn measure(&self, urls: Vec<Arc<str>>) {
         for url in urls {
-            let (messages, clients) = (self.messages.clone(), self.clients.orchestrators.clone());
+            let messages = self.messages.clone();
+            let clients = self.clients.orchestrators.clone();
             tokio::spawn(async move {
                 let outcome = clients.measure(&url).await;
                 // The driver may have ended already.
@@ -364,8 +368,10 @@ impl Driver {
     }
 
     fn send_digest(&mut self, to: PeerAddr, digest: Digest) {
-        let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
         let details = self.engine.take_details(self.local_alarm().is_some());
+
+        let peers = self.clients.peers.clone();
+        let messages = self.messages.clone();
         tokio::spawn(async move {
             let message = match peers.digest(to, digest, &details).await {
                 Ok((reply, details, rtt)) => {
@@ -378,7 +384,8 @@ impl Driver {
     }
 
     fn pull(&self, ticket: Ticket, from: PeerAddr, what: tradewind_engine::port::PullWhat) {
-        let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
+        let peers = self.clients.peers.clone();
+        let messages = self.messages.clone();
         tokio::spawn(async move {
             let input = match peers.pull(from, &what).await {
                 Ok(pulled) => Input::PullAnswered { ticket, pulled },
@@ -392,7 +399,8 @@ impl Driver {
     }
 
     fn fetch_neighbours(&self, from: PeerAddr) {
-        let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
+        let peers = self.clients.peers.clone();
+        let messages = self.messages.clone();
         let policy = self.policy.clone();
         tokio::spawn(async move {
             let input = match peers.neighbours(from).await {
@@ -452,6 +460,3 @@ impl Waiting {
         Ticket(u64::MAX / 2 + self.tickets)
     }
 }
-
-/// How long the shutdown waits for the last write to the disk.
-const DISK_DEADLINE: Duration = Duration::from_secs(3);

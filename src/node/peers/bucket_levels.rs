@@ -18,6 +18,14 @@ use super::client::PeerClient;
 use crate::blocking::run_blocking;
 use crate::traffic::shared_limits::SharedLimits;
 
+const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const SECOND_COPY_DELAY: Duration = Duration::from_secs(5);
+const COPY_INTERVAL: Duration = Duration::from_secs(30);
+/// The number of neighbours to ask. It is enough to find one that is not new, even when the fleet
+/// doubles.
+const NEIGHBOURS_ASKED: usize = 3;
+
 /// Copies the levels as soon as the node has neighbours, and again whenever it has been without an
 /// orchestrator. A copy also makes up for the seconds before the node noticed that its orchestrator
 /// had frozen.
@@ -57,7 +65,9 @@ pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watc
 async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
     let mut calls = JoinSet::new();
     for neighbour in limits.view.load().neighbours.sample(&mut rand::rng(), NEIGHBOURS_ASKED) {
-        let (address, limits, peers) = (neighbour.card.address, limits.clone(), peers.clone());
+        let address = neighbour.card.address;
+        let limits = limits.clone();
+        let peers = peers.clone();
         calls.spawn(async move {
             // The neighbour may be down, or run a release without this endpoint.
             let Ok(mut levels) = peers.bucket_levels(address).await else { return };
@@ -71,11 +81,3 @@ async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
 
     while calls.join_next().await.is_some() {}
 }
-
-const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const SECOND_COPY_DELAY: Duration = Duration::from_secs(5);
-const COPY_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of neighbours to ask. It is enough to find one that is not new, even when the fleet
-/// doubles.
-const NEIGHBOURS_ASKED: usize = 3;

@@ -13,6 +13,15 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use tradewind_platform::telemetry::metric_text;
 
+/// Path prefixes with their `kind` labels. The first matching prefix applies.
+const KINDS: [(&str, &str); 5] = [
+    ("/v1/configuration-update", "digest"),
+    ("/v1/configuration", "configuration"),
+    ("/v1/neighbours", "neighbours"),
+    ("/v1/latency-info", "latency"),
+    ("/v1/usage", "usage"),
+];
+
 /// The byte counters that the peer client and the peer port share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerBytes(Arc<[[AtomicU64; 2]; KINDS.len()]>);
@@ -30,7 +39,8 @@ impl PeerBytes {
     where
         B: http_body::Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + 'static,
     {
-        let (kind, bytes) = (kind(path), self.clone());
+        let kind = kind(path);
+        let bytes = self.clone();
         Body::new(body.inspect_frame(move |frame| {
             bytes.add(kind, direction, frame.data_ref().map_or(0, Bytes::len));
         }))
@@ -62,12 +72,3 @@ impl PeerBytes {
 fn kind(path: &str) -> Option<usize> {
     KINDS.iter().position(|(prefix, _)| path.starts_with(prefix))
 }
-
-/// Path prefixes with their `kind` labels. The first matching prefix applies.
-const KINDS: [(&str, &str); 5] = [
-    ("/v1/configuration-update", "digest"),
-    ("/v1/configuration", "configuration"),
-    ("/v1/neighbours", "neighbours"),
-    ("/v1/latency-info", "latency"),
-    ("/v1/usage", "usage"),
-];

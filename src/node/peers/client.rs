@@ -55,6 +55,23 @@ pub(crate) const REGION_HEADER: &str = "x-tradewind-region";
 /// twice.
 pub(crate) const SUMMARY_HEADER: &str = "x-tradewind-summary";
 
+const JSON: &str = "application/json";
+/// The largest response to a digest or a request for neighbours.
+const REPLY_BYTES: usize = 1 << 20;
+/// The largest latency table.
+const LATENCY_BYTES: usize = 8 << 20;
+/// The largest list of bucket levels. It holds all buckets of a node, at up to 50 bytes each.
+const LEVELS_BYTES: usize = 8 << 20;
+/// The timeout for fetching bucket levels, which allows for sending a full list between continents.
+const LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest pull: the ledger of a large fleet.
+const PULL_BYTES: usize = 1 << 30;
+/// The limit on the rules in one pull from a plain peer.
+const PLAIN_AT_ONCE: usize = 64;
+/// The limit on attempts for one request. The first fetches a challenge, the second may find that
+/// the peer has forgotten it, and the third uses a new one.
+const ATTEMPTS: usize = 3;
+
 #[derive(Clone)]
 pub(crate) struct PeerClient {
     client: HttpClient<Connector>,
@@ -139,8 +156,8 @@ impl PeerClient {
     async fn plain(&self, from: PeerAddr, ids: &[RuleId]) -> Result<Pulled, PeerError> {
         let mut pulled = Pulled::default();
         for id in ids.iter().take(PLAIN_AT_ONCE) {
-            let one = within(TIMES.peer_request, self.plain_rule(from, id)).await?;
-            pulled.plain.extend(one.map(|(version, body)| (id.clone(), version, body)));
+            let rule = within(TIMES.peer_request, self.plain_rule(from, id)).await?;
+            pulled.plain.extend(rule.map(|(version, body)| (id.clone(), version, body)));
         }
         Ok(pulled)
     }
@@ -184,9 +201,9 @@ impl PeerClient {
             let sent = sent_at(&response);
 
             let headers = response.headers();
-            let word = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-            let node = word(NODE_HEADER).and_then(NodeId::parse);
-            let region = word(REGION_HEADER).unwrap_or_default().to_string();
+            let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+            let node = header(NODE_HEADER).and_then(NodeId::parse);
+            let region = header(REGION_HEADER).unwrap_or_default().to_string();
             let card = node.map(|node| PeerCard { address: from, node: Some(node), region });
 
             let bytes = gather(response, REPLY_BYTES).await?;
@@ -352,8 +369,8 @@ impl PeerClient {
                 _ => PeerError::Unreachable,
             })?;
 
-            let (status, headers) = (response.status(), response.headers());
-            let again = self.signer.learn(peer, &credentials, status, headers);
+            let status = response.status();
+            let again = self.signer.learn(peer, &credentials, status, response.headers());
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
             if again && !is_answer && left > 0 {
                 // The body is read to its end, so that the connection can be reused.
@@ -453,20 +470,3 @@ impl From<WireError> for PeerError {
         PeerError::Unreadable(error.field())
     }
 }
-
-const JSON: &str = "application/json";
-/// The largest response to a digest or a request for neighbours.
-const REPLY_BYTES: usize = 1 << 20;
-/// The largest latency table.
-const LATENCY_BYTES: usize = 8 << 20;
-/// The largest list of bucket levels. It holds all buckets of a node, at up to 50 bytes each.
-const LEVELS_BYTES: usize = 8 << 20;
-/// The timeout for fetching bucket levels, which allows for sending a full list between continents.
-const LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest pull: the ledger of a large fleet.
-const PULL_BYTES: usize = 1 << 30;
-/// The limit on the rules in one pull from a plain peer.
-const PLAIN_AT_ONCE: usize = 64;
-/// The limit on attempts for one request. The first fetches a challenge, the second may find that
-/// the peer has forgotten it, and the third uses a new one.
-const ATTEMPTS: usize = 3;

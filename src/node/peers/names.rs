@@ -23,6 +23,16 @@ use tradewind_platform::dns;
 use crate::message::Message;
 use crate::net::address_policy::PeerPolicy;
 
+/// The base of the backoff for failed lookups. It doubles before each retry, up to `LONGEST_WAIT`.
+const FIRST_WAIT: Duration = Duration::from_millis(250);
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// The interval between lookups of a resolved name, whose addresses may change.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a name fails before it is logged.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const PER_NAME: usize = 8;
+
 /// The error of each URL whose last lookup failed.
 pub(crate) type Unresolved = Arc<ArcSwap<BTreeMap<String, String>>>;
 
@@ -77,8 +87,9 @@ impl Names {
         }
         drop(tx);
 
-        let (mut known, mut problems, mut failing) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut known = BTreeMap::new();
+        let mut problems = BTreeMap::new();
+        let mut failing = BTreeMap::new();
         loop {
             let result = tokio::select! {
                 result = results.recv() => result,
@@ -112,8 +123,7 @@ impl Names {
             });
             each.flatten().collect()
         };
-        let (seeds, fixed) = (addresses_of(&self.seeds), addresses_of(&self.fixed));
-        Input::Resolved { seeds, fixed }
+        Input::Resolved { seeds: addresses_of(&self.seeds), fixed: addresses_of(&self.fixed) }
     }
 }
 
@@ -156,7 +166,9 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
     look_up: impl Fn(String) -> F,
     results: mpsc::Sender<(String, Result<Vec<PeerAddr>, String>)>,
 ) {
-    let (mut wait, mut is_known) = (FIRST_WAIT, false);
+    let mut wait = FIRST_WAIT;
+    let mut is_known = false;
+
     loop {
         let lookup = look_up(authority(&url).unwrap_or_default().to_string());
         let found = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
@@ -177,9 +189,9 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
 /// Keeps the IPv4 addresses, or the IPv6 addresses if there are no others, so that a dual-stack
 /// host is only one peer.
 fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
-    let four = found.iter().any(SocketAddr::is_ipv4);
+    let has_ipv4 = found.iter().any(SocketAddr::is_ipv4);
     let mut kept: Vec<PeerAddr> =
-        found.into_iter().filter(|at| at.is_ipv4() == four).map(PeerAddr).collect();
+        found.into_iter().filter(|at| at.is_ipv4() == has_ipv4).map(PeerAddr).collect();
     if kept.is_empty() {
         return Err("the name has no address".to_string());
     }
@@ -189,16 +201,6 @@ fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
     kept.truncate(PER_NAME);
     Ok(kept)
 }
-
-/// The base of the backoff for failed lookups. It doubles before each retry, up to `LONGEST_WAIT`.
-const FIRST_WAIT: Duration = Duration::from_millis(250);
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
-/// The interval between lookups of a resolved name, whose addresses may change.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a name fails before it is logged.
-const GRACE_PERIOD: Duration = Duration::from_secs(5);
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-const PER_NAME: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -16,6 +16,10 @@ use crate::net::address_policy::PeerPolicy;
 use crate::traffic::parents::FleetParents;
 use crate::view::View;
 
+/// The first interval between requests, which then doubles.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Asks one neighbour at a time, at growing intervals, until the node has a list or ends.
 pub(crate) async fn run(
     parents: FleetParents,
@@ -32,7 +36,7 @@ pub(crate) async fn run(
         }
 
         let view = view.load_full();
-        let neighbour = view.neighbours.choose(&mut rand::rng()).map(|one| one.card.address);
+        let neighbour = view.neighbours.choose(&mut rand::rng()).map(|peer| peer.card.address);
         interval = (interval * 2).min(MAX_INTERVAL);
 
         // Errors are ignored, because neighbours of earlier releases lack the endpoint.
@@ -45,7 +49,3 @@ pub(crate) async fn run(
         }
     }
 }
-
-/// The first interval between requests, which then doubles.
-const MIN_INTERVAL: Duration = Duration::from_millis(500);
-const MAX_INTERVAL: Duration = Duration::from_secs(10);

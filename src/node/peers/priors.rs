@@ -24,6 +24,22 @@ use tradewind_routing::balance::prior::{PeerReport, Prior, triangulate};
 use super::client::PeerClient;
 use crate::view::View;
 
+/// Wait before the first import, in which the node finds and measures neighbours.
+const INITIAL_DELAY: Duration = Duration::from_millis(200);
+/// The shortest interval between imports while rules change.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between searches for expired measurements while every target is measured.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval between searches for expired measurements while some targets are unmeasured.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The longest interval between requests for a target that no neighbour knows.
+const MAX_INTERVAL: Duration = Duration::from_secs(120);
+/// The limit on the targets that one request names. If more are due, all targets are requested.
+const MAX_NAMED: usize = 32;
+const NEIGHBOURS: usize = 4;
+/// Round trips that differ by no more than this are treated as the same distance.
+const MIN_DISTANCE_STEP: Duration = Duration::from_millis(3);
+
 /// Imports estimates until the node ends; `active` signals changes of the active rules.
 pub(crate) async fn run(
     view: Arc<ArcSwap<View>>,
@@ -177,22 +193,6 @@ fn match_targets(
         unknown.iter().filter_map(prior_of).collect()
     }
 }
-
-/// Wait before the first import, in which the node finds and measures neighbours.
-const INITIAL_DELAY: Duration = Duration::from_millis(200);
-/// The shortest interval between imports while rules change.
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between searches for expired measurements while every target is measured.
-const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between searches for expired measurements while some targets are unmeasured.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The longest interval between requests for a target that no neighbour knows.
-const MAX_INTERVAL: Duration = Duration::from_secs(120);
-/// The limit on the targets that one request names. If more are due, all targets are requested.
-const MAX_NAMED: usize = 32;
-const NEIGHBOURS: usize = 4;
-/// Round trips that differ by no more than this are treated as the same distance.
-const MIN_DISTANCE_STEP: Duration = Duration::from_millis(3);
 
 #[cfg(test)]
 mod tests {

@@ -58,7 +58,8 @@ impl Search<'_> {
     pub(crate) async fn run(&self, neighbours: Vec<PeerCard>, wait: Duration) -> Progress {
         let deadline = Instant::now() + wait;
         let mut found: BTreeMap<PeerAddr, (PeerCard, State)> = BTreeMap::new();
-        let (mut unvisited, mut visits) = (BTreeSet::new(), JoinSet::new());
+        let mut unvisited = BTreeSet::new();
+        let mut visits = JoinSet::new();
         let mut named = neighbours;
 
         loop {
@@ -74,7 +75,8 @@ impl Search<'_> {
             while visits.len() < MAX_CONCURRENT_VISITS
                 && let Some(address) = unvisited.pop_first()
             {
-                let (card, positions) = (found[&address].0.clone(), self.positions.clone());
+                let card = found[&address].0.clone();
+                let positions = self.positions.clone();
                 visits.spawn(visit(self.peers.clone(), card, positions, self.receipt));
             }
 

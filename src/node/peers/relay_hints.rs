@@ -22,6 +22,14 @@ use crate::net::address_policy::PeerPolicy;
 use crate::traffic::relays::FleetRelays;
 use crate::view::View;
 
+const NEIGHBOURS: usize = 3;
+/// The first interval between rounds of requests, which then doubles.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest interval while the node follows no orchestrator.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest interval while the node follows an orchestrator.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Fetches relay hints as soon as there is a neighbour, and then at growing intervals until the
 /// node stops.
 pub(crate) async fn run(
@@ -31,7 +39,9 @@ pub(crate) async fn run(
     policy: Arc<PeerPolicy>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let (mut asked, mut interval) = (Instant::now(), Duration::ZERO);
+    let mut asked = Instant::now();
+    let mut interval = Duration::ZERO;
+
     loop {
         tokio::select! {
             () = ticks::sleep(MIN_INTERVAL) => {}
@@ -64,7 +74,7 @@ pub(crate) async fn run(
 }
 
 fn choose_neighbours(view: &View) -> Vec<PeerAddr> {
-    let mut addresses: Vec<_> = view.neighbours.iter().map(|one| one.card.address).collect();
+    let mut addresses: Vec<_> = view.neighbours.iter().map(|peer| peer.card.address).collect();
     addresses.shuffle(&mut rand::rng());
     addresses.truncate(NEIGHBOURS);
     addresses
@@ -86,14 +96,6 @@ fn usable_hints(
     relays.shuffle(&mut rand::rng());
     relays
 }
-
-const NEIGHBOURS: usize = 3;
-/// The first interval between rounds of requests, which then doubles.
-const MIN_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest interval while the node follows no orchestrator.
-const OUTAGE_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest interval while the node follows an orchestrator.
-const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

@@ -14,6 +14,16 @@ use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 
 use crate::view::Revocation;
 
+/// The advice for an operator when the server does not speak gRPC.
+pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
+                        gRPC port (7400 by default), not its HTTP port, and no TLS";
+/// The start of tonic's message for a response without a gRPC status, for which it has no error
+/// type or code.
+const NO_GRPC_STATUS: &str = "grpc-status header missing";
+/// The start of tonic's message for a body that is not gRPC, for which it has no error type or
+/// code.
+const NO_GRPC_MESSAGE: &str = "protocol error";
+
 /// Why a follow stream could not be opened, or ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FollowFailure {
@@ -137,13 +147,3 @@ pub fn is_not_grpc(status: &Status) -> bool {
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
 }
-
-/// The advice for an operator when the server does not speak gRPC.
-pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
-                        gRPC port (7400 by default), not its HTTP port, and no TLS";
-/// The start of tonic's message for a response without a gRPC status, for which it has no error
-/// type or code.
-const NO_GRPC_STATUS: &str = "grpc-status header missing";
-/// The start of tonic's message for a body that is not gRPC, for which it has no error type or
-/// code.
-const NO_GRPC_MESSAGE: &str = "protocol error";

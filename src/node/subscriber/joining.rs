@@ -135,7 +135,7 @@ fn late(_: tokio::time::error::Elapsed) -> CallError {
 }
 
 fn certificates(sent: &[Bytes]) -> Vec<CertificateDer<'static>> {
-    sent.iter().map(|one| CertificateDer::from(one.to_vec())).collect()
+    sent.iter().map(|der| CertificateDer::from(der.to_vec())).collect()
 }
 
 #[cfg(test)]

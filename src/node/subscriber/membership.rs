@@ -110,7 +110,8 @@ impl Progress {
 
     /// Records that the engine has accepted the orchestrator.
     pub(super) fn accepted(&self) {
-        if !self.accepted.swap(true, Relaxed) {
+        let was_accepted = self.accepted.swap(true, Relaxed);
+        if !was_accepted {
             self.set(Some(Standing::Followed));
         }
     }

@@ -43,6 +43,9 @@ use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
 use super::traffic::shared_limits::{SharedLimits, StreamLimits};
 
+/// The size limit for a received message, which fits one frame of the ledger and its envelope.
+const MESSAGE_BYTES: usize = 4 << 20;
+
 /// A message from the orchestrator: the input for the engine, and the parts that the driver
 /// handles.
 pub(crate) struct Received {
@@ -70,7 +73,8 @@ pub(crate) async fn run(
 
     let endpoint = url.as_str().to_owned();
     let progress = Progress::new(url);
-    let (policy, seen) = (announced.policy(), Seen::default());
+    let policy = announced.policy();
+    let seen = Seen::default();
     let connector = connector.showing(seen.clone());
     let received = seen.received.clone();
     let unknown_ca = seen.unknown_ca.clone();
@@ -190,7 +194,10 @@ impl Receiver<'_> {
                 Ok(None) => return Ok(()),
                 Ok(Some(message)) => {
                     let message = message?;
-                    keeps_drain = matches!(message.kind, Some(follow_response::Kind::DrainOrder(order)) if order.keep);
+                    keeps_drain = matches!(
+                        message.kind,
+                        Some(follow_response::Kind::DrainOrder(order)) if order.keep
+                    );
                     budget = read_budget(&message);
 
                     let read = reader.push(&message);
@@ -245,6 +252,3 @@ impl Receiver<'_> {
         Input::Stream { ticket, message }
     }
 }
-
-/// The size limit for a received message, which fits one frame of the ledger and its envelope.
-const MESSAGE_BYTES: usize = 4 << 20;

@@ -42,6 +42,20 @@ use super::failure::FollowFailure;
 use super::membership::{Membership, OrchestratorUrl};
 use crate::net::connect::Connector;
 
+/// The timeout for connecting, including the health check.
+const CONNECT: Duration = Duration::from_secs(2);
+const ANSWER: Duration = Duration::from_secs(10);
+/// The timeout of a purge, in addition to the time that it waits for the nodes.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for the fleet document, which is fetched again a second later, and for the
+/// certificate calls.
+const DOCUMENT: Duration = Duration::from_secs(3);
+/// The size limit for the fleet document.
+const DOCUMENT_BYTES: usize = 8 << 20;
+/// The size limit for a forwarded write, which is the largest configuration that the peer port
+/// accepts.
+const WRITE_BYTES: usize = 64 << 20;
+
 /// A client for the orchestrators that the node knows, whether configured or announced.
 #[derive(Clone)]
 pub(crate) struct Orchestrators {
@@ -121,13 +135,12 @@ impl Orchestrators {
         connector: Connector,
     ) -> Orchestrators {
         let known = configured.iter().map(|url| Arc::from(url.as_str())).collect();
-        let (known, membership) = (Arc::new(ArcSwap::from_pointee(known)), Membership::new());
         Orchestrators {
             configured: Arc::new(configured),
-            known,
+            known: Arc::new(ArcSwap::from_pointee(known)),
             token,
             connector,
-            membership,
+            membership: Membership::new(),
             purge_connection: Arc::default(),
         }
     }
@@ -236,7 +249,7 @@ impl Orchestrators {
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Option<Purged> {
         // A purge that waits for the nodes needs a freshly checked connection, because its timeout
         // is too long to detect a dead one.
-        let kept = self.purge_connection.load_full().filter(|_| request.wait.is_none());
+        let kept = if request.wait.is_none() { self.purge_connection.load_full() } else { None };
         if let Some((url, channel)) = kept.as_deref()
             && self.followed().as_ref() == Some(url)
             && let Some(purged) = self.purge_at(channel.clone(), request).await
@@ -386,12 +399,17 @@ fn refused(status: &tonic::Status) -> Forwarded {
         _ => return Forwarded::Unknown,
     };
 
-    let bad = details.bad_request().map(|bad| bad.field_violations.iter());
-    let bad = bad.into_iter().flatten().map(|one| (one.field.clone(), one.description.clone()));
-    let failed = details.precondition_failure().map(|failed| failed.violations.iter());
-    let failed = failed.into_iter().flatten();
-    let failed = failed.map(|one| (format!("/{}", one.subject), one.description.clone()));
-    let fields = bad.chain(failed).collect();
+    let mut fields = Vec::new();
+    if let Some(bad_request) = details.bad_request() {
+        for violation in &bad_request.field_violations {
+            fields.push((violation.field.clone(), violation.description.clone()));
+        }
+    }
+    if let Some(failure) = details.precondition_failure() {
+        for violation in &failure.violations {
+            fields.push((format!("/{}", violation.subject), violation.description.clone()));
+        }
+    }
 
     let current = details
         .error_info()
@@ -400,17 +418,3 @@ fn refused(status: &tonic::Status) -> Forwarded {
 
     Forwarded::Refused(Refusal { kind, message: status.message().to_string(), fields, current })
 }
-
-/// The timeout for connecting, including the health check.
-const CONNECT: Duration = Duration::from_secs(2);
-const ANSWER: Duration = Duration::from_secs(10);
-/// The timeout of a purge, in addition to the time that it waits for the nodes.
-const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout for the fleet document, which is fetched again a second later, and for the
-/// certificate calls.
-const DOCUMENT: Duration = Duration::from_secs(3);
-/// The size limit for the fleet document.
-const DOCUMENT_BYTES: usize = 8 << 20;
-/// The size limit for a forwarded write, which is the largest configuration that the peer port
-/// accepts.
-const WRITE_BYTES: usize = 64 << 20;

@@ -31,8 +31,8 @@ impl Neighbourhood {
             return;
         }
 
-        let (active, passive) = (&self.active, &self.passive);
-        self.without_purges.retain(|peer| active.contains_key(peer) || passive.contains_key(peer));
+        self.without_purges
+            .retain(|peer| self.active.contains_key(peer) || self.passive.contains_key(peer));
         let may_carry = |peer: &PeerAddr| !self.without_purges.contains(peer);
         if self.addresses().filter(may_carry).count() >= MIN_CARRIERS {
             return;
@@ -44,7 +44,9 @@ impl Neighbourhood {
 
         let held = self.of_kind(NeighbourKind::Far);
         let replaced = held.iter().copied().find(|peer| !may_carry(peer));
-        if let Some(replaced) = replaced.filter(|_| held.len() >= far + MIN_CARRIERS) {
+        if let Some(replaced) = replaced
+            && held.len() >= far + MIN_CARRIERS
+        {
             self.demote(replaced);
         }
         self.promote(candidate, NeighbourKind::Far, now);
