@@ -1,7 +1,8 @@
 //! Whether a path reaches a target: the direct path, a relay, a detour or a parent.
 //!
-//! Each target has one store, which is empty while nothing fails. It does not know whether this node reaches
-//! a relay at all, which probes decide for all targets together, or whether the target itself is well.
+//! Each target has one `PathHealth`, which is empty while nothing fails. It does not track the
+//! health of the target itself. Nor does it track whether this node reaches a relay at all, which
+//! probes decide for all targets together.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,18 +10,21 @@ use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 
-/// After this time one request tries a relay again, which may cost it `timeouts.connect`.
+/// How long a failed relay is avoided. One request then tries it again, which may delay that
+/// request by `timeouts.connect`.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a parent is not asked for a target that it has not served.
+/// How long a parent is avoided for a target that it failed to serve.
 const UNSERVED_TTL: Duration = Duration::from_secs(30);
 /// How long a refusal by all relays is reported: as long as failed requests are shown.
 const REFUSAL_TTL: Duration = Duration::from_secs(10);
-/// A path that no request has tried for so long after its avoidance is forgotten, as its node may be gone.
+/// A failed path is forgotten if no request tries it for this long after its avoidance ends,
+/// because its node may be gone.
 const FORGET_AFTER: Duration = Duration::from_secs(3_600);
 /// After a relay or parent has recovered, their failures are not logged for this long, so that a flapping
 /// target cannot fill the log. The direct path changes only with its probes.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
-/// Beyond so many entries, the one whose avoidance ends first gives way.
+/// The most failed paths of one target. Beyond this, the entry whose avoidance ends first is
+/// evicted.
 const MAX_ENTRIES: usize = 1_024;
 
 /// A way from this node to a target.
@@ -28,7 +32,7 @@ const MAX_ENTRIES: usize = 1_024;
 pub enum Path {
     /// This node connects to the target.
     Direct,
-    /// The relay at this address connects to it.
+    /// The relay at this address connects to the target.
     Relay(SocketAddr),
     /// A tunnel leads to a relay: the address of the transit relay, and the generation of the detour.
     Detour(SocketAddr, u32),
@@ -36,7 +40,7 @@ pub enum Path {
     Parent(u64),
 }
 
-/// The requests that a failed path concerns.
+/// The requests to which the failure of a path applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// All requests for the target.
@@ -50,20 +54,21 @@ pub enum Subject {
 /// Why a path does not seem to reach its target. This decides for how long the path is avoided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// A request has got no answer. That may have been a long poll, so the next request or probe decides.
+    /// A request received no answer. It may have been a long poll, so the next request or probe
+    /// decides.
     NoAnswer,
     /// There was no connection to the target.
     NoConnection,
     /// A parent lacks the rule, or has not reached a target that answered on another path.
     Unserved,
-    /// The target fails its health check at the relay, whose statement is valid for this long.
+    /// The relay reports that the target fails its health check. The report is valid for this long.
     CheckFails(Duration),
 }
 
-/// Whether requests should take a path, the best first.
+/// Whether requests should take a path. Better values sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathStanding {
-    /// Nothing is known against the path.
+    /// The path has no recorded failure.
     Clear,
     /// Since this moment, a request may find out whether the path works again.
     DueForTrial(Moment),
@@ -71,13 +76,13 @@ pub enum PathStanding {
     Avoided(Moment),
 }
 
-/// Why the last attempt has ended before the target. Reports need this, so that they do not blame a
-/// target for its relays.
+/// Why the last attempt ended at the relays, before it reached the target. Reports use this so that
+/// they do not blame a target for its relays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blockage {
     /// There was no relay, or the connection to it failed.
     Unreachable,
-    /// At this moment no relay forwarded the request, although some were reachable.
+    /// At the given moment, no relay forwarded the request, although some were reachable.
     Refused(Moment),
 }
 
@@ -85,7 +90,7 @@ pub enum Blockage {
 #[derive(Clone, Debug, Default)]
 pub struct PathHealth {
     failed: BTreeMap<(Subject, Path), Entry>,
-    /// Present if the last attempt has ended at the relays.
+    /// Why the last attempt ended at the relays, if it did.
     pub blockage: Option<Blockage>,
     next_log: Moment,
     next_sweep: Moment,
@@ -95,12 +100,12 @@ pub struct PathHealth {
 struct Entry {
     avoided_until: Moment,
     is_logged: bool,
-    /// Whether there is more against the path than a request without an answer.
+    /// Whether the path has failed with stronger evidence than an unanswered request.
     is_confirmed: bool,
 }
 
 impl PathHealth {
-    /// Whether nothing is known against any path.
+    /// Whether no failure is recorded for any path.
     pub fn is_clear(&self) -> bool {
         self.failed.is_empty() && self.blockage.is_none()
     }
@@ -124,7 +129,7 @@ impl PathHealth {
         }
     }
 
-    /// Whether the last request or health check on this path has failed to reach the target, lately.
+    /// Whether the last request or health check on this path recently failed to reach the target.
     pub fn fails(&self, path: Path, now: Moment) -> bool {
         self.failed.iter().any(|((subject, failed), entry)| {
             *failed == path
@@ -174,8 +179,8 @@ impl PathHealth {
         }
     }
 
-    /// Whether the caller shall log the failure of this path. That is true once until it works again,
-    /// however many rules and checks it concerns.
+    /// Whether the caller should log the failure of this path. Returns `true` only once until the
+    /// path works again, however many rules and checks are affected.
     pub fn claim_log(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
         if path != Path::Direct && now < self.next_log {
             return false;
@@ -189,7 +194,8 @@ impl PathHealth {
         true
     }
 
-    /// A request takes this relay. If that is its trial, other requests stay away until it succeeds.
+    /// Records that a request uses this relay. If the request is a trial, other requests avoid the
+    /// relay until it succeeds.
     pub fn begin_request(&mut self, relay: Path, now: Moment) {
         if let Some(entry) = self.failed.get_mut(&(Subject::Target, relay))
             && entry.avoided_until <= now

@@ -1,10 +1,13 @@
 //! Buckets of rate limits: the generic cell rate algorithm (GCRA), also for a limit that a fleet shares.
 //!
-//! Pure: time and chance are arguments. A request for a shared limit has to fit into two buckets. The
-//! first counts what this node has admitted, and is exact. The second also counts what other nodes have
-//! admitted, from the moment at which their reports arrive. Reports that were delayed can arrive together,
-//! so the second bucket is larger by `REPORT_DELAY_MAX`. It can be overdrawn, and then refuses requests
-//! until the debt is repaid. While all reports arrive within that delay:
+//! The time and random numbers are arguments, so the code is deterministic.
+//!
+//! A request for a shared limit has to fit into two buckets. The first counts the requests that
+//! this node has admitted, and is exact. The second also counts the requests of other nodes, once
+//! their reports arrive. Delayed reports can arrive together, so the second bucket is larger by
+//! `REPORT_DELAY_MAX`. It can be overdrawn, and then refuses requests until the debt is repaid.
+//!
+//! As long as all reports arrive within that delay:
 //!
 //! * a client that keeps to the limit is never refused;
 //! * in any time `t`, a fleet admits at most `rate * t + nodes * (burst + rate * delay)` requests.
@@ -16,12 +19,13 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::rate_limit::{REPORT_DELAY_MAX, RateLimit};
 
-/// What one client has used of a limit.
+/// One client's use of a rate limit.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    /// When the requests that this node has admitted are repaid; in the past while the bucket is full.
+    /// When the bucket is full again, counting only this node's requests. The moment is in the past
+    /// while the bucket is full.
     full_at: Moment,
-    /// Present for a limit that the fleet shares.
+    /// The fleet-wide state, if the fleet shares the limit.
     shared: Option<Box<Shared>>,
 }
 
@@ -29,17 +33,19 @@ pub struct Bucket {
 #[derive(Clone, Debug)]
 struct Shared {
     limit: RateLimit,
-    /// When the requests that all nodes have admitted are repaid.
+    /// When the bucket is full again, counting the admitted requests of all nodes.
     full_at: Moment,
-    /// The same if every attempt had been admitted. It shows whether the client exceeds the limit.
+    /// When the bucket would be full again if every attempt had been admitted. This shows whether
+    /// the client exceeds the limit.
     attempts_full_at: Moment,
-    /// Attempts in about the last second, at this node and at all others.
+    /// The attempts at this node in about the last second.
     own_attempts: RecentCount,
     other_attempts: RecentCount,
     /// The fraction of a request that this node may admit while it throttles the client.
     credit: f64,
-    /// Requests that this node has admitted and seen since its last report.
+    /// The requests that this node has admitted since its last report.
     passed: u32,
+    /// The requests that this node has admitted or refused since its last report.
     tried: u32,
     /// Requests that all nodes have admitted since `created`.
     admitted: u32,
@@ -66,11 +72,13 @@ impl Bucket {
         bucket
     }
 
-    /// Follows a change of the limit's scope, and keeps what this node has admitted.
+    /// Switches between a shared limit and a per-node limit (`None`). The count of this node's own
+    /// requests is kept.
     pub fn set_shared(&mut self, limit: Option<RateLimit>) {
         if self.limit() == limit {
             return;
         }
+
         self.shared = limit.map(|limit| {
             Box::new(Shared {
                 limit,
@@ -97,22 +105,25 @@ impl Bucket {
         Ok(())
     }
 
-    /// Decides whether this limit admits a request, without using any of it.
+    /// Checks whether the limit admits a request, without consuming any capacity.
     ///
     /// # Errors
     /// The limit is reached. The error is the time after which the client may try again.
     pub fn check(&mut self, limit: &RateLimit, now: Moment) -> Result<(), Duration> {
         let mut wait = (self.full_at.since(now) + limit.interval()).saturating_sub(limit.filling());
+
         if let Some(shared) = &mut self.shared {
             let needed = shared.full_at.since(now) + limit.interval();
             wait = wait.max(needed.saturating_sub(shared.capacity()));
             if wait.is_zero() && shared.throttles(now) {
                 wait = limit.interval().min(REPORT_DELAY_MAX);
             }
+
             if !wait.is_zero() {
                 shared.count_own_attempt(now);
             }
         }
+
         if wait.is_zero() { Ok(()) } else { Err(wait) }
     }
 
@@ -127,27 +138,31 @@ impl Bucket {
         }
     }
 
-    /// Counts the requests that other nodes have admitted and seen. `chance` is random, from 0 to 1.
+    /// Applies a report from other nodes, which admitted `passed` out of `tried` requests. `chance`
+    /// is a random number from 0 to 1.
     pub fn learn(&mut self, passed: u32, tried: u32, now: Moment, chance: f64) {
         let Some(shared) = &mut self.shared else { return };
+
         shared.full_at = shared.full_at.max(now) + shared.limit.interval() * passed;
         shared.admitted = shared.admitted.saturating_add(passed);
         shared.count_attempts(tried, now);
         shared.other_attempts.add(tried, now);
+
         // Nodes that may each admit a small fraction of a request must not all round the same way.
         shared.credit = chance;
     }
 
     /// Returns how many requests this node has admitted and seen since the last report, if any.
     ///
-    /// The arguments are not used. Nothing is held back, whatever the size of the fleet, because other
-    /// nodes would count the late report as a burst.
+    /// The arguments are unused. Counts are never held back, however large the fleet is, because
+    /// other nodes would mistake a late report for a burst.
     pub fn report(&mut self, _nodes: usize, _now: Moment) -> Option<(u32, u32)> {
         let shared = self.shared.as_mut().filter(|shared| shared.tried > 0)?;
         Some((std::mem::take(&mut shared.passed), std::mem::take(&mut shared.tried)))
     }
 
-    /// Takes over earlier use, unless the bucket already knows of more. Nothing of it is reported.
+    /// Restores earlier use of the limit, unless the bucket already records more. The restored use
+    /// is not reported to other nodes.
     pub fn restore(&mut self, full_at: Moment) {
         match &mut self.shared {
             Some(shared) => shared.full_at = shared.full_at.max(full_at),
@@ -155,11 +170,12 @@ impl Bucket {
         }
     }
 
-    /// Takes over what was `used` of an earlier version of the limit when that was replaced. Calling it
-    /// again changes nothing.
+    /// Carries over the capacity that was `used` under the previous version of the limit, which
+    /// ended at `replaced_at`. Calling this again changes nothing.
     pub fn inherit(&mut self, replaced_at: Moment, used: Duration) {
-        // What other nodes have admitted since then comes on top. An older bucket, as during a rollout
-        // or after a revert, also counts requests that have been repaid or that `used` contains.
+        // Requests that other nodes have admitted since the replacement are added, but only for a
+        // new bucket. An older bucket, as during a rollout or after a revert, also counts requests
+        // that are already repaid or included in `used`.
         let since = self.shared.as_ref().filter(|it| it.created + REPORT_DELAY_MAX >= replaced_at);
         let since = since.map_or(Duration::ZERO, |it| it.limit.interval() * it.admitted);
         self.restore(replaced_at + used + since);
@@ -170,7 +186,7 @@ impl Bucket {
         self.shared.as_ref().map(|shared| shared.limit)
     }
 
-    /// How long the bucket takes to fill; zero if a new one would do as well.
+    /// The time until the bucket is full. If it is zero, the bucket is equivalent to a new one.
     pub fn remaining(&self, now: Moment) -> Duration {
         self.shared.as_ref().map_or(self.full_at, |shared| shared.full_at).since(now)
     }
@@ -182,20 +198,24 @@ impl Shared {
         self.limit.filling() + REPORT_DELAY_MAX
     }
 
-    /// Whether to refuse a request for which there is room, because other nodes compete for that room.
+    /// Whether to refuse a request although there is capacity, because other nodes compete for that
+    /// capacity.
     ///
-    /// Without this, all nodes would spend the same room before their reports arrive, and the client would
-    /// see floods alternate with long refusals. Instead each node admits the same fraction of its attempts,
-    /// so that the fleet spends the room in about a second. It applies only above the limit.
+    /// Without throttling, all nodes would spend the same capacity before their reports arrive, and
+    /// the client would see floods alternate with long refusals. Instead, each node admits the same
+    /// fraction of its attempts, so that the fleet spends the capacity in about a second. Only
+    /// clients above the limit are throttled.
     fn throttles(&mut self, now: Moment) -> bool {
         let is_over_limit = self.attempts_full_at.since(now) > self.capacity();
         let others = self.other_attempts.at(now);
         if !is_over_limit || others < COMPETING_ATTEMPTS_MIN {
             return false;
         }
+
         let room = self.capacity().saturating_sub(self.full_at.since(now));
         let room = room.div_duration_f64(self.limit.interval());
         self.credit += (room / (self.own_attempts.at(now) + others)).min(1.0);
+
         if self.credit < 1.0 {
             return true;
         }
@@ -227,7 +247,8 @@ impl RecentCount {
     }
 }
 
-/// With fewer attempts a second at other nodes, two nodes rarely spend the same room.
+/// The attempts per second at other nodes from which throttling applies. Below this rate, two nodes
+/// rarely spend the same capacity.
 const COMPETING_ATTEMPTS_MIN: f64 = 2.0;
 
 #[cfg(test)]

@@ -1,29 +1,29 @@
-//! Decides when a rule that a `ready` rule names counts as failed, with hysteresis.
+//! Decides, with hysteresis, whether a rule on which a `ready` rule depends has failed.
 //!
-//! A change of readiness moves all clients of a node, so a short fault must not cause one, and a
-//! target that flaps must not bring them back.
+//! A change of readiness moves all clients of a node. A short fault must therefore not move them
+//! away, and a flapping target must not bring them back.
 
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 
-/// How long a rule is without a usable target before it counts as failed.
+/// How long a rule must be without a usable target before it is considered failed.
 pub const FAILURE_DELAY: Duration = Duration::from_secs(5);
-/// How long a failed rule has a usable target before it counts as healthy again.
+/// How long a failed rule must have a usable target before it is considered healthy again.
 pub const RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
-/// What health checks say about a target. The best target of a rule is the greatest one.
+/// The result of a target's health check. Better values compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Usability {
-    /// Its check fails.
+    /// The health check fails.
     Down,
-    /// Its check has no result yet, or no relay of its region reports one.
+    /// The health check has no result yet, or no relay of the target's region reports one.
     Unknown,
-    /// Its check passes.
+    /// The health check passes.
     Usable,
 }
 
-/// Whether one rule counts as failed.
+/// Tracks whether one rule is considered failed, and delays changes of that state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Hysteresis {
     is_failed: bool,
@@ -34,31 +34,35 @@ pub struct Hysteresis {
 }
 
 impl Hysteresis {
-    /// For a node that has just started: the rule counts as failed until its first result.
+    /// The state for a node that has just started: the rule is considered failed until its first
+    /// result.
     pub fn starting() -> Hysteresis {
         Hysteresis { is_failed: true, ..Hysteresis::default() }
     }
 
     /// Records the usability of the rule's best target, and returns whether the rule counts as failed.
     ///
-    /// The first result decides at once, so that a node which starts without its targets attracts no
-    /// clients, and one that has them does not wait for `RECOVERY_DELAY`.
+    /// The first result applies at once. A node that starts without usable targets thus attracts no
+    /// clients, and a node with usable targets does not wait for `RECOVERY_DELAY`.
     pub fn observe(&mut self, best: Usability, now: Moment) -> bool {
         if !self.has_result && best != Usability::Unknown {
             self.has_result = true;
             self.is_failed = best == Usability::Down;
         }
+
         let fails = best != Usability::Usable;
         if fails == self.is_failed {
             self.contradicted_since = None;
             return self.is_failed;
         }
+
         let since = *self.contradicted_since.get_or_insert(now);
         let delay = if fails { FAILURE_DELAY } else { RECOVERY_DELAY };
         if now.since(since) >= delay {
             self.is_failed = fails;
             self.contradicted_since = None;
         }
+
         self.is_failed
     }
 }

@@ -1,4 +1,5 @@
-//! Sample requests for the tests of target selection, in this crate and in those above it.
+//! Sample requests for the tests of target selection, in this crate and in crates that depend on
+//! it.
 
 use std::time::Duration;
 
@@ -10,14 +11,14 @@ use crate::balance::{Selector, TargetCell};
 
 pub const SUCCESS: RequestOutcome = RequestOutcome::Good;
 
-/// A failure that counts for all rules of its target.
+/// A failure that applies to all rules of its target.
 pub const FAILURE: RequestOutcome = RequestOutcome::Failed(Fault::Unreachable);
 
 pub fn ms(milliseconds: f64) -> Duration {
     Duration::from_secs_f64(milliseconds / 1e3)
 }
 
-/// A target as one rule sees it, with the errors that count only for that rule.
+/// Returns a target's cell as one rule sees it, including the errors that apply only to that rule.
 pub fn seen_by(rule: &Selector, cell: &TargetCell) -> TargetCell {
     rule.cells().of(cell).share()
 }
@@ -27,7 +28,7 @@ pub fn median_ms(rule: &Selector) -> f64 {
     rule.profile().median()
 }
 
-/// One request of a rule without sets that takes this long.
+/// Simulates one request that takes `took_ms`, for a rule without sets, and advances `now`.
 pub fn exchange(
     cell: &TargetCell,
     rule: &Selector,

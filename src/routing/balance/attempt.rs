@@ -1,7 +1,7 @@
-//! One attempt at a target, from its beginning over the response head to its outcome.
+//! The life cycle of one attempt at a target: its start, the response head and the outcome.
 //!
-//! This file keeps the counts of what is in progress. `samples` learns from the times, `hangs` from
-//! silence, and `blame` from the outcome.
+//! This file counts the requests in progress. `samples` records their latency, `hangs` detects
+//! targets that stop answering, and `blame` records errors.
 
 mod blame;
 mod hangs;
@@ -39,87 +39,91 @@ use super::state::witnesses::Witness;
 /// 4. [`end`](TargetCell::end), exactly once and whatever has happened.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Attempt {
-    /// Since when the target owes a response.
+    /// When the attempt began to wait for the target. An upload moves this forward.
     begun: Moment,
+    /// When the request was sent. Latency is measured from this moment.
     sent: Moment,
     stage: Stage,
-    /// Of its rule.
+    /// The rule's usual response times when the attempt began.
     profile: Profile,
-    /// Its place, if its rule chooses by latency.
+    /// The place of the target, if the rule chooses by latency.
     place: Option<Location>,
-    /// Where the history of that place has it.
+    /// The attempt's entry in the history of its place, if it was sampled.
     entry: Option<Entry>,
-    /// The service time so far, once the head has come.
+    /// The service time so far. It is 0 until the response head arrives.
     service_ms: f32,
-    /// The keys of its path, if they are needed.
+    /// The hashes of the request path. They are computed only for measured attempts and during a
+    /// hang.
     path: Option<PathKeys>,
-    /// Whether its rule has other targets.
+    /// Whether the rule has other targets.
     has_choice: bool,
-    /// Who sees the response.
+    /// The client that receives the response, and the path that it requested.
     pub(crate) witness: Option<Witness>,
-    /// Whether it is a sample of its rule's times.
+    /// Whether the attempt is sampled for the rule's distribution of service times.
     is_measured: bool,
-    /// Whether another attempt has answered its request. Its time then says something about its
-    /// target, but not about what is usual for the rule.
+    /// Whether another attempt answered the request first. The time of this attempt is then a
+    /// sample for its target, but not for the rule's usual times.
     has_lost: bool,
-    /// Whether its body was not read to the end.
+    /// Whether the response body was abandoned before its end.
     is_left: bool,
-    /// Whether its errors concern all rules, and not only its own.
+    /// Whether the attempt's errors apply to all rules of the target. Only `compat` sets this.
     pub(crate) is_of_all: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// The client still sends the request.
+    /// The client is still sending the request.
     Sending,
     #[default]
     Waiting,
-    /// A good head has come.
+    /// A response head without an error has arrived.
     Responding,
 }
 
 impl Attempt {
-    /// The request goes out on an open connection: the latency counts from here.
+    /// Records that the request is sent on an open connection. Latency is measured from this
+    /// moment.
     pub fn sent(&mut self, now: Moment) {
         self.sent = now;
     }
 
-    /// Where the latency counts from.
+    /// When the request was last sent.
     pub fn last_sent(&self) -> Moment {
         self.sent
     }
 
-    /// Whether the target owes an answer.
+    /// Whether the attempt is waiting for the target's response head.
     pub fn is_due(&self) -> bool {
         self.stage == Stage::Waiting
     }
 
-    /// This client sees the response, and so any error that the target answers with.
+    /// Records which client receives the response, so that an error can be attributed to that
+    /// client.
     pub fn witnessed(&mut self, witness: Witness) {
         self.witness = Some(witness);
     }
 
-    /// Whether the duration of the response body is wanted.
+    /// Whether the caller should measure the duration of the response body.
     pub fn times_body(&self) -> bool {
         self.is_measured && self.place.is_some() || self.entry.is_some()
     }
 
-    /// The target took this long to send the next part of the body.
+    /// Adds the wait for one part of the response body to the service time.
     pub fn waited_for_body(&mut self, time: Duration) {
         self.service_ms += millis(time) as f32;
     }
 
-    /// The body is not read to its end, so its duration is unknown.
+    /// Records that the response body was abandoned, so that its duration is unknown.
     pub fn leave_body(&mut self) {
         self.is_left = true;
     }
 
-    /// Another attempt has answered the request.
+    /// Records that another attempt answered the request first.
     pub fn lose(&mut self) {
         self.has_lost = true;
     }
 
-    /// Whether its age counts as load, and its silence as a hang.
+    /// Whether the attempt is used to detect hangs, and adds more load to its target as it ages.
     #[inline]
     pub fn is_watched(&self) -> bool {
         self.has_choice && self.profile.is_known()
@@ -137,11 +141,13 @@ impl Attempt {
 }
 
 impl TargetCell {
-    /// An attempt of the rule with this selector begins, in which the target belongs to this set.
+    /// Begins an attempt at this target. `set` is the target's set in the rule of `selector`.
     pub fn begin(&self, selector: &Selector, set: Option<SetNumber>, now: Moment) -> Attempt {
-        // This is decided before the duration is known, so it favours neither short nor long requests.
+        // Sampling is decided before the duration is known, so it favours neither short nor long
+        // requests.
         let profile = selector.profile();
         let is_measured = selector.measured.claim(sample_interval_ms(profile.median()), now);
+
         let place = selector.place(&self.location(set));
         let has_choice = place.is_some() || selector.has_choice();
         let mut attempt = Attempt {
@@ -152,34 +158,41 @@ impl TargetCell {
             has_choice,
             ..Attempt::default()
         };
+
         if let Some(place) = &place {
             place.requests.add(now);
             self.address.requests.add(now);
             (attempt.place, attempt.entry) =
                 (Some(place.location), self.enter(place, selector, now));
         }
+
         self.start_waiting(&attempt, place.as_deref());
         attempt
     }
 
-    /// The client still sends the request, so the silence of the target says nothing about it.
+    /// Pauses the attempt while the client is still sending, so that the wait is not blamed on the
+    /// target.
     pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {
         if attempt.is_due() {
             let place = selector.place_at(attempt.place);
             self.stop_waiting(attempt, place.as_deref(), Time::Unknown);
             self.excuse(attempt, place.as_deref());
+
             attempt.stage = Stage::Sending;
             self.healths().for_each(|health| _ = health.ejection.sending.fetch_add(1, Relaxed));
         }
     }
 
-    /// The target owes a response since this moment: it has the whole request, or does not read the rest.
+    /// Resumes an attempt that was paused for an upload. `since` is when the target received the
+    /// whole request, or stopped reading it.
     pub fn resume(&self, attempt: &mut Attempt, selector: &Selector, since: Moment) {
         if attempt.stage != Stage::Sending {
             return;
         }
+
         self.stop_waiting(attempt, None, Time::Unknown);
         (attempt.stage, attempt.begun) = (Stage::Waiting, since.max(attempt.begun));
+
         let place = selector.place_at(attempt.place);
         attempt.entry = place.as_ref().and_then(|place| self.enter(place, selector, attempt.begun));
         self.start_waiting(attempt, place.as_deref());
@@ -197,6 +210,7 @@ impl TargetCell {
         if attempt.stage == Stage::Sending {
             return self.healths().for_each(|it| _ = it.ejection.sending.fetch_sub(1, Relaxed));
         }
+
         self.healths().for_each(|health| health.settle(attempt.begun));
         if attempt.is_watched() {
             self.address.ages.remove(attempt.begun);
@@ -204,16 +218,19 @@ impl TargetCell {
                 self.healths().for_each(|health| health.excuse(attempt.begun));
             }
         }
+
         attempt.record(place, time);
     }
 
-    /// A response head without an error has come. The body decides the outcome.
+    /// Records a response head without an error. The outcome still depends on the body.
     pub fn respond(&self, attempt: &mut Attempt, now: Moment, selector: &Selector) {
         let took = attempt.took_ms(now);
         self.address.distance.responded(took, now);
         let service_ms = (took - self.net_ms()).max(MIN_SERVICE_MS);
+
         let place = selector.place_at(attempt.place);
-        // The age counts on only if the rule streams. Otherwise it may be that of a slow client.
+        // The sample keeps ageing only if the rule streams. Otherwise its age might measure a slow
+        // client.
         let streams = attempt.entry.is_some() && selector.streams();
         let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
         self.stop_waiting(attempt, place.as_deref(), time);
@@ -224,6 +241,7 @@ impl TargetCell {
         if cell.health().is_outdated(attempt.begun) {
             return attempt.leave_body();
         }
+
         if attempt.has_choice {
             cell.learn_from_head(attempt, place.as_deref(), selector, now);
         }
@@ -231,6 +249,7 @@ impl TargetCell {
             selector.sample(service_ms, now);
         }
         cell.answered(attempt, place.as_deref(), selector, now);
+
         for health in cell.healths() {
             // A stream may last for hours, so its head has to end a trial.
             let counts = !health.fails_late.load(Relaxed) || health.ejection.is_half_open(now);
@@ -240,12 +259,15 @@ impl TargetCell {
                 self.address.failures.forgive(1.0);
             }
         }
+
         cell.clear_name(&cells, now);
         self.address.add_to_mean(took, now);
     }
 
-    /// An attempt has ended. `unit` is a random number in [0, 1), which varies the pause of an ejection.
-    /// Returns the evidence if the outcome ejects the target.
+    /// Ends an attempt and records its outcome. Returns the details of the ejection, if the outcome
+    /// causes one.
+    ///
+    /// `unit` is a random number in [0, 1), which adds jitter to the pause of an ejection.
     pub fn end(
         &self,
         mut attempt: Attempt,
@@ -278,9 +300,11 @@ impl TargetCell {
             (_, RequestOutcome::Good) => self.respond(&mut attempt, now, selector),
             _ => self.end_without_good_head(&attempt, &ending),
         }
+
         if let Some(place) = ending.place.filter(|_| attempt.stage == Stage::Responding) {
             self.learn_from_body(&attempt, place, &ending);
         }
+
         self.judge(&attempt, &ending)
     }
 
@@ -293,22 +317,28 @@ impl TargetCell {
         let is_late = is_given_up && service_ms > attempt.profile.longest_usual();
         let time = if is_late { Time::AtLeast(service_ms) } else { Time::Unknown };
         self.stop_waiting(attempt, at.place, time);
+
         if !is_given_up || at.now <= self.due_at(attempt) {
             self.excuse(attempt, at.place);
         }
+
         if !attempt.is_due() || !attempt.is_watched() || !is_late {
             return;
         }
+
         let health = &self.address.health;
         // A response in the meantime shows that this request blocks no others.
         if health.answered.load() < self.overdue_at(attempt) {
             health.occupied.advance(at.now + remaining_work(at.now.since(attempt.sent)));
         }
+
         self.learn_from_silence(attempt, service_ms, at);
     }
 
-    /// How long the next request waits there, if another target can answer it afterwards and this
-    /// one has to show that it is well: on trial after an ejection, or explored after it was late.
+    /// Returns a shorter timeout for the next request, if the target is on trial after an ejection
+    /// or is explored after being late.
+    ///
+    /// The caller applies the timeout only if the request can be retried at another target.
     pub fn trial(&self, selector: &Selector, now: Moment) -> Option<Duration> {
         let cells = selector.cells();
         let name = self.name().map(|name| cells.of(name));
@@ -317,6 +347,7 @@ impl TargetCell {
         if !ejected && !self.address.is_exploration(now) {
             return None;
         }
+
         let late = selector.profile().hopeless_after(self.net_ms())?;
         let tried = ejected || self.address.explored_ms.load() > late;
         tried.then(|| Duration::from_secs_f64(late / 1e3))
@@ -333,11 +364,13 @@ struct Ending<'a> {
     now: Moment,
 }
 
-/// For how much longer a target is assumed to work on a late request that was given up after this time.
+/// Estimates how much longer a target keeps working on a late request that was abandoned after
+/// `waited`.
 pub fn remaining_work(waited: Duration) -> Duration {
     (waited * REMAINING_WORK_FACTOR).min(MAX_REMAINING_WORK)
 }
 
-/// Too short a guess fails the next request, while too long a one only idles a target that is not needed.
+/// The assumed remaining work, as a multiple of the time waited. It is generous: too short a guess
+/// fails the next request, while too long a guess only idles a target that is not needed.
 const REMAINING_WORK_FACTOR: u32 = 4;
 const MAX_REMAINING_WORK: Duration = Duration::from_secs(10);

@@ -1,9 +1,11 @@
-//! How many repeats a rule may still make: a share of its recent successes, and a minimum.
+//! The retry budget of a rule: a share of its recent successes, plus a fixed minimum.
 //!
-//! A sliding window in ten slots, shared by the traffic threads without a lock. Two threads that
-//! meet at the turn of a slot may lose a count or two; the bound on repeats holds within as many.
-//! The idea is Finagle's: a share of the load cannot turn an overload into a storm of repeats, a
-//! number per request can.
+//! The idea is Finagle's. A fixed number of retries per request can turn an overload into a retry
+//! storm, but a share of the load cannot.
+//!
+//! The counts are a sliding window of ten slots, which the traffic threads share without a lock.
+//! Threads that race when the slot changes may lose a count or two, so the limit may be off by as
+//! much.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -11,85 +13,101 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::RetryBudget;
 
-/// What one rule's traffic has earned and spent lately. What requests write that are not repeated
-/// is first, and together.
+/// The recent successes and retries of one rule.
+///
+/// The fields that a request without retries writes come first, so that they are adjacent in
+/// memory.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Budget {
-    /// Which tenth of a window since the start it is; 0 was never. Twice that number, and one more
-    /// while there may be repeats or timeouts in the window.
+    /// The number of the current period (a tenth of the window), shifted left by one bit. The
+    /// lowest bit is `REPEATED`. The value is 0 until the first use.
     number: AtomicU64,
-    /// Of the last ten tenths, each in the slot of its number.
+    /// The successes in each of the last ten periods, indexed by the period's number modulo
+    /// `SLOTS`.
     successes: [AtomicU32; SLOTS],
     repeats: [AtomicU32; SLOTS],
-    /// Requests that ended in a timeout although they asked for a repeat.
+    /// Requests that ended in a timeout although they asked for a retry.
     timeouts: [AtomicU32; SLOTS],
 }
 
 impl Budget {
-    /// A request has succeeded: it earns its share.
+    /// Records a successful request, which adds to the budget.
     pub fn earn(&self, terms: &RetryBudget, now: Moment) {
         self.successes[self.slot(terms, now)].fetch_add(1, Relaxed);
     }
 
-    /// Whether one more repeat may be made; it is counted when it may.
+    /// Takes one retry from the budget. Returns `false` if none is left.
     pub fn spend(&self, terms: &RetryBudget, now: Moment) -> bool {
         let slot = self.slot(terms, now);
         let (successes, repeats) = self.sums();
         let allowed = f64::from(repeats) + 1.0 <= allowance(terms, successes);
+
         if allowed {
             self.repeats[slot].fetch_add(1, Relaxed);
-            // Last: a thread that advances the slot in between does not see the repeat yet.
+            // The flag is set last, because a thread that advances the slot in between does not see
+            // the retry yet.
             self.number.fetch_or(REPEATED, Relaxed);
         }
         allowed
     }
 
-    /// A request has ended in a timeout after a repeat, or for lack of one.
+    /// Records a request that ended in a timeout, after a retry or because it was denied one.
     pub fn timed_out(&self, terms: &RetryBudget, now: Moment) {
         self.timeouts[self.slot(terms, now)].fetch_add(1, Relaxed);
         self.number.fetch_or(REPEATED, Relaxed);
     }
 
-    /// Whether there is a repeat left for a timeout. The minimum does not cover those while most attempts
-    /// fail: the targets still work on the first attempt, so repeats would keep an overload alive.
+    /// Whether the budget allows a retry after a timeout.
+    ///
+    /// The fixed minimum does not apply while most attempts fail. The targets are still working on
+    /// the first attempts, so retries would prolong an overload.
     pub fn allows_timeout(&self, terms: &RetryBudget, now: Moment) -> bool {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return true;
         }
+
         self.slot(terms, now);
         let ((successes, repeats), timeouts) = (self.sums(), sum(&self.timeouts));
         let is_overloaded =
             timeouts >= MIN_TIMEOUTS && timeouts.saturating_add(repeats) > successes;
+
         let min_per_second = if is_overloaded { 0 } else { terms.min_per_second };
         f64::from(repeats) + 1.0 <= allowance(&RetryBudget { min_per_second, ..*terms }, successes)
     }
 
-    /// How much of the allowance is left, 0.0 to 1.0; none where nothing was spent lately.
+    /// Returns the unused fraction of the budget, from 0.0 to 1.0, or `None` if there were no
+    /// recent retries.
     pub fn remaining(&self, terms: &RetryBudget, now: Moment) -> Option<f64> {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return None;
         }
+
         self.slot(terms, now);
         let (successes, repeats) = self.sums();
         let allowance = allowance(terms, successes);
         (repeats > 0).then(|| (1.0 - f64::from(repeats) / allowance).max(0.0))
     }
 
-    /// Where this moment is counted, once what has left the window is forgotten.
+    /// Advances the window to `now`, clears the expired slots, and returns the index of the current
+    /// slot.
     fn slot(&self, terms: &RetryBudget, now: Moment) -> usize {
         let number = number(terms, now);
         let found = self.number.load(Relaxed);
         let (before, repeated) = (found >> 1, found & REPEATED);
-        // A thread may be a little behind another one. Far behind: the window has another length.
+
+        // A thread's time may lag a little behind that of another thread. A lag of more than a
+        // window means that the length of the window has changed.
         if number > before || number + (SLOTS as u64) < before {
             let gone = number.checked_sub(before).unwrap_or(u64::MAX).min(SLOTS as u64);
             let kept = if gone < SLOTS as u64 { repeated } else { 0 };
             let next = number << 1 | kept;
+
             if self.number.compare_exchange(found, next, Relaxed, Relaxed).is_ok() {
                 for left in (number + 1 - gone..=number).map(slot) {
                     self.successes[left].store(0, Relaxed);
-                    // Mostly there were none, and with very many rules no cache holds them.
+                    // Retries are rare, and with very many rules these counters are not in the CPU
+                    // cache.
                     if repeated != 0 {
                         self.repeats[left].store(0, Relaxed);
                         self.timeouts[left].store(0, Relaxed);
@@ -97,10 +115,11 @@ impl Budget {
                 }
             }
         }
+
         slot(number)
     }
 
-    /// Successes and repeats in the window.
+    /// Returns the numbers of successes and of retries in the window.
     fn sums(&self) -> (u32, u32) {
         (sum(&self.successes), sum(&self.repeats))
     }
@@ -114,7 +133,7 @@ fn slot(number: u64) -> usize {
     (number % SLOTS as u64) as usize
 }
 
-/// Repeats that the window may hold after so many successes.
+/// How many retries are allowed in a window with this many successes.
 fn allowance(terms: &RetryBudget, successes: u32) -> f64 {
     f64::from(successes) * terms.ratio
         + f64::from(terms.min_per_second) * terms.window.as_secs_f64()
@@ -125,11 +144,11 @@ fn number(terms: &RetryBudget, now: Moment) -> u64 {
     now.as_nanos() / length.max(1) + SLOTS as u64
 }
 
-/// Parts of a window: what leaves it leaves in tenths.
+/// The number of periods into which the window is divided.
 const SLOTS: usize = 10;
-/// Fewer timeouts in a window are no overload, however few requests a rule has.
+/// Fewer timeouts in a window do not indicate an overload, however few requests a rule has.
 const MIN_TIMEOUTS: u32 = 3;
-/// In a budget's number: there may be repeats or timeouts in the window.
+/// The bit of `Budget::number` that is set while the window may contain retries or timeouts.
 const REPEATED: u64 = 1;
 
 #[cfg(test)]

@@ -1,7 +1,13 @@
-//! What a request is expected to take at a place. Times are in milliseconds.
+//! Estimates how long a request will take at a place. Times are in milliseconds.
 //!
-//! `distance` has the round trip, and `durations` the service times of a rule. A `place` keeps a
-//! `history` of its requests, and makes a `fit` of them. `cost` adds these up, with the `errors`.
+//! Latency has two parts: the network round trip (`net`), and the service time (`svc`) that the
+//! target needs to respond.
+//!
+//! - `distance` measures the round trip to a target.
+//! - `durations` holds the distribution of a rule's service times.
+//! - `place` keeps a `history` of recent requests, from which `fit` predicts the service time.
+//! - `errors` tracks the recent error rate.
+//! - `cost` combines these values into the number by which places are compared.
 
 use std::time::Duration;
 
@@ -19,9 +25,10 @@ pub(crate) mod silence;
 pub use self::cost::Cost;
 pub(super) use self::cost::Estimate;
 
-/// A target without a sample, and without a peer's report, for this long is unknown again.
+/// How long the latency of a target stays valid after its last sample, whether measured here or
+/// reported by a peer.
 pub const TTL: Duration = Duration::from_secs(600);
-/// Shortest latency that is counted, in milliseconds.
+/// The lower bound to which latency samples are clamped.
 pub(super) const MIN_MS: f64 = 0.01;
-/// Longest latency that is counted, in milliseconds.
+/// The upper bound to which latency samples are clamped.
 pub(super) const MAX_MS: f64 = 600_000.0;

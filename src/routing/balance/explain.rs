@@ -16,25 +16,26 @@ use super::estimate::Cost;
 use super::state::cell::Standing;
 use super::state::selector::Selector;
 
-/// The targets of a rule in its order, and the places of those that may get requests.
+/// The current costs and traffic shares of a rule's targets and places.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Explanation {
-    /// Each target.
+    /// The targets, in the rule's order.
     pub targets: Vec<Explained>,
-    /// Empty unless the rule chooses among several targets by latency.
+    /// The places of the eligible targets. Empty unless the rule chooses among several targets by
+    /// latency.
     pub places: Vec<ExplainedPlace>,
 }
 
-/// A place as it stands.
+/// The current cost and traffic share of a place.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExplainedPlace {
-    /// The indexes of its targets.
+    /// The indexes of the place's targets.
     pub targets: Vec<usize>,
-    /// The sum of their shares.
+    /// The sum of the targets' shares.
     pub share: f64,
-    /// What the next request would cost there.
+    /// The cost of the next request at this place.
     pub cost: Cost,
-    /// The requests at the target that would get it.
+    /// The open requests at the target that would receive the next request.
     pub open_requests: u32,
     /// Whether the service time is a default, because the place has had too few requests lately.
     pub is_time_assumed: bool,
@@ -42,23 +43,26 @@ pub struct ExplainedPlace {
     pub is_distance_assumed: bool,
 }
 
-/// A target as it stands.
+/// The current state, cost and traffic share of a target.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Explained {
-    /// Whether it may be sent to.
+    /// Whether the target may receive requests.
     pub standing: Standing,
-    /// The part of the requests that it gets, from 0.0 to 1.0. Under the latency policy, that is what it
-    /// has had lately, and the expected part without requests. It is 0 while the target is not in use.
+    /// The target's share of the requests, from 0.0 to 1.0. It is 0 while the target is not in use.
+    ///
+    /// Under the latency policy, this is the recently measured share, or the expected share if
+    /// there were no requests.
     pub share: f64,
-    /// What it would cost, and why.
+    /// The cost of a request at the target, with its components.
     pub cost: Cost,
-    /// The part of the latency that is the wire.
+    /// The network round trip.
     pub net_ms: f64,
     /// Attempts without a response head.
     pub in_flight: u32,
 }
 
-/// Each target as it stands. `levels` are those of the rule, where its targets differ in them.
+/// Explains the current state of each target. `levels` is `None` if all targets of the rule have
+/// the same level.
 pub fn explain(
     criteria: Criteria<'_>,
     levels: Option<&Levels>,
@@ -73,47 +77,58 @@ pub fn explain(
     };
     let targets = candidates.iter().map(explained).collect();
     let mut explanation = Explanation { targets, places: Vec::new() };
-    // A trial is a single request, so its target is left out like one that has had the request.
+
+    // A trial is a single request, so its target is left out as if it had already been tried.
     let is_on_trial = |index: &usize| explanation.targets[*index].standing == Standing::HalfOpen;
     let on_trial: Vec<usize> = (0..candidates.len()).filter(is_on_trial).collect();
     let Ok(choice) = Choice::new(criteria, levels, candidates, &on_trial, now) else {
         return explanation;
     };
+
     for (set, share) in choice.shares() {
         let eligible = choice.narrow(set, false);
         if *criteria.balance == Balance::Latency && candidates.len() > 1 {
             explanation.add_places(&eligible, selector, share);
             continue;
         }
+
         let is_first = *criteria.balance == Balance::First;
         let used = answering(if is_first { eligible.first_name() } else { &eligible.targets });
         let used = used.iter().map(|(index, _)| *index);
         let total: f64 = used.clone().map(|index| eligible.weight(index)).sum();
         used.for_each(|at| explanation.targets[at].share = share * eligible.weight(at) / total);
     }
+
     explanation
 }
 
 impl Explanation {
-    /// Adds the places of a set that has this share. The expected shares count as one request beside
-    /// the real ones.
+    /// Adds the places of a set that receives `share` of the traffic.
+    ///
+    /// The share of each target blends its recent requests with its expected share, which weighs as
+    /// much as one request.
     fn add_places(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
         let (cell, now) = (|index: usize| eligible.candidates[index].cell, eligible.now);
         let load = |index: &usize| (cell(*index).errors(now).certain > 0.0, cell(*index).open());
         let places = Places::survey(eligible, selector, |all| all.iter().copied().min_by_key(load));
+
         let cheapest = Cheapest::of(&places);
         let mut in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
         if in_use.is_empty() {
             in_use = eligible.usable().collect();
         }
+
         let total: f64 = in_use.iter().map(|index| eligible.weight(*index)).sum();
         let mut expected = vec![0.0; self.targets.len()];
         in_use.iter().for_each(|index| expected[*index] = eligible.weight(*index) / total);
+
         let requests: f64 = places.offers.iter().map(|it| it.place.requests.count(now)).sum();
         for (at, offer) in places.offers.iter().enumerate() {
             let members = places.members().filter(|(.., offer)| *offer == at);
             let targets: Vec<usize> = members.map(|(index, ..)| index).collect();
-            // Targets count the requests of all rules, which only divides those of the place.
+
+            // A target's count includes all rules, so it serves only to apportion the requests of
+            // the place.
             let count = |index: &usize| cell(*index).address.requests.count(now);
             let all = targets.iter().map(count).sum::<f64>().max(f64::MIN_POSITIVE);
             for index in &targets {
@@ -121,6 +136,7 @@ impl Explanation {
                 self.targets[*index].share = share * (had + expected[*index]) / (requests + 1.0);
                 self.targets[*index].cost = places.estimate(*index, at).cost();
             }
+
             self.places.push(ExplainedPlace {
                 share: targets.iter().map(|index| self.targets[*index].share).sum(),
                 cost: offer.estimate.cost(),

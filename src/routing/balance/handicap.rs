@@ -1,6 +1,6 @@
-//! Says in plain words why a target gets less traffic than its distance suggests.
+//! Explains in plain words why a target receives less traffic than its distance suggests.
 //!
-//! For people: no choice depends on it.
+//! The result is only displayed. No choice depends on it.
 
 use std::fmt;
 
@@ -12,29 +12,31 @@ use super::estimate::{Cost, Estimate};
 use super::explain::Explained;
 use super::state::cell::{Standing, TargetCell};
 
-/// The main reason against a target.
+/// The main reason why a target receives less traffic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Handicap {
-    /// It fails its health check.
+    /// The target fails its health check.
     Down,
-    /// It is ejected, or on trial after that.
+    /// The target is ejected, or on trial after an ejection.
     Ejected,
-    /// Some of its requests fail.
+    /// Some requests to the target fail.
     Failing,
-    /// It answers many requests with a status 4xx.
+    /// The target answers many requests with a status 4xx.
     Refusing,
-    /// Its last requests took at least so many times as long as usual, or still do.
+    /// The target's latest requests, which may still be open, took at least this multiple of the
+    /// usual time.
     Stalled(f64),
-    /// It has taken so many times as long as the other targets for a while.
+    /// The target has been slower than the other targets by this factor for a while.
     Slower(f64),
-    /// Requests wait there.
+    /// Requests are queueing at the target.
     Queue,
-    /// Nothing is wrong with it, but a farther target is faster.
+    /// The target is healthy, but a farther target is faster.
     Outrun,
 }
 
 impl Handicap {
-    /// Of a target as all its rules see it; none if it is as good as its distance.
+    /// Returns the handicap of a target across all its rules, or `None` if it is as fast as its
+    /// distance suggests.
     pub fn of_target(cell: &TargetCell, now: Moment) -> Option<Handicap> {
         let estimate =
             Estimate { errors: cell.address.failures.share(now).certain, ..cell.own_estimate(now) };
@@ -43,8 +45,8 @@ impl Handicap {
         Handicap::of(cell.standing(now), &Cost { price, ..estimate.cost() })
     }
 
-    /// Of each target of a rule that chooses by latency: why the next request goes to a farther one of its
-    /// set. `is_rival` says whether two targets share their traffic.
+    /// Explains for each target of a latency rule why the next request goes to a farther target of
+    /// its set. `is_rival` returns whether two targets compete for the same traffic.
     pub fn of_rule(
         all: &[Explained],
         is_rival: impl Fn(usize, usize) -> bool,
@@ -56,11 +58,12 @@ impl Handicap {
             (!is_nearby(best.net_ms, own.net_ms))
                 .then(|| Handicap::of(own.standing, &own.cost).unwrap_or(Handicap::Outrun))
         };
+
         all.iter().enumerate().map(handicap).collect()
     }
 
-    /// Of each target of a rule that chooses by latency: why it gets clearly fewer requests for its weight
-    /// than another one that is as near.
+    /// Explains for each target of a latency rule why it receives clearly fewer requests for its
+    /// weight than an equally near target.
     pub fn beside_siblings(
         all: &[Explained],
         candidates: &[Candidate<'_>],
@@ -71,6 +74,7 @@ impl Handicap {
         let replicas: Vec<_> = names.flat_map(|name| vec![name.len() as f64; name.len()]).collect();
         let share =
             |at: usize| all[at].share * replicas[at] / f64::from(candidates[at].weight.max(1));
+
         let handicap = |(index, own): (usize, &Explained)| {
             let is_preferred = |at: usize| {
                 let net_ms = all[at].net_ms;
@@ -79,6 +83,7 @@ impl Handicap {
                     && is_nearby(net_ms, own.net_ms)
                     && is_rival(index, at)
             };
+
             let cell = candidates[index].cell;
             if own.standing != Standing::Ready || !(0..all.len()).any(is_preferred) {
                 None
@@ -92,10 +97,12 @@ impl Handicap {
                 (factor * REDUCED_SHARE > 1.0).then_some(Handicap::Slower(factor))
             }
         };
+
         all.iter().enumerate().map(handicap).collect()
     }
 
-    /// The part of the cost that adds most to it.
+    /// Derives the handicap from a target's standing, or else from the largest surcharge in its
+    /// cost.
     fn of(standing: Standing, cost: &Cost) -> Option<Handicap> {
         match standing {
             Standing::Down => return Some(Handicap::Down),
@@ -103,6 +110,7 @@ impl Handicap {
             _ if cost.stall > 1.0 => return Some(Handicap::Stalled(cost.stall.max(cost.price))),
             Standing::Ready | Standing::Unknown => {}
         }
+
         let parts = [
             (cost.err, Handicap::Failing),
             (cost.svc * (1.0 - 1.0 / cost.price), Handicap::Slower(cost.price)),
@@ -138,9 +146,10 @@ impl fmt::Display for Handicap {
     }
 }
 
-/// A target whose responses take so many times the median of their rules is called slow.
+/// A target is reported as slow if its responses take more than this multiple of their rule's
+/// median.
 const NOTABLE_SLOWNESS: f64 = 3.0;
-/// Less than this part of a sibling's share needs an explanation.
+/// A target needs an explanation if it receives less than this fraction of a sibling's share.
 const REDUCED_SHARE: f64 = 0.7;
-/// A smaller part of a cost is not worth a word.
+/// Smaller surcharges are not reported.
 const MIN_ADDED_MS: f64 = 5.0;

@@ -1,8 +1,9 @@
-//! Decides when a late request gets a copy, whether its rule can afford one, and where it goes.
+//! Hedging: decides when a copy of a late request is sent, whether the rule can afford the copy,
+//! and where it goes.
 //!
-//! The budget is service time and not a share of the requests: late requests are often the
-//! expensive ones, so a few copies can be much work. Its limits are multiples of the time after which a
-//! request is late, because the median may be that of a rule's static files.
+//! The budget is measured in service time, not in requests. Late requests are often the expensive
+//! ones, so a few copies can be much work. The limits of the budget are multiples of the time after
+//! which a request is late, because the median may only reflect a rule's static files.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -20,34 +21,38 @@ use super::estimate::shared::millis;
 use super::state::cell::{Standing, TargetCell};
 use super::state::selector::{HedgeState, Selector};
 
-/// The responses that a rule needs before it knows what is late.
+/// How many responses a rule must have seen before it hedges, so that it knows its usual times.
 pub const MIN_RESPONSES: u16 = 50;
 
-/// The decisions for the rule with this selector.
+/// The hedging decisions for the rule with this selector.
 #[derive(Clone, Copy, Debug)]
 pub struct Hedging<'s>(pub &'s Selector);
 
-/// What a copy has paid before it was sent, in ms.
+/// The service time in milliseconds that was charged to the budget before a copy was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Advance(f64);
 
 impl Hedging<'_> {
-    /// After how long a request to this target is late; none while too little is known.
+    /// Returns how long to wait for this target before sending a copy, or `None` while the rule has
+    /// too few samples.
     pub fn delay(self, target: &TargetCell) -> Option<Duration> {
         let ms = target.net_ms() + self.0.profile().late_after();
         let has_samples = self.0.history().hedge.responses.load(Relaxed) >= MIN_RESPONSES;
         (has_samples && self.0.profile().is_known()).then(|| Duration::from_secs_f64(ms / 1e3))
     }
 
-    /// A client gets a good response, for whose head the target took this long.
+    /// Records a good response, which adds to the budget. `took` is the time until its head
+    /// arrived.
     pub fn earn(self, target: &TargetCell, took: Duration) {
         let HedgeState { balance_us, slow, responses } = &self.0.history().hedge;
         let (service, median) = (service_ms(target, took), self.0.profile().median());
+
         let is_slow = service > median * TOLERANCE + JITTER_MS;
         slow.store(slow.load(Relaxed) << 1 | u16::from(is_slow), Relaxed);
         if responses.load(Relaxed) < MIN_RESPONSES {
             responses.fetch_add(1, Relaxed);
         }
+
         let late = self.0.profile().late_after();
         balance_us.fetch_add(micros(EARNED_SHARE * service.min(late)), Relaxed);
         balance_us.fetch_min(micros(MAX_SAVED * late), Relaxed);
@@ -65,24 +70,26 @@ impl Hedging<'_> {
         }
     }
 
-    /// Allows a copy, unless there is an obstacle.
+    /// Charges the budget in advance for one copy. Returns `None` if there is an `obstacle`.
     pub fn spend(self) -> Option<Advance> {
         if self.obstacle().is_some() {
             return None;
         }
+
         let advance = self.0.profile().late_after() / 2.0;
         self.0.history().hedge.balance_us.fetch_sub(micros(advance), Relaxed);
         Some(Advance(advance))
     }
 
-    /// A copy has ended after this time, and pays the rest. Nothing is refunded, because copies that
-    /// fail at once would otherwise be free.
+    /// Charges the rest of a finished copy's service time to the budget. Nothing is refunded,
+    /// because copies that fail at once would otherwise be free.
     pub fn settle(self, advance: Advance, target: &TargetCell, took: Duration) {
         let rest = (service_ms(target, took) - advance.0).max(0.0);
         self.0.history().hedge.balance_us.fetch_sub(micros(rest), Relaxed);
     }
 
-    /// The least loaded healthy target with the group, level and place of the `first` one.
+    /// Chooses the target for a copy: the least loaded healthy target in the same set, level and
+    /// place as `first`.
     pub fn second_target(
         self,
         candidates: &[Candidate<'_>],
@@ -103,6 +110,7 @@ impl Hedging<'_> {
                 && other.standing(now) == Standing::Ready
                 && Fitness::in_service(other.cell, now) == Fitness::Open
         };
+
         let siblings: Targets = (0..candidates.len()).filter(is_sibling).collect();
         let eligible = Eligible { candidates, now, ..Eligible::default() };
         eligible.by_load(&siblings, self.0.streams(), rng)
@@ -117,10 +125,12 @@ fn micros(ms: f64) -> i64 {
     (ms * 1e3) as i64
 }
 
-/// The part of its service time that a response earns, until it is late: a report must not pay for many
-/// copies.
+/// The fraction of its service time that a response adds to the budget. The time is capped at
+/// `Profile::late_after`, so that one slow request cannot pay for many copies.
 const EARNED_SHARE: f64 = 0.05;
-/// Enough for the requests that a pause of one target catches.
+/// The largest budget, in multiples of `Profile::late_after`. It covers the requests that one pause
+/// of a target delays.
 const MAX_SAVED: f64 = 15.0;
-/// If more of the last 16 responses were slow, the cause is common to the targets.
+/// Hedging stops if more than this many of the last 16 responses were slow, because the cause is
+/// then common to all targets.
 const MAX_SLOW_RESPONSES: u32 = 12;

@@ -1,13 +1,13 @@
-//! Which target of its rule a request goes to, and what the node learns from the result.
+//! Load balancing: chooses the target for a request, and learns from the result.
 //!
-//! A node keeps a [`TargetCell`] for each target and a [`Selector`] for each rule, which its traffic
-//! threads share without a lock. For each request, [`pick::pick`] reads them and chooses a target. The
-//! caller then reports the course of its [`Attempt`], which updates both.
+//! A node keeps a [`TargetCell`] for each target and a [`Selector`] for each rule, which its
+//! traffic threads share without a lock. For each request, [`pick::pick`] reads them and chooses a
+//! target. The caller then reports the progress of its [`Attempt`], which updates both.
 //!
 //! # The steps of a choice
 //!
-//! Each step narrows the targets that the step before it has left. Targets that fail their health check
-//! or are ejected are left out first, unless too few others would remain.
+//! Each step narrows the targets that remain after the previous step. Targets that fail their
+//! health check or are ejected are left out first, unless too few others would remain.
 //!
 //! 1. **Priority.** The lowest priority that has an available target takes the request ([`levels`]).
 //! 2. **Set.** Weights divide the traffic among sets, such as a release and its canary ([`sets`]).
@@ -19,46 +19,73 @@
 //! 6. **Replica.** A host name is one target, which is as available as its best replica. A turn or a hash
 //!    chooses the name first and then the replica. For a choice by load, its usable replicas share its weight.
 //!
-//! Of more than 32 targets, most choices look only at eight, and at two of each place at least ([`Shortlist`]).
+//! If a rule has more than 32 targets, most choices sample only eight of them, but at least two
+//! from each place ([`Shortlist`]).
 //!
-//! # How long a place takes
+//! # How latency is estimated
 //!
-//! A place is the targets of one set and region that are about equally far from the node. It remembers
-//! its last 192 sampled requests: when each began, how many requests its target had, and its service
-//! time, which is the time to the end of the response less the round trip. The rule keeps the
-//! distribution of the service times at its best place.
+//! Latency is the network **round trip** plus the **service time**, which the target needs to
+//! complete its response. The round trip is measured for each target, and the service time for each
+//! place.
 //!
-//! 1. **Window.** A log-rank test finds the newest requests that differ from that distribution by more
-//!    than chance. It counts open requests with their age. Without such a change, all requests count.
-//! 2. **Line.** A regression through the window gives the mean time, and what each further request at a
-//!    target adds. Both move away from an assumption only as far as they exceed their noise. The
-//!    assumptions are the rule's mean, scaled by the window's median after a change, and that load causes
-//!    whatever the place takes longer than the best other one. A proven slope fades slowly.
-//! 3. **Cost.** The round trip, plus the line's time at the target that would get the request, plus a
-//!    multiple of the part that is due to load, because a request delays those behind it. Errors cost
-//!    extra, and each nearer place adds 15 % of the service time.
-//! 4. **Exploration.** A rule sends 0.5 % to 4 % of its requests to avoided places and targets. A response
-//!    that a slow place's window makes very unlikely clears its history. Otherwise requests expire after
-//!    30 s or more, and a place without any is taken to be usual.
+//! A **place** consists of the targets of one set and region that are about equally far from the
+//! node. It keeps its last 192 sampled requests, each with its start, its service time and the load
+//! of its target. The rule keeps the distribution of the service times at its best place.
 //!
-//! So a slow place has a high line, and an overloaded one a steep line. If a shared database slows down,
-//! all lines rise and the nearest place wins.
+//! - **Window.** A log-rank test finds the newest samples that differ significantly from the rule's
+//!   distribution. For an open request, it uses the age as a lower bound. If nothing has changed,
+//!   the window contains all samples.
+//! - **Line.** A regression through the window yields the mean service time (the level), and the
+//!   time that each further request at a target adds (the slope). A proven slope decays slowly.
+//! - **Noise.** Level and slope each start from an assumption, and leave it only as far as the
+//!   evidence exceeds the noise. The assumed level is the rule's mean, which is scaled by the
+//!   window's median after a change. The assumed slope blames load for any time that the place
+//!   needs beyond the best other place.
+//! - **Cost.** The cost is the round trip, plus the line's time for the target that would receive
+//!   the request. Time that is due to load has a surcharge, because a request delays the requests
+//!   behind it. Errors cost extra, and each nearer place adds 15 % of the service time.
+//! - **Exploration.** A rule sends 0.5 % to 4 % of its requests to avoided places and targets. If a
+//!   slow place responds much faster than its window predicts, its history is cleared.
+//!
+//! A slow place thus has a high line, and an overloaded place has a steep line. If a shared
+//! database slows down, all lines rise and the nearest place wins.
+//!
+//! # How estimates decay
+//!
+//! - The samples of a place expire after 30 s, or later for slow and quiet rules. A place without
+//!   samples is assumed to have the rule's mean service time (`estimate/place.rs`).
+//! - The round trip is the minimum of the last two one-minute windows that had a measurement
+//!   (`estimate/distance.rs`).
+//! - Error counts have a half-life of 30 s (`estimate/errors.rs`).
+//! - The mean latency that a node reports is a moving average, which expires after ten minutes
+//!   without a sample (`state/cell/address.rs`).
+//!
+//! # Initial estimates
+//!
+//! A node asks a few peers about each target that it has not measured, and combines their reports
+//! into a **prior** (`state/prior.rs`). The node's own measurements soon replace the prior. Without
+//! a prior, the node uses the target's latency hint. A target without either receives one request
+//! at a time until it has answered.
 //!
 //! # Terms
 //!
 //! - A **cell** is what a node knows about one target: its distance, load and health. A failure to
-//!   connect counts for all rules. After any other error, the rule has its own cell ([`RuleCells`]).
-//! - A **profile** is the median and the longest usual time of a rule's response heads.
-//! - A **hang** is three overdue requests at one target, which has answered nothing since they began. A
-//!   request is overdue once it has taken clearly longer than 95 % of its rule's, and at least 100 ms.
-//!   It is also twelve requests in a row at a target, name or place that take twice the median and 500 ms.
-//! - A **trial** is the single request that decides whether a target returns after an ejection. Several
-//!   failures in a row eject a target for a pause, which grows while its trials fail.
+//!   connect applies to all rules. After any other error, the rule has its own cell
+//!   ([`RuleCells`]).
+//! - A **profile** is the median and the longest usual time until a rule's response heads arrive.
+//! - A request is **overdue** once it has taken clearly longer than 95 % of its rule's requests,
+//!   and at least 100 ms.
+//! - A target **hangs** if three of its requests are overdue, and it has answered nothing since
+//!   they began. A target, host name or place also hangs if twelve requests in a row exceed both
+//!   twice the median and 500 ms.
+//! - An **ejection** takes a target out of service for a pause, after several failures in a row.
+//! - A **trial** is the single request that decides whether a target returns after an ejection. The
+//!   pause grows while trials fail.
 //!
 //! # When a near target hangs
 //!
-//! A hang is noticed without a timeout. Under the latency policy, that goes as follows. Choices by turn or by
-//! open requests avoid and explore a hanging target too.
+//! A hang is detected without a timeout. The following steps describe the latency policy. Round
+//! robin and the choice by open requests also avoid and explore a hanging target.
 //!
 //! 1. Each waiting request is load, so the other targets of its place take over from the first one on.
 //!    With little traffic, that may be all that happens. From the third overdue request on, the target

@@ -1,9 +1,10 @@
-//! Keeps weights whole numbers when they are divided, by multiplying all those of a rule first.
+//! Scales the weights of a rule by a common factor, so that they stay whole numbers when they are
+//! divided.
 
 /// The largest weight after scaling.
 pub(crate) const MAX_WEIGHT: u64 = 1 << 30;
 
-/// The smallest factor that all of these divide, or `largest` if that is smaller.
+/// The least common multiple of `divisors`, capped at `largest`.
 pub(crate) fn common_factor(mut divisors: impl Iterator<Item = u64>, largest: u64) -> u64 {
     let exact = divisors.try_fold(1, |factor, divisor| {
         (factor / gcd(factor, divisor)).checked_mul(divisor).filter(|factor| *factor <= largest)

@@ -1,11 +1,12 @@
 //! The values of sticky cookies: which target a value names, and when it is set again.
 //!
-//! A value is 12 bytes of keyed BLAKE3 over the target's address in hexadecimal, and then `.` and the
-//! second of its issue where the cookie has a `maxAge`. It depends on the cluster and the address
-//! alone, so all nodes and all rules agree without keeping any state.
+//! A value is 12 bytes of keyed BLAKE3 over the target's address, in hexadecimal. If the cookie has
+//! a `maxAge`, a `.` and the time of issue in seconds follow. The hash depends only on the cluster
+//! and the address, so all nodes and rules agree without keeping any state.
 //!
-//! For a replica behind a host name, its tag stands before the ten digits of the second. Releases without
-//! replicas take both for a time, and so still find the target.
+//! For a replica behind a host name, the replica's tag precedes the ten digits of the time.
+//! Releases that do not know replicas read the whole number as a time, and so still find the
+//! target.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -16,37 +17,41 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::balance::{SameSite, Sticky};
 
-/// The digits of a value that name the target.
+/// The number of hexadecimal digits that identify the target in a cookie value.
 const NAME_BYTES: usize = 24;
-/// What a tag is multiplied by, and the largest tag with which the sum is a time in milliseconds.
+/// The factor that moves a tag in front of the ten digits of the time.
 const TAG_UNIT: u64 = 10_000_000_000;
+/// The largest tag. The combined number must still fit when it is read as a time and converted to
+/// milliseconds.
 const MAX_TAG: u32 = 999_999;
 
-/// Tells the replicas of a target apart. The default stands for none.
+/// Identifies one replica of a target. The default value means no replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaTag(pub u32);
 
-/// The key that hides the addresses: without one, the few private addresses could all be tried.
+/// The hash key that hides target addresses in cookies. Without a key, a client could simply try
+/// all private addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CookieKey([u8; 32]);
 
 /// The values that name the targets of one rule.
 #[derive(Debug)]
 pub struct CookieValues {
-    /// In the rule's order.
+    /// The hashed address and the replica tag of each target, in the rule's order.
     names: Box<[([u8; NAME_BYTES], ReplicaTag)]>,
     /// The indexes of `names`, in the order of the names.
     sorted: Box<[usize]>,
 }
 
-/// What the cookies of a request say.
+/// The result of reading a request's sticky cookies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Visit {
-    /// Whether one of them has the form of a value, whichever target it names.
+    /// Whether any cookie has a well-formed value, even for an unknown target.
     pub has_cookie: bool,
-    /// The first usable target that one of them names, or else the first target of the rule.
+    /// The first usable target that a cookie names. If none is usable, the first named target that
+    /// belongs to the rule.
     pub target: Option<usize>,
-    /// When that cookie was set, if it says so.
+    /// When the cookie for `target` was issued, if its value includes the time.
     pub issued: Option<WallTime>,
 }
 
@@ -69,12 +74,12 @@ impl CookieKey {
 }
 
 impl CookieValues {
-    /// For targets with these addresses.
+    /// Computes the cookie values for the targets with these addresses.
     pub fn new<'a>(key: &CookieKey, addresses: impl Iterator<Item = &'a TargetAddress>) -> Self {
         CookieValues::of_replicas(key, addresses.map(|address| (address, None)))
     }
 
-    /// For targets of which some are replicas, with these IP addresses.
+    /// Like `new`, with the IP address of each target that is a replica.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_replicas<'a>(
         key: &CookieKey,
@@ -82,6 +87,7 @@ impl CookieValues {
     ) -> Self {
         let tag = |replica: Option<IpAddr>| replica.map(|ip| key.tag(ip)).unwrap_or_default();
         let names: Box<[_]> = targets.map(|(address, ip)| (key.name(address), tag(ip))).collect();
+
         let mut sorted: Box<[usize]> = (0..names.len()).collect();
         sorted.sort_unstable_by_key(|index| names[*index]);
         CookieValues { names, sorted }
@@ -93,7 +99,7 @@ impl CookieValues {
         self.names[index].1
     }
 
-    /// Reads the values of a request's cookies. Those that cannot be read count as none.
+    /// Finds the target that a request's cookie values name. Malformed values are ignored.
     pub fn read<'v>(
         &self,
         values: impl Iterator<Item = &'v [u8]>,
@@ -102,7 +108,8 @@ impl CookieValues {
         self.read_with_tag(values, is_usable).0
     }
 
-    /// The same with the tag in the cookie. If no replica has that, the visit names any one of them.
+    /// Like `read`, but also returns the cookie's replica tag. If no replica has this tag, the
+    /// visit names any replica of the target.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn read_with_tag<'v>(
         &self,
@@ -117,6 +124,7 @@ impl CookieValues {
                 found.0.has_cookie |= name.iter().all(u8::is_ascii_hexdigit);
                 continue;
             };
+
             let named = (Visit { has_cookie: true, target: Some(self.sorted[at]), issued }, tag);
             if is_usable(self.sorted[at]) {
                 return named;
@@ -125,6 +133,7 @@ impl CookieValues {
                 found = named;
             }
         }
+
         found
     }
 
@@ -133,7 +142,7 @@ impl CookieValues {
         self.set_cookie_with_tag(sticky, (index, self.tag(index)), https, now)
     }
 
-    /// The same for the replica with this tag, which only a relay may know.
+    /// Like `set_cookie`, with an explicit replica tag, because only a relay may know the replica.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn set_cookie_with_tag(
         &self,
@@ -144,6 +153,7 @@ impl CookieValues {
     ) -> String {
         let name = str::from_utf8(&self.names[index].0).unwrap_or_default();
         let mut text = format!("{}={name}", sticky.cookie);
+
         let tag = u64::from(tag.0.min(MAX_TAG)) * TAG_UNIT;
         // Writing to a string does not fail.
         let _ = match sticky.max_age {
@@ -151,6 +161,7 @@ impl CookieValues {
             None if tag > 0 => write!(text, ".{tag}"),
             None => Ok(()),
         };
+
         let same_site = match sticky.same_site {
             SameSite::Lax => "Lax",
             SameSite::Strict => "Strict",
@@ -171,12 +182,13 @@ impl Visit {
     }
 }
 
-/// The name and the tag in a value, and the time of its issue.
+/// Parses a cookie value into the hashed address, the replica tag and the time of issue.
 fn split(value: &[u8]) -> Option<(&[u8; NAME_BYTES], ReplicaTag, Option<WallTime>)> {
     let (name, rest) = value.split_first_chunk()?;
     if rest.is_empty() {
         return Some((name, ReplicaTag::default(), None));
     }
+
     let number: u64 = str::from_utf8(rest.strip_prefix(b".")?).ok()?.parse().ok()?;
     let tag = u32::try_from(number / TAG_UNIT).ok().filter(|tag| *tag <= MAX_TAG)?;
     Some((name, ReplicaTag(tag), Some(WallTime(number % TAG_UNIT * 1_000))))

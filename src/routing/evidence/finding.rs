@@ -9,7 +9,7 @@ pub enum Finding {
     SuspectPasses,
     /// The suspect fails, and this path reaches the same target.
     OtherPath(Path),
-    /// The target fails on all paths, and the one with this index works.
+    /// The target fails on all paths, and the target with this index works.
     OtherTarget(usize),
     /// Nothing works, so the node waits.
     NothingPasses,

@@ -9,8 +9,9 @@
 //! | Move bound requests, or open a standby | failures, or a wait and a comparison |
 //! | End open requests and tunnels | a timeout, or a long silence and a comparison |
 //!
-//! In a **comparison** the suspect fails a test, then an alternative passes, and then the suspect fails a
-//! fresh test. The proxy's module `compare` runs the tests, and this one says what follows from them.
+//! In a **comparison** the suspect fails a test, then an alternative passes, and then the suspect
+//! fails a fresh test. The proxy's module `compare` runs the tests, and this module decides what
+//! follows from them.
 
 mod finding;
 mod patience;

@@ -10,31 +10,34 @@ use crate::balance::{Standing, TargetCell};
 const MAX_WAIT: Duration = Duration::from_secs(20);
 /// After a longer outage, requests fail quickly instead of piling up.
 const MAX_GAP: Duration = Duration::from_secs(60);
-/// A shorter series of late connections may be a few lost packets.
+/// How long connections must keep being late before the target is reported. A shorter period may be
+/// a few lost packets.
 const REPORTED_GAP: Duration = Duration::from_secs(1);
 
-/// Why a connection may be late.
+/// Whether a request keeps waiting for a connection that is late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
     /// The target is not known to work, so a timeout is its failure.
     Undeserved,
-    /// The target answers other requests. This one leaves only for a target that is just as good.
+    /// The target answers other requests. The waiting request moves only to an equally good target.
     Busy,
-    /// The target or the network has gone silent. The request leaves if a comparison finds another way.
+    /// The target or the network has gone silent. The request moves if a comparison finds another
+    /// path or target.
     Silent,
     /// Nothing has worked for too long. The request fails, but no target is to blame.
     Exhausted,
 }
 
 impl TargetCell {
-    /// Whether it has answered before, and nothing speaks against it.
+    /// Whether the target has answered before, is in service, and has not just lost a comparison.
     pub fn has_worked(&self, now: Moment) -> bool {
         self.address.health.answered.load() != Moment::START
             && matches!(self.standing_in(self.name(), now), Standing::Ready | Standing::Unknown)
             && !self.has_lost_comparison(now)
     }
 
-    /// Whether connections have been late for a while and until lately, without any answer.
+    /// Whether connections to the target have recently kept being late, without any response in
+    /// between.
     pub(crate) fn is_unreached(&self, now: Moment) -> bool {
         let first = self.address.unreached_since.load();
         let last = self.address.last_unreached.load();
@@ -43,8 +46,11 @@ impl TargetCell {
             && now.since(last) < MAX_GAP
     }
 
-    /// Records that a connection which was begun then is late, and says whether to wait for it.
-    /// A gRPC call outwaits any gap, as it would in the open connection of another proxy.
+    /// Records that the connection attempt from `begun` is late, and decides whether to keep
+    /// waiting.
+    ///
+    /// A gRPC call (`is_call`) waits for up to `MAX_GAP`, as it would survive the outage on the
+    /// open connection of another proxy.
     pub fn patience(&self, begun: Moment, is_call: bool, now: Moment) -> Patience {
         let answered = self.address.health.answered.load();
         let unreached = &self.address.unreached_since;

@@ -1,25 +1,28 @@
-//! When a connection ends whose packets get no answer.
+//! Decides when to close a connection whose packets get no answer.
 //!
-//! Ending it loses its requests and sessions, which is worth it only if their clients then get a working one.
+//! Closing a connection loses its requests and sessions. That is worthwhile only if the clients
+//! then get a working connection.
 
 use std::time::Duration;
 
 use super::Finding;
 
-/// After this time a connection ends if another way works.
+/// A silent connection is closed after this time, if another path or target works.
 const LASTING: Duration = Duration::from_secs(20);
-/// A relay has PINGs, so its silence is certain sooner. Requests that can be repeated leave it after this time.
+/// Retryable requests leave a silent relay after this time. Connections to relays use PINGs, so
+/// their silence is certain sooner.
 const LASTING_AT_RELAY: Duration = Duration::from_secs(10);
-/// After this time a connection ends in any case.
+/// A silent connection is closed after this time, even without an alternative.
 pub const MAX_SILENCE: Duration = Duration::from_secs(120);
-/// An earlier comparison would end no connection to a target sooner.
+/// How long a connection to a target is silent before the first comparison. An earlier comparison
+/// would not close it any sooner.
 const FIRST_COMPARISON: Duration = Duration::from_secs(6);
-/// The silence may have begun so much earlier than it was noticed.
+/// A silence may have begun this much earlier than it was noticed.
 const AGE_MARGIN: Duration = Duration::from_secs(4);
-/// One missed acknowledgement is only a lost packet.
+/// How many missed acknowledgements show a silence. A single miss is only a lost packet.
 const MIN_MISSES: u32 = 2;
 
-/// What a connection that has received nothing is waiting for.
+/// The signs that the peer of a connection has stopped answering.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Signs {
     /// The retransmissions or keep-alive probes in a row that the peer has not acknowledged.
@@ -37,7 +40,7 @@ pub struct Silence {
     first_misses: u32,
     signs: Signs,
     finding: Finding,
-    /// The age from which on new connections to the same peer have worked.
+    /// The age of the silence when new connections to the same peer began to work.
     peer_works_since: Option<Duration>,
 }
 
@@ -60,7 +63,8 @@ impl Silence {
         })
     }
 
-    /// The silence after some more time, unless it is over. An acknowledgement sets the misses back.
+    /// Advances the silence by `elapsed`. Returns `None` if it is over, such as when an
+    /// acknowledgement has reset the misses.
     pub fn after(self, elapsed: Duration, signs: Signs) -> Option<Silence> {
         let was_acknowledged = signs.misses < self.signs.misses && !signs.owes_answer;
         (signs.are_silence() && !was_acknowledged).then_some(Silence {
@@ -70,12 +74,13 @@ impl Silence {
         })
     }
 
-    /// Whether the connection's path shall be compared with the other ways of its requests.
+    /// Whether the connection's path should be compared with the alternatives that its requests
+    /// have.
     pub fn needs_comparison(&self) -> bool {
         self.is_to_relay || self.signs.owes_answer || self.age >= FIRST_COMPARISON
     }
 
-    /// Takes the result of the latest comparison.
+    /// Records the result of the latest comparison.
     pub fn compared(&mut self, finding: Finding) {
         self.finding = finding;
         self.peer_works_since = match finding {
@@ -86,7 +91,8 @@ impl Silence {
         };
     }
 
-    /// Whether a request leaves its silent relay, if it can be repeated or is still unconfirmed.
+    /// Whether requests should leave this silent relay, provided that they are retryable or still
+    /// unconfirmed.
     pub fn is_hopeless(&self, has_failed_probe: bool) -> bool {
         match self.finding {
             Finding::OtherPath(_) if has_failed_probe => true,
@@ -97,14 +103,16 @@ impl Silence {
 
     /// Whether the connection has to end.
     pub fn is_fatal(&self) -> bool {
-        // The probes of a closed window may be minutes apart.
+        // Only new misses are evidence, because the probes of a closed TCP window may be minutes
+        // apart.
         if self.signs.misses <= self.first_misses && !self.signs.owes_answer {
             return false;
         }
 
         let limit = match (self.finding, self.peer_works_since) {
             (Finding::OtherPath(_) | Finding::OtherTarget(_), _) => LASTING,
-            // TCP doubles its pauses, so both sides have retransmitted by then.
+            // TCP doubles its retransmission timeout, so both sides have retransmitted by twice the
+            // age at which the peer worked again.
             (_, Some(since)) if self.is_to_relay => LASTING_AT_RELAY.max(2 * since + AGE_MARGIN),
             (_, Some(since)) => LASTING.max(2 * since + AGE_MARGIN),
             (_, None) => MAX_SILENCE,

@@ -1,7 +1,8 @@
-//! Captured parts of a request: named groups of the expressions that have matched, and the part of the
-//! host that `*.` stands for.
+//! The captured parts of a request: the named groups of matching expressions, and the part of the
+//! host that `*.` matches.
 //!
-//! Only rules that use them pay for them: with a second form of their expressions, which finds groups.
+//! Finding groups needs a second compiled form of each expression. Only rules that use captures
+//! have it.
 
 use regex_automata::meta::Regex;
 use regex_automata::util::primitives::PatternID;
@@ -11,7 +12,7 @@ use super::condition::Conditions;
 use super::expression::{self, RegexRefused};
 use super::matcher::MatchInput;
 
-/// The name of what `*.` stands for.
+/// The name of the capture that holds the part of the host that `*.` matches.
 pub const SUBDOMAIN: &str = "subdomain";
 
 /// Finds the parts that the alternatives of a rule capture.
@@ -21,12 +22,12 @@ pub struct Capturing(Vec<Groups>);
 /// Finds the parts that the `when` of one filter captures.
 #[derive(Debug)]
 pub struct FilterGroups {
-    /// A space and the scope, which follow each name.
+    /// The suffix for each capture name: a space and the filter's scope.
     suffix: String,
     alternatives: Vec<(Conditions, Groups)>,
 }
 
-/// Of one alternative.
+/// The capturing expressions of one alternative.
 #[derive(Debug, Default)]
 struct Groups {
     path: Option<Regex>,
@@ -39,15 +40,16 @@ pub struct Captured(Vec<(String, String)>);
 
 /// The names of the groups of an expression.
 pub fn names(pattern: &str) -> Vec<String> {
-    // Compiling takes long, and few expressions have any.
+    // Compiling is slow, and few expressions have named groups.
     if !pattern.contains("(?<") && !pattern.contains("(?P<") {
         return Vec::new();
     }
+
     let Ok(regex) = expression::compile_capturing(pattern) else { return Vec::new() };
     groups_of(&regex).map(str::to_owned).collect()
 }
 
-/// The names that each of these alternatives captures.
+/// The capture names that all of these alternatives have in common.
 pub fn common_names(alternatives: &[Alternative]) -> Vec<String> {
     let of = |alternative: &Alternative| -> Vec<String> {
         expressions(alternative).into_iter().flatten().flat_map(names).collect()
@@ -56,6 +58,7 @@ pub fn common_names(alternatives: &[Alternative]) -> Vec<String> {
         names.retain(|name| other.contains(name));
         names
     };
+
     alternatives.iter().map(of).reduce(keep_shared).unwrap_or_default()
 }
 
@@ -69,8 +72,10 @@ fn expressions(alternative: &Alternative) -> [Option<&str>; 2] {
 }
 
 impl FilterGroups {
+    /// Compiles the expressions in the `when` of a filter.
+    ///
     /// # Errors
-    /// Says which expression can't be compiled.
+    /// Fails if an expression cannot be compiled.
     pub fn compile(when: &[Alternative], scope: &str) -> Result<FilterGroups, RegexRefused> {
         let compile =
             |one| Ok((Conditions::compile(std::slice::from_ref(one))?, Groups::compile(one)?));
@@ -87,15 +92,15 @@ impl FilterGroups {
 }
 
 impl Capturing {
-    /// For the alternatives of a rule.
+    /// Compiles the capturing expressions of a rule's alternatives.
     ///
     /// # Errors
-    /// Says which expression can't be compiled.
+    /// Fails if an expression cannot be compiled.
     pub fn compile(rule: &Rule) -> Result<Capturing, RegexRefused> {
         rule.alternatives.iter().map(Groups::compile).collect::<Result<_, _>>().map(Capturing)
     }
 
-    /// What a request has that matched this alternative of the rule.
+    /// Extracts the captures from a request that matched this alternative of the rule.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn capture(&self, rule: &Rule, alternative: usize, request: &MatchInput<'_>) -> Captured {
         let mut found = Captured::default();
@@ -125,6 +130,7 @@ impl Groups {
             let Some(regex) = regex else { continue };
             let mut captures = regex.create_captures();
             regex.captures(text, &mut captures);
+
             for name in groups_of(regex) {
                 let span = captures.get_group_by_name(name);
                 let value = span.and_then(|span| text.get(span.range())).unwrap_or_default();
@@ -135,14 +141,15 @@ impl Groups {
 }
 
 impl Captured {
-    /// The part with this name; empty where there is none.
+    /// Returns the capture with this name, or an empty string if there is none.
     pub fn get(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(known, _)| known == name);
         found.map_or("", |(_, value)| value)
     }
 }
 
-/// The labels that the longest wildcard of a rule stands for, unless it names this very host.
+/// Returns the labels of `host` that the rule's most specific wildcard matches. The result is empty
+/// if the rule names the host exactly.
 fn subdomain<'h>(rule: &Rule, host: &'h str) -> Option<&'h str> {
     let labels = rule.hosts.iter().map(|pattern| match pattern {
         HostPattern::Exact(name) if name == host => Some(""),

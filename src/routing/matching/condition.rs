@@ -1,8 +1,8 @@
-//! Conditions on a request as they are checked: alternatives by themselves, with their expressions
-//! compiled.
+//! Evaluates the conditions of alternatives against a request, with their expressions compiled.
 //!
-//! The route table checks hosts, paths and the usual conditions by its own order, and comes here for the
-//! further ones. Filters come here for everything in `when`; those that protect use `protection`.
+//! The route table checks hosts, paths and the basic conditions itself, and uses this module only
+//! for `FurtherConditions`. Filters use it for all of `when`, except protecting filters, which use
+//! `protection`.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -18,20 +18,21 @@ use tradewind_model::rule::{Alternative, PathMatch};
 use super::expression::{self, RegexRefused};
 use super::matcher::{self, MatchInput};
 
-/// Alternatives, of which one is enough.
+/// A list of compiled alternatives. A request has to match one of them.
 #[derive(Debug)]
 pub struct Conditions(Vec<Condition>);
 
-/// One alternative: everything in it has to hold.
+/// One compiled alternative. A request has to meet all of its conditions.
 #[derive(Debug)]
 pub struct Condition {
     pub(super) alternative: Alternative,
-    /// Compiled where the path is an expression.
+    /// The compiled path condition, if it is an expression.
     path: Option<Regex>,
     pub(super) further: Option<Box<FurtherMatcher>>,
 }
 
-/// The further conditions of an alternative.
+/// The compiled `FurtherConditions` of an alternative: addresses, a host expression, header and
+/// query texts, and `not`.
 #[derive(Debug)]
 pub struct FurtherMatcher {
     clients: NetworkSet,
@@ -45,9 +46,9 @@ pub struct FurtherMatcher {
 #[derive(Debug)]
 struct TextMatcher {
     condition: TextMatch,
-    /// The name, parsed once; `None` if no header can have it.
+    /// The parsed header name, or `None` if the name is not valid for a header.
     header: Option<HeaderName>,
-    /// Compiled where the text is an expression.
+    /// The compiled condition, if it is an expression.
     regex: Option<Regex>,
 }
 
@@ -62,26 +63,26 @@ pub enum Unmet<'m> {
     Header(&'m str),
     /// The query parameter of this name.
     Query(&'m str),
-    /// One that must not hold does.
+    /// The request matches a condition in `not`.
     Not,
 }
 
 impl Conditions {
-    /// Compiles their expressions.
+    /// Compiles the expressions of the alternatives.
     ///
     /// # Errors
-    /// Says which expression can't be compiled.
+    /// Fails if an expression cannot be compiled.
     pub fn compile(alternatives: &[Alternative]) -> Result<Conditions, RegexRefused> {
         alternatives.iter().map(Condition::compile).collect::<Result<_, _>>().map(Conditions)
     }
 
-    /// Whether the request meets one of them.
+    /// Whether the request matches any alternative.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn are_met_by(&self, request: &MatchInput<'_>) -> bool {
         self.0.iter().any(|condition| condition.holds(request))
     }
 
-    /// Whether there is none.
+    /// Whether there are no alternatives.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -120,12 +121,13 @@ impl FurtherMatcher {
     /// Compiles the expressions of further conditions.
     ///
     /// # Errors
-    /// Says which one can't be compiled.
+    /// Fails if an expression cannot be compiled.
     pub fn compile(conditions: &FurtherConditions) -> Result<FurtherMatcher, RegexRefused> {
         let texts = |texts: &[TextMatch]| {
             texts.iter().map(TextMatcher::compile).collect::<Result<Vec<_>, _>>()
         };
         let networks = |party| NetworkSet::new(&Vec::from_iter(conditions.networks(party)));
+
         Ok(FurtherMatcher {
             clients: networks(Party::Client),
             peers: networks(Party::Peer),
@@ -143,25 +145,26 @@ impl FurtherMatcher {
         })
     }
 
-    /// The first condition that is not met, in the order in which people look at a request.
+    /// Returns the first unmet condition, in the order: addresses, host, headers, query, `not`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn first_unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
         self.unmet_with(request, |_| None, |condition| condition.holds(request))
     }
 
-    /// Whose address is not in its networks.
+    /// Returns the party, client or peer, whose address is outside the required networks.
     pub(super) fn unmet_address(&self, request: &MatchInput<'_>) -> Option<Party> {
         let excludes = |networks: &NetworkSet, address: Option<IpAddr>| {
             !networks.is_empty() && !address.is_some_and(|address| networks.contains(address))
         };
+
         if excludes(&self.clients, request.client) {
             return Some(Party::Client);
         }
         excludes(&self.peers, request.peer).then_some(Party::Peer)
     }
 
-    /// Like `first_unmet`, where `assumed` may decide a condition on a header in place of the request's value, and
-    /// `holds` decides the conditions in `not`.
+    /// Like `first_unmet`, with two hooks. `assumed` may override the result of a header condition,
+    /// and `holds` evaluates the conditions in `not`.
     pub(super) fn unmet_with(
         &self,
         request: &MatchInput<'_>,
@@ -174,16 +177,19 @@ impl FurtherMatcher {
         if self.host.as_ref().is_some_and(|regex| !regex.is_match(request.host)) {
             return Some(Unmet::Host);
         }
+
         let header = self.headers.iter().find(|text| {
             !assumed(&text.condition).unwrap_or_else(|| text.holds_for_header(request.headers))
         });
         if let Some(text) = header {
             return Some(Unmet::Header(&text.condition.name));
         }
+
         let parameter = self.query.iter().find(|text| !text.holds_for_query(request.query));
         if let Some(text) = parameter {
             return Some(Unmet::Query(&text.condition.name));
         }
+
         self.not.iter().any(holds).then_some(Unmet::Not)
     }
 }
@@ -210,8 +216,8 @@ impl TextMatcher {
         self.holds_for(parameters(query, self.condition.name.as_bytes()))
     }
 
-    /// Whether one of the values is as it has to be. One is enough: a client could hide a value behind
-    /// another one of the same name.
+    /// Whether any of the values meets the condition. One is enough, because a client could
+    /// otherwise hide a value behind another value of the same name.
     fn holds_for<'v>(&self, mut values: impl Iterator<Item = Cow<'v, [u8]>>) -> bool {
         match self.condition.text {
             TextCondition::Absent => values.next().is_none(),
@@ -224,6 +230,7 @@ impl TextMatcher {
             true => one.eq_ignore_ascii_case(other),
             false => one == other,
         };
+
         match &self.condition.text {
             TextCondition::Exact(text) => same(value, text.as_bytes()),
             TextCondition::Contains(part) => {
@@ -252,16 +259,17 @@ pub(super) fn parameters<'q>(
     pairs.filter(move |(sent, _)| *decoded(sent) == *name).map(|(_, value)| decoded(value))
 }
 
-/// The first of these values; empty if there is none.
+/// Returns the first decoded value of a query parameter, or an empty value if it is missing.
 pub fn first_parameter<'q>(query: Option<&'q str>, name: &str) -> Cow<'q, [u8]> {
     parameters(query, name.as_bytes()).next().unwrap_or_default()
 }
 
-/// A part of a query as it is meant: without percent-encoding, `+` as a space.
+/// Decodes a name or value of a query: resolves percent-encoding, and turns `+` into a space.
 pub(super) fn decoded(part: &str) -> Cow<'_, [u8]> {
     if !part.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
         return Cow::Borrowed(part.as_bytes());
     }
+
     let spaced = part.replace('+', " ");
     Cow::Owned(percent_decode(spaced.as_bytes()).collect())
 }

@@ -1,9 +1,8 @@
-//! Expressions for paths and other texts: how much memory one takes, and the matcher that is made from
-//! it.
+//! Compiles regular expressions for paths and other texts, and estimates their memory use.
 //!
-//! Most expressions are compiled to match bytes: paths are ASCII, apart from what a client should
-//! have percent-encoded. A Unicode class such as `\w` takes 500 KB once it is repeated nine times,
-//! the same class in ASCII 10 KB, and compiling it takes a fortieth of the time.
+//! Most expressions are compiled to match bytes, because correctly encoded paths are ASCII. A
+//! Unicode class such as `\w` takes 500 KB when it is repeated nine times. The same class in ASCII
+//! takes 10 KB, and compiles forty times as fast.
 
 use std::error::Error;
 
@@ -15,39 +14,40 @@ use regex_automata::{Anchored, Input};
 use regex_syntax::hir::Hir;
 use tradewind_model::limits::REGEX_NFA_BYTES;
 
-/// A path expression can't be used.
+/// The error for an expression that is invalid or too large.
 #[derive(Debug)]
 pub struct RegexRefused {
-    /// The expression; empty where several are refused together.
+    /// The expression. Empty if several expressions are refused together.
     pub pattern: String,
-    /// Why.
+    /// The reason, as a message for people.
     pub reason: String,
-    /// Whether it is only too large.
+    /// Whether the expression is valid but too large.
     pub too_large: bool,
 }
 
-/// Compiles a path expression; it must match the whole path. Every expression that has a size
-/// compiles: the limit there is for one automaton, and several are made here from the same text.
+/// Compiles an expression that must match the whole path.
+///
+/// Every expression that `compiled_bytes` accepts also compiles. The size limit is higher here,
+/// because several automata are built from the same text.
 ///
 /// # Errors
-/// Says what is wrong with the expression.
+/// Fails if the expression is invalid or too large.
 pub fn compile(pattern: &str) -> Result<Regex, RegexRefused> {
     compile_text(pattern, &whole(pattern))
 }
 
-/// Compiles an expression that may match anywhere in a text; `ignore_case` makes upper and lower case
-/// the same.
+/// Compiles an expression that may match anywhere in a text.
 ///
 /// # Errors
-/// Says what is wrong with the expression.
+/// Fails if the expression is invalid or too large.
 pub fn compile_search(pattern: &str, ignore_case: bool) -> Result<Regex, RegexRefused> {
     compile_text(pattern, &search(pattern, ignore_case))
 }
 
-/// Compiles an expression for a whole text whose groups are looked for.
+/// Compiles an expression that must match a whole text, with support for capture groups.
 ///
 /// # Errors
-/// Says what is wrong with the expression.
+/// Fails if the expression is invalid or too large.
 pub fn compile_capturing(pattern: &str) -> Result<Regex, RegexRefused> {
     let whole = whole(pattern);
     let config = meta::Config::new().nfa_size_limit(Some(REGEX_NFA_BYTES * 4));
@@ -71,7 +71,8 @@ fn compile_text(pattern: &str, text: &str) -> Result<Regex, RegexRefused> {
     built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
 }
 
-/// Captures, and the engine that only serves them, take memory and are never asked for.
+/// A configuration that saves memory by disabling captures, and the one-pass engine that only
+/// serves them.
 fn without_captures() -> meta::Config {
     meta::Config::new()
         .which_captures(WhichCaptures::None)
@@ -79,26 +80,27 @@ fn without_captures() -> meta::Config {
         .nfa_size_limit(Some(REGEX_NFA_BYTES * 4))
 }
 
-/// The memory that an expression takes once compiled, in bytes: an estimate that is the same on
-/// every machine, and somewhat more than what was measured.
+/// Estimates the memory of a compiled expression, in bytes. The estimate is the same on every
+/// machine, and somewhat above the measured size.
 ///
 /// # Errors
-/// Says what is wrong with the expression, or that it is beyond the limit for one.
+/// Fails if the expression is invalid, or exceeds the size limit for one expression.
 pub fn compiled_bytes(pattern: &str) -> Result<usize, RegexRefused> {
     bytes_of(pattern, &whole(pattern))
 }
 
-/// The same for an expression that may match anywhere.
+/// Like `compiled_bytes`, for an expression that may match anywhere in a text.
 ///
 /// # Errors
-/// As above.
+/// Fails if the expression is invalid, or exceeds the size limit for one expression.
 pub fn compiled_search_bytes(pattern: &str, ignore_case: bool) -> Result<usize, RegexRefused> {
     bytes_of(pattern, &search(pattern, ignore_case))
 }
 
 fn bytes_of(pattern: &str, text: &str) -> Result<usize, RegexRefused> {
-    // By itself first: ")(" would be well-formed once it stands in a group.
+    // The bare pattern is parsed first, because ")(" would be well-formed inside a group.
     syntax::parse(pattern).map_err(|error| refused(pattern, &error, false))?;
+
     let config = thompson::Config::new()
         .which_captures(WhichCaptures::None)
         .nfa_size_limit(Some(REGEX_NFA_BYTES));
@@ -107,11 +109,12 @@ fn bytes_of(pattern: &str, text: &str) -> Result<usize, RegexRefused> {
         let source = error.source().unwrap_or(&error);
         refused(pattern, source, error.size_limit().is_some())
     })?;
+
     Ok(MATCHER_BYTES + automaton.memory_usage() * AUTOMATA)
 }
 
-/// Whether the expression matches anything that a path can begin with: `/`, or `*` for OPTIONS. Also
-/// where that can't be told.
+/// Whether a match of the expression can begin like a path: with `/`, or with `*` for OPTIONS. Also
+/// returns `true` if this cannot be determined.
 pub fn can_match_a_path(pattern: &str) -> bool {
     let whole = whole(pattern);
     let Ok(automaton) = DFA::builder()
@@ -122,9 +125,11 @@ pub fn can_match_a_path(pattern: &str) -> bool {
     else {
         return true;
     };
+
     let mut cache = automaton.create_cache();
     let input = Input::new("/").anchored(Anchored::Yes);
     let Ok(start) = automaton.start_state_forward(&mut cache, &input) else { return true };
+
     let mut begins_with = |byte: u8| {
         let next = automaton.next_state(&mut cache, start, byte);
         next.is_ok_and(|next| !next.is_dead())
@@ -133,7 +138,7 @@ pub fn can_match_a_path(pattern: &str) -> bool {
 }
 
 fn refused(pattern: &str, error: &dyn Error, too_large: bool) -> RegexRefused {
-    // A parser's error is drawn over several lines; its last one says why.
+    // A parser error spans several lines, and the last line has the reason.
     let text = error.to_string();
     let reason = text.lines().last().unwrap_or_default();
     let reason = reason.strip_prefix("error: ").unwrap_or(reason).to_string();
@@ -148,17 +153,18 @@ fn search(pattern: &str, ignore_case: bool) -> String {
     if ignore_case { format!("(?i:{pattern})") } else { format!("(?:{pattern})") }
 }
 
-/// Bytes, unless the expression itself asks for Unicode: by a character or by a class.
+/// Selects byte syntax, unless the expression contains a Unicode character or class.
 fn syntax_of(text: &str) -> syntax::Config {
     let bytes = syntax::Config::new().unicode(false).utf8(false);
     let is_plain = text.is_ascii() && syntax::parse_with(text, &bytes).is_ok();
     if is_plain { bytes } else { syntax::Config::new() }
 }
 
-/// What a matcher takes however short its expression is; measured.
+/// The measured fixed size of a matcher, however short its expression is.
 const MATCHER_BYTES: usize = 8 << 10;
 
-/// A matcher holds an automaton for each direction, and a cache of states for each thread.
+/// The size of a matcher as a multiple of one automaton. It holds an automaton for each direction,
+/// and a cache of states for each thread.
 const AUTOMATA: usize = 4;
 
 #[cfg(test)]

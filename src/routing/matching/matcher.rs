@@ -1,6 +1,6 @@
-//! Whether one alternative of a rule takes a request, and how specific it is.
+//! Whether one alternative of a rule matches a request, and how specific it is.
 //!
-//! Pure comparisons on borrowed text; which of several takes it is `table`'s business.
+//! These are pure comparisons of borrowed text. `table` decides between several matching rules.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -14,26 +14,27 @@ use tradewind_model::rule::Alternative;
 
 pub use crate::matching::expression::{RegexRefused, compile};
 
-/// What matching looks at. Host in lower case, without port and trailing dot.
+/// The parts of a request that rules match on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MatchInput<'a> {
     /// How the client reached the fleet: `http` or `https`.
     pub scheme: &'a str,
-    /// The one authority of the request.
+    /// The request's host in lower case, without port and trailing dot.
     pub host: &'a str,
-    /// As sent; methods are case-sensitive.
+    /// The method as it was sent. Methods are case-sensitive.
     pub method: &'a str,
-    /// Without the query, in its normal form, and without `.` segments.
+    /// The path in its normal form, without the query and without `.` segments.
     pub path: &'a str,
-    /// What follows the question mark.
+    /// The query, without the question mark.
     pub query: Option<&'a str>,
-    /// The client's address, as trusted proxies tell it; without one no condition on it is met.
+    /// The client's address, as reported by trusted proxies. If it is `None`, conditions on it are
+    /// not met.
     pub client: Option<IpAddr>,
-    /// The address of the connection, which is that of a proxy in front if there is one.
+    /// The remote address of the connection. Behind another proxy, this is that proxy's address.
     pub peer: Option<IpAddr>,
-    /// All headers, for conditions on parts of their texts.
+    /// The request headers.
     pub headers: Option<&'a HeaderMap>,
-    /// The named port at which it has arrived.
+    /// The named port at which the request arrived.
     pub port: Option<&'a str>,
 }
 
@@ -44,11 +45,11 @@ impl<'a> MatchInput<'a> {
     }
 }
 
-/// Order among alternatives of one host and one path: the least comes first.
+/// The precedence among alternatives with the same host and path. The lowest rank wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
-    /// Whether there are methods and a scheme, and how many headers, parameters of the query and
-    /// further conditions.
+    /// How specific the alternative is: whether it has methods, whether it has a scheme, and its
+    /// numbers of header, query and further conditions.
     conditions: Reverse<(bool, bool, usize, usize, usize)>,
     created: WallTime,
     id: RuleId,
@@ -66,19 +67,19 @@ impl Rank {
         Rank { conditions, created, id: id.clone(), alternative: index }
     }
 
-    /// Which alternative of the rule it is.
+    /// The index of the alternative within its rule.
     pub fn alternative(&self) -> usize {
         self.alternative
     }
 
-    /// Whether only age and id tell two alternatives apart.
+    /// Whether two alternatives are equally specific, so that only age and id decide between them.
     pub fn ties_with(&self, other: &Rank) -> bool {
         self.conditions == other.conditions
     }
 }
 
-/// Whether method, scheme, headers and query of an alternative allow the request; `condition` knows the
-/// further conditions.
+/// Whether the request matches the method, scheme, headers and query of an alternative. The module
+/// `condition` checks the further conditions.
 pub fn allows<'h>(
     alternative: &Alternative,
     request: &MatchInput<'_>,
@@ -100,32 +101,36 @@ pub fn covers(prefix: &str, path: &str) -> bool {
         || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The normal form of a path, in which paths are compared: nothing is percent-encoded that need not
-/// be, and digits that stand for an octet are capitals (RFC 3986, section 6.2.2).
+/// Normalises a path for comparison: decodes unreserved characters, and writes the remaining
+/// percent-escapes in upper case (RFC 3986, section 6.2.2).
 pub fn normal(path: &str) -> Cow<'_, str> {
     if !path.as_bytes().contains(&b'%') {
         return Cow::Borrowed(path);
     }
+
     let mut parts = path.split('%');
     let mut normal = String::with_capacity(path.len());
     normal.push_str(parts.next().unwrap_or_default());
+
     for part in parts {
         let octet = part.get(..2).filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
         let octet = octet.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+
         match octet {
             Some(octet) if octet.is_ascii_alphanumeric() || b"-._~".contains(&octet) => {
                 normal.push(char::from(octet));
             }
-            // Writing to a text never fails.
+            // Writing to a `String` never fails.
             Some(octet) => _ = write!(normal, "%{octet:02X}"),
             None => normal.push('%'),
         }
         normal.push_str(if octet.is_some() { &part[2..] } else { part });
     }
+
     Cow::Owned(normal)
 }
 
-/// The first value of a query parameter, as it stands (no decoding).
+/// The first value of a query parameter, without decoding.
 pub(super) fn parameter<'q>(query: &'q str, name: &str) -> Option<&'q str> {
     query.split('&').find_map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

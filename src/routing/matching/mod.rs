@@ -1,4 +1,4 @@
-//! Which rule takes a request.
+//! Finds the rule that handles a request.
 //!
 //! Begin with [`table::Table`], which finds the rule for a [`matcher::MatchInput`]. The rules that only
 //! protect requests are found separately, in [`table::guards`], by every spelling of the path that a

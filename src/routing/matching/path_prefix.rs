@@ -1,16 +1,19 @@
-//! The prefix that a rule matched, found again in the path as the client sent it.
+//! Locates the prefix that a rule matched in the path as the client sent it.
 //!
-//! Rules match the normal form of a path; what is sent on keeps every byte behind the prefix.
+//! Rules match the normal form of a path, but the forwarded path keeps every byte after the prefix.
 
 use crate::matching::matcher;
 
-/// Replaces the prefix that matched, `taken` from the normal path. The rest stays as the client
-/// sent it, byte by byte: the URL may be signed.
+/// Replaces the matched prefix of the path `sent` with `new`. `taken` is that prefix in normal
+/// form.
+///
+/// The rest stays byte for byte as the client sent it, because the URL may be signed.
 pub fn replace(sent: &str, taken: &str, new: &str) -> String {
     let rest = &sent[end(sent, taken)..];
     if rest.is_empty() {
         return new.to_string();
     }
+
     let below = rest.strip_prefix('/').unwrap_or(rest);
     format!("{}/{below}", new.trim_end_matches('/'))
 }

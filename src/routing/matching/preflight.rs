@@ -1,8 +1,8 @@
 //! Which rules may take the request that a CORS preflight announces (Fetch standard, section 3.2.2).
 //!
-//! A preflight has the method of that request and the names of its headers, but not their values. So a
-//! condition on a header may hold possibly without holding certainly. Nothing here is used for a request
-//! that reaches a target.
+//! A preflight contains the method and the header names of the announced request, but no header
+//! values. A condition on a header may therefore hold possibly without holding certainly. Nothing
+//! here is used for a request that reaches a target.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ const UNANNOUNCED: [&str; 6] =
 pub struct Preflight<'r> {
     /// The method of the request that follows.
     pub method: Method,
-    /// The names of its headers, in lower case.
+    /// The names of the announced headers, in lower case.
     pub announced: BTreeSet<String>,
     /// The headers of the preflight itself.
     pub headers: &'r HeaderMap,
@@ -45,21 +45,23 @@ impl<'r> Preflight<'r> {
         })
     }
 
-    /// Reads a request; `None` if it is no preflight.
+    /// Parses a request as a preflight. Returns `None` for any other request.
     #[inline]
     pub fn of(request: &MatchInput<'r>) -> Option<Preflight<'r>> {
         let headers = Preflight::headers_of(request)?;
         let method = headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = Method::from_bytes(method.as_bytes()).ok()?;
+
         let lists = headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS).iter();
         let names = lists.filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
         let names = names.map(str::trim).filter(|name| !name.is_empty());
         let announced = names.map(str::to_ascii_lowercase).collect();
+
         Some(Preflight { method, announced, headers, input: *request, unannounced: &[] })
     }
 
-    /// The same preflight for a request that may also have cookies and the other headers that browsers
-    /// do not announce.
+    /// Assumes that the announced request may also have cookies, and the other headers that
+    /// browsers do not announce.
     pub fn with_unannounced_headers(self) -> Preflight<'r> {
         Preflight { unannounced: &UNANNOUNCED, ..self }
     }
@@ -81,7 +83,7 @@ impl<'r> Preflight<'r> {
         table.find_meeting(&self.next_request(), &meets, wanted)
     }
 
-    /// Whether a rule that `find` has found matches whichever values the headers have.
+    /// Whether a rule returned by `find` matches regardless of the values of the headers.
     pub fn is_certain<T>(&self, matched: &Matched<'_, T>) -> bool {
         let Matched { route, alternative: index, .. } = *matched;
         self.meets(&route.rule.alternatives[index], route.further(index), Sense::Certainly)
@@ -96,6 +98,8 @@ impl<'r> Preflight<'r> {
     ) -> bool {
         let request = self.next_request();
         let is_possible = sense == Sense::Possibly;
+
+        // A header whose value is unknown possibly has the expected value, but never certainly.
         let header = |name: &str| {
             if !self.is_unknown(name) {
                 return self.headers.get(name)?.to_str().ok();
@@ -108,10 +112,12 @@ impl<'r> Preflight<'r> {
             TextCondition::Absent if self.announced.contains(&condition.name) => Some(false),
             _ => self.is_unknown(&condition.name).then_some(is_possible),
         };
+
         let opposite = if is_possible { Sense::Certainly } else { Sense::Possibly };
         let excludes = |not: &Condition| {
             not.has_path(&request) && self.meets(&not.alternative, not.further.as_deref(), opposite)
         };
+
         matcher::allows(alternative, &request, &header)
             && further.is_none_or(|it| it.unmet_with(&request, assumed, excludes).is_none())
     }

@@ -1,7 +1,7 @@
-//! What the path expressions of many rules take once compiled, and whether another rule's fit.
+//! Tracks the memory of all rules' compiled expressions, and checks whether another rule fits.
 //!
-//! Used by the route table for the rules in force, and by an orchestrator for the rules it accepts.
-//! Holds only rules that have expressions; a copy is a pointer.
+//! The route table uses this for the active rules, and an orchestrator for the rules that it
+//! accepts. Only rules with expressions are stored, and cloning copies only a pointer.
 
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
@@ -19,21 +19,22 @@ pub struct RegexSizes {
     all: usize,
 }
 
-/// What the expressions of a rule take together, in bytes.
+/// Estimates the memory of all expressions of a rule, in bytes.
 ///
 /// # Errors
-/// Says which expression can't be compiled.
+/// Fails if an expression cannot be compiled.
 pub fn of_rule(rule: &Rule) -> Result<usize, RegexRefused> {
     rule.conditions().map(of_alternative).sum()
 }
 
-/// The same for one alternative.
+/// Estimates the memory of all expressions of one alternative, in bytes.
 pub fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> {
     let path = match &alternative.path {
         Some(PathMatch::Regex(pattern)) => expression::compiled_bytes(pattern)?,
         Some(PathMatch::Exact(_) | PathMatch::Prefix(_)) | None => 0,
     };
     let Some(further) = &alternative.further else { return Ok(path) };
+
     let host = further.host.as_deref().map_or(Ok(0), expression::compiled_bytes)?;
     let texts = further.headers.iter().chain(&further.query).map(|text| match &text.text {
         TextCondition::Regex(pattern) => {
@@ -43,31 +44,34 @@ pub fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> 
     });
     let texts: usize = texts.sum::<Result<usize, RegexRefused>>()?;
     let not: usize = further.not.iter().map(of_alternative).sum::<Result<usize, RegexRefused>>()?;
+
     Ok(path + host + texts + not)
 }
 
 impl RegexSizes {
-    /// No rules, and room for this many bytes: `limits::REGEX_LEDGER_BYTES` or `REGEX_NODE_BYTES`.
+    /// Creates an empty tracker with a limit in bytes: `limits::REGEX_LEDGER_BYTES` or
+    /// `REGEX_NODE_BYTES`.
     pub fn new(limit: usize) -> RegexSizes {
         RegexSizes { limit, by_rule: OrdMap::new(), all: 0 }
     }
 
-    /// Other room from now on.
+    /// Changes the limit for future checks.
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
 
-    /// Whether a rule fits, in place of the one with the same id. One that takes no more than its
-    /// last version always does.
+    /// Checks that a rule fits when it replaces the rule with the same id. A rule that needs no
+    /// more memory than its previous version always fits.
     ///
     /// # Errors
-    /// Says how much all rules would take.
+    /// Fails with the total size that all rules would need.
     pub fn check(&self, id: &RuleId, bytes: usize) -> Result<(), RegexRefused> {
         let before = self.by_rule.get(id).copied().unwrap_or_default();
         let all = self.all - before + bytes;
         if all <= self.limit || bytes <= before {
             return Ok(());
         }
+
         let reason = format!(
             "the path expressions of all rules would take {} MiB once compiled, at most {} MiB are \
              allowed; use prefix or exact instead where they do",
@@ -77,7 +81,7 @@ impl RegexSizes {
         Err(RegexRefused { pattern: String::new(), reason, too_large: true })
     }
 
-    /// Takes in what a rule takes, 0 where it has no expressions or is gone.
+    /// Records the size of a rule's expressions. Pass 0 for a rule that has none or was removed.
     pub fn set(&mut self, id: &RuleId, bytes: usize) {
         let before = match bytes {
             0 => self.by_rule.remove(id),

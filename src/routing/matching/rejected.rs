@@ -1,7 +1,6 @@
-//! Why rules for the host of a request do not take it: what an explanation names beside the rule
-//! that does.
+//! Explains why the other rules for a request's host do not handle the request.
 //!
-//! Looks at every rule: for people, not for traffic.
+//! This scans every rule, so it is meant for explanations and not for traffic.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,18 +18,18 @@ use super::table::Route;
 /// A rule that does not take the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
     /// The condition that is not met.
     pub why: Mismatch,
 }
 
-/// Why a rule does not take a request; those that come closest first.
+/// Why a rule does not handle a request. The nearest misses sort first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mismatch {
-    /// It matches, too.
+    /// The rule matches, but another rule takes precedence.
     Precedence,
-    /// A further condition is not met: which one, and how.
+    /// A further condition is not met, as the text describes.
     Further(String),
     /// This query parameter has another value or is missing.
     Query(String),
@@ -40,12 +39,12 @@ pub enum Mismatch {
     Scheme(String),
     /// The rule does not allow this method.
     Method(String),
-    /// What the path has to be.
+    /// The path does not match. The text describes the required path.
     Path(String),
 }
 
-/// The rules for the request's host that do not take it, except `taken`, which does: at most `most`,
-/// those that come closest first.
+/// Lists up to `most` rules for the request's host that do not handle it, nearest misses first.
+/// `taken` is the rule that handles the request, which is left out.
 pub fn rejected<'t, 'h, T: 't>(
     routes: impl Iterator<Item = &'t Arc<Route<T>>>,
     request: &MatchInput<'_>,
@@ -58,6 +57,7 @@ pub fn rejected<'t, 'h, T: 't>(
             && !matches!(route.rule.action, Action::Site | Action::Drain(_) | Action::Pool(_))
             && is_for_host(&route.rule, request.host)
     });
+
     let mut rejected: Vec<Rejected> = others
         .filter_map(|route| {
             let ports = Ports::of(&route.rule);
@@ -81,12 +81,13 @@ pub fn rejected<'t, 'h, T: 't>(
             Some(Rejected { rule: route.id.clone(), why: why.min()? })
         })
         .collect();
+
     rejected.sort_by(|a, b| a.why.cmp(&b.why).then_with(|| a.rule.cmp(&b.rule)));
     rejected.truncate(most);
     rejected
 }
 
-/// Whether a rule is in force for a host.
+/// Whether a rule applies to a host.
 pub fn is_for_host(rule: &Rule, host: &str) -> bool {
     let takes = |pattern: &HostPattern| match pattern {
         HostPattern::Exact(name) => name == host,
@@ -106,7 +107,8 @@ fn takes_path<T>(route: &Route<T>, index: usize, alternative: &Alternative, path
     }
 }
 
-/// The first condition that is not met, in the order in which people look at a request.
+/// Returns the first unmet condition, in the order: path, method, scheme, headers, query, further
+/// conditions.
 fn mismatch<'h>(
     alternative: &Alternative,
     is_path: bool,
@@ -123,16 +125,19 @@ fn mismatch<'h>(
             None => String::new(),
         });
     }
+
     if !methods.is_empty() && !methods.iter().any(|method| method == request.method) {
         return Mismatch::Method(request.method.to_owned());
     }
     if scheme.is_some_and(|scheme| scheme.as_str() != request.scheme) {
         return Mismatch::Scheme(request.scheme.to_owned());
     }
+
     let missing = headers.iter().find(|(name, value)| header(name) != Some(value.as_str()));
     if let Some((name, value)) = missing {
         return Mismatch::Header(format!("{name}: {value}"));
     }
+
     let has = |name: &str| request.query.and_then(|query| parameter(query, name));
     let missing = query.iter().find(|(name, value)| has(name) != Some(value.as_str()));
     match missing {
@@ -141,7 +146,7 @@ fn mismatch<'h>(
     }
 }
 
-/// A further condition that the request does not meet, for people.
+/// Describes the first further condition that the request does not meet.
 fn described(further: &FurtherMatcher, request: &MatchInput<'_>) -> Option<String> {
     Some(match further.first_unmet(request)? {
         Unmet::ClientAddress => match (further.unmet_address(request)?, request) {

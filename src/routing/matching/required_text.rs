@@ -1,6 +1,6 @@
 //! Finds the texts that a path must contain to match an expression.
 //!
-//! Texts are in ASCII lower case, so that expressions which ignore case have some too.
+//! The texts are in ASCII lower case, so that they also work for expressions that ignore case.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ impl Requirement {
     }
 }
 
-/// The requirements of a path expression, those with the longest texts first. There is at least one: an
-/// expression without any text requires the empty one.
+/// Returns the requirements of a path expression, longest texts first. The list is never empty: an
+/// expression without literal text requires the empty text.
 pub(super) fn requirements(pattern: &str) -> Vec<Requirement> {
     of(&expression::parse(pattern).unwrap_or_else(Hir::empty))
 }
@@ -36,6 +36,7 @@ fn of(expression: &Hir) -> Vec<Requirement> {
     let mut reading = Reading::default();
     reading.add(expression);
     reading.end_text();
+
     let mut found = reading.found;
     if found.is_empty() {
         found.push(Requirement(vec![Text::default()]));
@@ -71,6 +72,7 @@ impl Reading {
             }
             HirKind::Alternation(branches) => {
                 self.end_text();
+
                 let best = branches.iter().flat_map(|branch| of(branch).into_iter().take(1));
                 let either = Requirement(best.flat_map(|requirement| requirement.0).collect());
                 self.found.extend((either.shortest() > 0).then_some(either));
@@ -85,12 +87,14 @@ impl Reading {
     }
 }
 
-/// The letter of a class that holds only its two cases, as `(?i)` makes them.
+/// Returns the letter if a class holds only the upper and lower case of one letter, as produced by
+/// `(?i)`.
 fn letter(class: &Class) -> Option<u8> {
     let bytes = match class {
         Class::Bytes(bytes) => bytes.clone(),
         Class::Unicode(characters) => characters.to_byte_class()?,
     };
+
     let mut members = bytes.iter().flat_map(|range| range.start()..=range.end());
     let first = members.next()?.to_ascii_lowercase();
     members.all(|other| other.to_ascii_lowercase() == first).then_some(first)

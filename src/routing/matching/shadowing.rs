@@ -1,9 +1,12 @@
 //! Finds rules that can never match, because other rules take precedence for all their requests.
 //!
-//! Finds what is certain from the conditions alone: an older rule asks for the same, or an exact path
-//! or a prefix without further conditions takes every path of an expression. Not every such rule is
-//! found. Cost: a change costs its own conditions, and a search costs the rules whose conditions
-//! others share; conditions are kept as hashes, 16 bytes each.
+//! Only two certain cases are detected, so some shadowed rules are missed:
+//!
+//! - An older rule has the same conditions.
+//! - An exact path or a prefix without other conditions covers every path of an expression.
+//!
+//! The cost of a change is proportional to the rule's own conditions, and that of a search to the
+//! rules that share conditions. Each condition is stored as a 16-byte hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +17,13 @@ use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
 
-/// The conditions of all rules, kept up to date with them.
+/// An index of the conditions of all rules, for finding shadowed rules.
 #[derive(Clone, Debug, Default)]
 pub struct Shadowing {
     rules: BTreeMap<RuleId, Entry>,
     /// The rules that have the same host, path and further conditions, in the order of precedence.
     same: BTreeMap<ConditionHash, BTreeSet<Holder>>,
-    /// Rules with expressions: others may take precedence without having the same conditions.
+    /// The rules with path expressions, which rules with different conditions can also shadow.
     with_expressions: BTreeSet<RuleId>,
 }
 
@@ -30,14 +33,14 @@ struct Entry {
     conditions: Vec<Condition>,
 }
 
-/// A rule among others with the same condition.
+/// One of the rules that share a condition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Holder {
-    /// It is in force at some nodes only, and hides no other rule.
+    /// Whether the rule applies only at some nodes, and so shadows no other rule.
     partial: bool,
     created: WallTime,
     id: RuleId,
-    /// In this region it takes precedence over the rules of other regions.
+    /// The region in which the rule takes precedence over the rules of other regions.
     home: Option<Arc<str>>,
 }
 
@@ -45,7 +48,7 @@ struct Holder {
 #[derive(Clone, Debug)]
 struct Condition {
     hash: ConditionHash,
-    /// More specific conditions that would take all of its requests.
+    /// The conditions of higher precedence that would match all requests of this condition.
     before: Vec<ConditionHash>,
 }
 
@@ -57,8 +60,9 @@ impl Shadowing {
     /// Adds a rule, or replaces its last version.
     pub fn set(&mut self, id: &RuleId, rule: &Rule, created: WallTime) {
         self.remove(id);
+
         if matches!(rule.action, Action::Maintenance(_) | Action::Site) {
-            // Maintenance hides other rules on purpose, and for a time; a site hides none.
+            // Maintenance shadows other rules deliberately and temporarily. A site shadows no rule.
             return;
         }
         if matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_)) {
@@ -66,9 +70,11 @@ impl Shadowing {
             return;
         }
         if Passthrough::of(rule).is_some() {
-            // It takes connections, and leaves requests in clear text to the other rules.
+            // A passthrough rule takes whole connections, and leaves cleartext requests to the
+            // other rules.
             return;
         }
+
         let hosts: Vec<Option<&HostPattern>> = match rule.hosts.as_slice() {
             [] => vec![None],
             hosts => hosts.iter().map(Some).collect(),
@@ -79,6 +85,7 @@ impl Shadowing {
                 conditions.extend(hosts.iter().map(|host| Condition::of(port, *host, alternative)));
             }
         }
+
         let partial = rule.nodes != NodeSelector::default();
         let home = rule.home.as_ref().map(|home| home.region.clone());
         let holder = Holder { partial, created, id: id.clone(), home };
@@ -109,10 +116,12 @@ impl Shadowing {
         }
     }
 
-    /// The rule that takes requests of this one, if this one can never match; the first of several.
+    /// Returns the rule that shadows the rule `id`, if `id` can never match. If several rules share
+    /// its requests, the first is returned.
     pub fn shadowed_by(&self, id: &RuleId) -> Option<&RuleId> {
         let Entry { holder, conditions } = self.rules.get(id)?;
         let is_older = |by: &&Holder| (by.created, &by.id) < (holder.created, id);
+
         let mut first = None;
         for condition in conditions {
             let rival = |hash: &ConditionHash| self.first(*hash, id, holder.home.as_ref());
@@ -123,19 +132,20 @@ impl Shadowing {
         first
     }
 
-    /// Every rule that can never match, with the one that takes precedence, by id.
+    /// Returns every rule that can never match, paired with the rule that shadows it, sorted by id.
     pub fn all(&self) -> Vec<(RuleId, RuleId)> {
         let hides = |holders: &&BTreeSet<Holder>| {
             holders.len() > 1 && holders.first().is_some_and(|first| !first.partial)
         };
+
         let shared = self.same.values().filter(hides).flatten().map(|holder| &holder.id);
         let suspects: BTreeSet<&RuleId> = shared.chain(&self.with_expressions).collect();
         let found = suspects.into_iter().filter_map(|id| Some((id, self.shadowed_by(id)?)));
         found.map(|(id, by)| (id.clone(), by.clone())).collect()
     }
 
-    /// The first rule that has this condition at all nodes, apart from `id`. With `home`, the first
-    /// one that has this home or none.
+    /// Returns the first rule other than `id` that has this condition and applies at all nodes. If
+    /// `home` is given, rules with a different home are skipped.
     fn first(&self, hash: ConditionHash, id: &RuleId, home: Option<&Arc<str>>) -> Option<&Holder> {
         let is_wanted = |other: &&Holder| {
             other.id != *id && home.zip(other.home.as_ref()).is_none_or(|(own, other)| own == other)
@@ -174,6 +184,7 @@ impl ConditionHash {
             hash.update(&(text.len() as u64).to_le_bytes());
             hash.update(text.as_bytes());
         };
+
         part(0, port);
         match host {
             None => {}
@@ -182,12 +193,13 @@ impl ConditionHash {
         }
         match path {
             None => {}
-            // That is every path, as none is.
+            // The prefix `/` matches every path, so it is the same as no path condition.
             Some(PathMatch::Prefix(path)) if path == "/" => {}
             Some(PathMatch::Exact(path)) => part(3, path),
             Some(PathMatch::Prefix(path)) => part(4, path),
             Some(PathMatch::Regex(pattern)) => part(5, pattern),
         }
+
         let mut methods: Vec<&String> = further.methods.iter().collect();
         methods.sort();
         methods.into_iter().for_each(|method| part(6, method));
@@ -199,12 +211,14 @@ impl ConditionHash {
                 part(kind, value);
             }
         }
+
         if let Some(scheme) = further.scheme {
             part(9, scheme.as_str());
         }
         if let Some(conditions) = &further.further {
             part(10, &format!("{conditions:?}"));
         }
+
         let mut short = [0; 16];
         short.copy_from_slice(&hash.finalize().as_bytes()[..16]);
         ConditionHash(short)
@@ -217,21 +231,23 @@ fn covering(pattern: &str) -> Vec<PathMatch> {
     let mut covering = Vec::new();
     if is_all {
         covering.push(PathMatch::Exact(beginning.clone()));
-        // `/` stands for every path, and comes after expressions.
+        // The prefix `/` matches every path, but has lower precedence than expressions.
         covering.extend((beginning != "/").then(|| PathMatch::Prefix(beginning.clone())));
     }
+
     let ends = beginning.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);
     covering.extend(ends.take(PREFIXES).map(|at| PathMatch::Prefix(beginning[..at].to_owned())));
     covering
 }
 
-/// The text with which every path begins that an expression matches, and whether that is the whole
-/// path. Short of it where that is hard to tell.
+/// Returns the literal text with which every match of an expression begins, and whether it is the
+/// whole match. In complex cases the text may be shorter than possible.
 fn beginning(pattern: &str) -> (String, bool) {
     let mut text = String::new();
     if pattern.contains('|') {
         return (text, false);
     }
+
     let mut rest = pattern.strip_prefix('^').unwrap_or(pattern).chars().peekable();
     while let Some(next) = rest.next() {
         let literal = match next {
@@ -240,16 +256,18 @@ fn beginning(pattern: &str) -> (String, bool) {
             '.' | '[' | ']' | '(' | ')' | '{' | '}' | '*' | '+' | '?' | '^' | '$' => None,
             literal => Some(literal),
         };
+
         let is_repeated = matches!(rest.peek(), Some('*' | '+' | '?' | '{'));
         match literal.filter(|_| !is_repeated) {
             Some(literal) => text.push(literal),
             None => return (text, false),
         }
     }
+
     (text, true)
 }
 
-/// Prefixes of one expression that are looked for.
+/// The most prefixes of one expression that are checked for shadowing rules.
 const PREFIXES: usize = 8;
 
 #[cfg(test)]

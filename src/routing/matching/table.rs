@@ -1,12 +1,13 @@
-//! The route table: which rule takes a request, in one total order.
+//! The route table, which finds the rule for a request by one total order of precedence.
 //!
-//! Persistent maps all through: a copy is a pointer, and a change touches only the branches of
-//! its hosts. Cost of a look-up: one map look-up per label of the host and segment of the path,
-//! and less than ten cache lines that no other request touches.
-//! Generic over what a rule needs at run time; knows nothing of targets.
+//! All maps are persistent: cloning copies only pointers, and a change touches only the branches of
+//! the rule's hosts. A look-up costs one map look-up per host label and path segment, and reads
+//! fewer than ten cache lines that no other request touches.
+//!
+//! The table is generic over a rule's run-time payload, and knows nothing of targets.
 
-/// Implements `Clone` for a type that is generic over the payload of rules: a derived implementation
-/// would ask the same of the payload, which is never cloned.
+/// Implements `Clone` for a type that is generic over the payload of rules. A derived
+/// implementation would require `T: Clone`, although the payload is never cloned.
 macro_rules! impl_clone {
     ($type:ident { $($field:ident),+ }) => {
         impl<T> Clone for $type<T> {
@@ -17,7 +18,7 @@ macro_rules! impl_clone {
     };
 }
 
-/// The same for `Default`.
+/// Implements `Default` without requiring `T: Default`.
 macro_rules! impl_default {
     ($type:ident { $($field:ident),+ }) => {
         impl<T> Default for $type<T> {
@@ -56,14 +57,14 @@ use super::expression::RegexRefused;
 use super::matcher::{self, MatchInput};
 use super::regex_sizes::RegexSizes;
 
-/// Rules by what they match.
+/// The active rules, indexed by port, host and path.
 #[derive(Debug)]
 pub struct Table<T> {
     routes: OrdMap<RuleId, Arc<Route<T>>>,
     ordinary: PortRules<T>,
-    // Behind pointers, so that a change copies only the rules of its own ports.
+    // Each port is behind a pointer, so that a change copies only the rules of its own ports.
     named: OrdMap<String, Arc<PortRules<T>>>,
-    // The sites and the maintenance that name no port.
+    // Sites and maintenance rules that name no port apply at every port.
     everywhere: PortRules<T>,
     seed: Seed,
     readiness: ReadinessRules<T>,
@@ -71,8 +72,8 @@ pub struct Table<T> {
 }
 
 impl<T> Table<T> {
-    /// No rules. The seed only changes where entries are in memory; it must be secret from those who
-    /// choose hosts and paths.
+    /// Creates an empty table. The hash seed affects only the memory layout, and must be secret
+    /// from anyone who chooses hosts and paths.
     pub fn new(seed: u64) -> Table<T> {
         Table {
             routes: OrdMap::new(),
@@ -85,24 +86,25 @@ impl<T> Table<T> {
         }
     }
 
-    /// How much memory the expressions of all rules may take, for a node that has little:
-    /// `limits::REGEX_NODE_BYTES` where nothing is said. Rules that are in force stay.
+    /// Limits the memory for the expressions of all rules. The default is
+    /// `limits::REGEX_NODE_BYTES`. Rules that are already in the table stay.
     pub fn limit_expressions(&mut self, bytes: usize) {
         self.regex_sizes.set_limit(bytes);
     }
 
-    /// Puts a rule in force as `insert` does, if its expressions fit beside those of the others
-    /// into the memory that a node has for them.
+    /// Like `insert`, but first checks that the rule's expressions fit within the memory limit.
     ///
     /// # Errors
-    /// Says how much they would take. Nothing was changed: the rule's last version stays in force.
+    /// Fails with the size that all expressions would need. The table is unchanged, so the rule's
+    /// previous version stays active.
     pub fn try_insert(&mut self, route: Arc<Route<T>>) -> Result<(), RegexRefused> {
         self.regex_sizes.check(&route.id, route.regex_bytes())?;
         self.insert(route);
         Ok(())
     }
 
-    /// Puts a rule in force, in place of the one with the same id; O(its own conditions).
+    /// Inserts a rule, replacing the rule with the same id. The cost is proportional to the rule's
+    /// own conditions.
     pub fn insert(&mut self, route: Arc<Route<T>>) {
         self.remove(&route.id);
         self.regex_sizes.set(&route.id, route.regex_bytes());
@@ -111,7 +113,7 @@ impl<T> Table<T> {
         self.routes.insert(route.id.clone(), route);
     }
 
-    /// Takes a rule out of force.
+    /// Removes a rule and returns it.
     pub fn remove(&mut self, id: &RuleId) -> Option<Arc<Route<T>>> {
         let route = self.routes.remove(id)?;
         self.regex_sizes.set(id, 0);
@@ -125,17 +127,18 @@ impl<T> Table<T> {
         self.routes.get(id)
     }
 
-    /// All rules, by id.
+    /// All rules, sorted by id.
     pub fn routes(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
         self.routes.values()
     }
 
-    /// The `ready` rules and the drains, by id.
+    /// The `ready` rules and the drains, sorted by id.
     pub fn readiness_rules(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
         self.readiness.routes.values()
     }
 
-    /// Whether a `ready` rule may match this path. It is never wrong where it says no.
+    /// Whether a `ready` rule may match this path. There are false positives, but no false
+    /// negatives.
     pub fn may_be_readiness_check(&self, path: &str) -> bool {
         self.readiness.may_match(path)
     }
@@ -145,20 +148,24 @@ impl<T> Table<T> {
         self.routes.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table has no rules.
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
     }
 
-    /// The rule that takes a request: a `ready` rule, one for maintenance, then the first in the order of
-    /// host, path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence).
-    /// Rules with another region's `home` give way if one with this node's matches for the same host pattern.
+    /// Finds the rule that handles a request.
+    ///
+    /// `ready` rules come first, and maintenance rules second. Other rules are ordered by host,
+    /// path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence). A rule
+    /// whose `home` is another region is skipped if a rule of this node's region matches for the
+    /// same host pattern.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn first_match(&self, request: &MatchInput<'_>) -> Option<Matched<'_, T>> {
         self.first_wanted(request, &|_| true)
     }
 
-    /// The same among the rules that are `wanted`, which is called only for those that match.
+    /// Like `first_match`, but skips rules that are not `wanted`. The predicate is called only for
+    /// matching rules.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn first_wanted<'t>(
         &'t self,
@@ -173,7 +180,8 @@ impl<T> Table<T> {
         self.find_meeting(request, &meets, wanted)
     }
 
-    /// The same where `meets` checks the conditions of an alternative other than host and path.
+    /// Like `first_wanted`, but `meets` checks the conditions of an alternative other than host and
+    /// path.
     pub(crate) fn find_meeting<'t>(
         &'t self,
         request: &MatchInput<'_>,
@@ -184,22 +192,26 @@ impl<T> Table<T> {
             if rules.is_empty() { None } else { rules.find(self.seed, request, meets, wanted) }
         };
         let Some(rules) = self.at(request.port) else { return find(&self.everywhere.maintenance) };
+
         if self.readiness.may_match(request.path)
             && let found @ Some(_) = find(&rules.ready)
         {
             return found;
         }
+
         for maintenance in [&rules.maintenance, &self.everywhere.maintenance] {
             if let found @ Some(_) = find(maintenance) {
                 return found;
             }
         }
+
         if rules.takes_connections() {
             let server_name = (request.scheme == "https").then_some(request.host);
             if let Some(route) = rules.for_connection(self.seed, server_name) {
                 return Some(Matched { route, alternative: 0, prefix: None }).filter(wanted);
             }
         }
+
         rules.hosts.find(self.seed, request, meets, wanted)
     }
 
@@ -209,7 +221,7 @@ impl<T> Table<T> {
         self.at(port).is_some_and(PortRules::takes_connections)
     }
 
-    /// A rule of any port whose `hosts` include this one, other than a site.
+    /// Returns any rule, at any port, whose `hosts` match `host`. Sites are ignored.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn naming(&self, host: &str) -> Option<&Arc<Route<T>>> {
         let named = self.named.values().map(|rules| &**rules);
@@ -225,7 +237,8 @@ impl<T> Table<T> {
         self.at(port).is_some_and(PortRules::takes_requests)
     }
 
-    /// The settings of the rule that takes a whole connection; none if that carries HTTP.
+    /// The settings of the rule that takes a whole connection, or `None` if the connection is
+    /// served as HTTP.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn passthrough(
         &self,
@@ -242,15 +255,17 @@ impl<T> Table<T> {
         self.at(port).is_some_and(|rules| !rules.postgres.is_empty())
     }
 
-    /// Whether a node leaves TLS for this host to a target.
+    /// Whether TLS for this host is passed through to a target.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn passes(&self, port: Option<&str>, host: &str) -> bool {
         self.passthrough(port, Some(host)).is_some_and(|it| it.carried != Carried::TerminatedTls)
     }
 
-    /// The sites of a host, the most specific one first. Of several for one pattern it returns the
-    /// oldest; of the others only the protection applies. A site that names the port is more specific than
-    /// one with the same pattern for every port.
+    /// Returns the sites of a host, most specific first.
+    ///
+    /// If several sites have the same pattern, only the oldest is returned; the others contribute
+    /// only their protection. A site that names the port is more specific than a site with the same
+    /// pattern for every port.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn sites_at(&self, port: Option<&str>, host: &str) -> Vec<&Arc<Route<T>>> {
         let common = &self.everywhere.sites;
@@ -262,7 +277,8 @@ impl<T> Table<T> {
         sites
     }
 
-    /// Pairs of rules that only age and id tell apart where both match.
+    /// Returns the pairs of rules that match the same requests, so that only age and id decide
+    /// between them.
     pub fn conflicts(&self) -> Vec<(RuleId, RuleId)> {
         let ports = self.named.values().map(Arc::as_ref).chain([&self.ordinary, &self.everywhere]);
         let mut pairs: Vec<_> = ports.flat_map(PortRules::ties).collect();
@@ -292,15 +308,18 @@ impl<T> Table<T> {
                 change(&mut rules.postgres, self.seed, route);
             }
         };
+
         let ports = Ports::of(&route.rule);
         if ports == Ports::Every {
             change_port(&mut self.everywhere);
         }
+
         for name in ports.names() {
             if name == DEFAULT_PORT {
                 change_port(&mut self.ordinary);
                 continue;
             }
+
             let mut rules = self.named.remove(name).unwrap_or_default();
             change_port(Arc::make_mut(&mut rules));
             if !rules.is_empty() {

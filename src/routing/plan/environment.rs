@@ -1,4 +1,5 @@
-//! What a plan asks about its request and its node, and what it reports back.
+//! The interface through which a plan reads the state of its request and node, and reports its
+//! conclusions.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::path_health::{Path, PathStanding};
 /// The state of a node as one request sees it. Targets are indexes in the rule's list, which has an entry
 /// for each replica. No method blocks.
 pub trait Environment {
-    /// The length of the rule's list.
+    /// The number of targets in the rule's list, counting each replica.
     fn target_count(&self) -> usize;
 
     /// All replicas of the same host name as this target, including itself.
@@ -24,7 +25,8 @@ pub trait Environment {
     /// What binds the request to this target.
     fn binding(&self, target: usize) -> Binding;
 
-    /// The target that load balancing chooses. It is among the `tried` ones only if no other is usable.
+    /// Chooses a target by load balancing. Returns one of the `tried` targets only if no other is
+    /// usable.
     fn pick_target(&self, tried: &[usize]) -> Option<usize>;
 
     /// Like `pick_target`, among the replicas of this target.
@@ -36,7 +38,7 @@ pub trait Environment {
     /// The relays and detours of the target's region, in the order in which this thread prefers them.
     fn relays(&self, target: usize) -> Vec<RelayCandidate>;
 
-    /// Another path that has passed a test while that of the last send failed it.
+    /// Another path that passed a test which the path of the last send failed.
     fn proven_path(&self) -> Option<Path>;
 
     /// The usable parents for a fetch of the cache, the best first. Other requests have none.
@@ -52,7 +54,7 @@ pub trait Environment {
     fn record(&mut self, verdict: Verdict);
 }
 
-/// What a plan concludes from failures, which concerns other requests too.
+/// A conclusion that a plan draws from failures, and that also affects other requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The relay or parent of the last send is unreachable until it passes a probe.
@@ -63,10 +65,10 @@ pub enum Verdict {
     AttemptFailed(SendFailure),
 }
 
-/// The time at which a plan decides.
+/// The current time and the time budget of a request, when its plan makes a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// The present.
+    /// The current time.
     pub now: Moment,
     /// How long the request has waited for targets and relays so far.
     pub waited: Duration,
@@ -90,7 +92,7 @@ pub enum Binding {
 pub enum Reach {
     /// The node connects to the target itself.
     Direct,
-    /// `via: region`, at a node of another region.
+    /// Only relays connect to the target: it has `via: region`, and this node is in another region.
     Relays,
     /// `via: fallback`, while the direct path works.
     DirectFirst,
@@ -103,12 +105,12 @@ pub enum Reach {
 pub struct RelayCandidate {
     /// Identifies the relay or detour.
     pub path: Path,
-    /// Whether this node reaches it, by its probes and requests.
+    /// Whether this node reaches the relay, according to probes and requests.
     pub is_reachable: bool,
-    /// Whether it is a detour that requests take only if the relays fail.
+    /// Whether this is a detour that requests take only if the relays fail.
     pub is_reserve: bool,
-    /// Whether the target fails the rule's health check there.
+    /// Whether the target fails the rule's health check at the relay.
     pub fails_check: bool,
-    /// Whether earlier requests have reached the target through it.
+    /// Whether earlier requests have reached the target through the relay.
     pub standing: PathStanding,
 }

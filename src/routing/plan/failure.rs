@@ -1,17 +1,18 @@
-//! How a send has failed: what happened, who is to blame, and how far the request has come.
+//! Describes a failed send: its cause, the component at fault, and how far the request got.
 
 use std::time::Duration;
 
 use http::StatusCode;
 
-/// A send that has brought no response, or one that the rule may not accept.
+/// A send that ended without a response, or with a response that the rule may retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendFailure {
-    /// What has happened.
+    /// The event that ended the send.
     pub cause: Cause,
-    /// At first the smallest part that explains the cause. The plan widens it if that part has no alternative.
+    /// The component at fault. It starts as the smallest component that explains the cause, and the
+    /// plan widens it if that component has no alternative.
     pub blame: Blame,
-    /// How far the request has come.
+    /// How far the request got.
     pub delivery: Delivery,
     /// Whether the node can send the request body again.
     pub body: BodyState,
@@ -19,11 +20,11 @@ pub struct SendFailure {
     pub status: StatusCode,
     /// The status that a gRPC caller would get, which `retry.grpcStatuses` may name.
     pub grpc_status: Option<u16>,
-    /// Whether a timeout came sooner than the rule says, because the request had no more time.
+    /// Whether the send timed out before the rule's timeout, because the request had no time left.
     pub is_cut_short: bool,
 }
 
-/// Who is at fault.
+/// The component that is at fault for a failed send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
     /// The client.
@@ -42,25 +43,26 @@ pub enum Blame {
     Network,
 }
 
-/// How far a request has come with one send. An earlier send of a repeatable request may have come further.
+/// How far a request got in one send. An earlier send of a retryable request may have got further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// The target has certainly not processed it.
+    /// The target has certainly not processed the request.
     Unsent,
-    /// The target may have processed it.
+    /// The target may have processed the request.
     PossiblyDelivered,
-    /// The request is a write that waits in a shared connection. It could arrive after its repetition.
+    /// The request is a write that is still queued in a shared connection, so it could arrive after
+    /// its retry.
     InTransit,
     /// There is a response.
     Answered,
 }
 
-/// What the node has left of a request body.
+/// Whether the node can still send the whole request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyState {
     /// The body is empty, unread or copied.
     Kept,
-    /// A part was sent without a copy.
+    /// Part of the body was sent, and no copy was kept.
     Lost,
 }
 
@@ -72,7 +74,7 @@ pub enum Cause {
     /// This node lacks memory or file descriptors.
     Overloaded,
 
-    /// A kept connection has broken. The other side may have closed it just before the request.
+    /// A pooled connection has broken. The peer may have closed it just before the request.
     StaleConnection,
     /// The other side has refused the HTTP/2 stream, as it does while it closes a connection.
     RefusedStream,
@@ -115,10 +117,10 @@ pub enum Cause {
     StaleResponse,
 }
 
-/// What a gRPC server says about a retry (gRFC A6).
+/// A gRPC server's instruction about retries (gRFC A6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pushback {
-    /// The server says nothing.
+    /// The server gave no instruction.
     None,
     /// The retry has to wait this long.
     Pause(Duration),
@@ -152,7 +154,7 @@ impl SendFailure {
         self.delivery == Delivery::Unsent && self.body == BodyState::Kept
     }
 
-    /// Whether there was no connection to the target, which another node might get.
+    /// Whether connecting to the target failed. Another node might still be able to connect.
     pub fn is_unreached(&self) -> bool {
         matches!(self.cause, Cause::ConnectRefused | Cause::ConnectTimeout | Cause::NameUnknown)
     }

@@ -1,11 +1,13 @@
-//! Where a request goes next: to which target and by which path, or why it goes nowhere.
+//! Retries and failover: decides to which target and by which path a request goes next, or why it
+//! stops.
 //!
 //! Each request has a [`Plan`]. The proxy sends the request as the plan says, and gives it each
 //! [`SendFailure`]. The plan answers with a [`Step`]: send, wait or stop. It reads the node's state through
 //! an [`Environment`], so tests run it without sockets or clocks.
 //!
-//! A **send** uses one connection. An **attempt** is all sends in a row to one address of a target.
-//! The plan replaces the smallest part that may have failed. If it cannot, the [`Blame`] passes to the next:
+//! A **send** uses one connection. An **attempt** consists of consecutive sends to one address of a
+//! target. The plan replaces the smallest component that may have failed. If it cannot, the
+//! [`Blame`] passes to the next larger component:
 //!
 //! | blame | remedy | uses a retry | file |
 //! |---|---|---|---|

@@ -1,7 +1,8 @@
-//! How one attempt goes on after its connection or its path has failed. None of this uses a retry.
+//! Continues an attempt after its connection or its path has failed. None of this uses a retry.
 //!
-//! A fetch of the cache asks its parents first. After them, or without any, the request takes the direct
-//! path or the relays. With `via: fallback` it takes both, so the target fails only if both do.
+//! A cache fetch tries its parents first. After the parents, or if there are none, a request takes
+//! the direct path or the relays. With `via: fallback` it tries both, so the target fails only if
+//! both fail.
 
 use std::ops::ControlFlow::Break;
 
@@ -16,7 +17,7 @@ use crate::path_health::Path;
 /// How often a stream may be refused on one path. A connection that closes costs one refusal, and the next
 /// connection may be as old as that one.
 const MAX_REFUSED_STREAMS: u8 = 3;
-/// How often a late connection is begun anew because a test has connected.
+/// How often a late connection is dialled again because a test connection has succeeded.
 const MAX_REDIALS: u8 = 16;
 
 /// The paths of one attempt.
@@ -28,7 +29,7 @@ pub(super) struct AttemptPaths {
     pub(super) connection: Connection,
     refused_streams: u8,
     redials: u8,
-    /// Boxed, as most attempts have one send.
+    /// The paths that have failed. They are boxed because most attempts need only one send.
     failed: Option<Box<FailedPaths>>,
 }
 
@@ -100,7 +101,8 @@ impl AttemptPaths {
         }
     }
 
-    /// The next relay or detour. If none is left, a target with `via: fallback` has its direct path.
+    /// Chooses the next relay or detour. If none is left, a target with `via: fallback` is tried
+    /// directly.
     pub(super) fn next_relay(&mut self, env: &mut impl Environment) -> PathStep {
         let target = self.target;
         let failed = self.failed();
@@ -129,7 +131,8 @@ impl AttemptPaths {
         }
     }
 
-    /// Prepares another send on the same path. Returns false if that is not free, or has been tried.
+    /// Prepares another send on the same path. Returns `false` if the send would need a retry, or
+    /// the connection has been replaced too often.
     fn replace_connection(&mut self, path: Path, failure: &SendFailure) -> bool {
         if failure.cause == Cause::RefusedStream {
             self.refused_streams += 1;
@@ -148,6 +151,7 @@ impl AttemptPaths {
         if self.connection == Connection::New {
             return false;
         }
+
         self.connection = Connection::New;
         true
     }
@@ -156,13 +160,15 @@ impl AttemptPaths {
         if failure.cause == Cause::RelaySilent {
             env.record(Verdict::RelayUnreachable);
         }
+
         match path {
             Path::Direct => self.failed().direct = Some(failure),
             relay => self.failed().relays.give_up(relay, failure),
         }
     }
 
-    /// A parent is only a shortcut. A fetch has no body and a safe method, so it can always go on.
+    /// Chooses the next path after a parent has failed. A cache fetch has no body and a safe
+    /// method, so it can always be sent again.
     fn after_parent(
         &mut self,
         parent: Path,
@@ -193,7 +199,7 @@ impl AttemptPaths {
         }
     }
 
-    /// This node could not connect to the target.
+    /// Chooses the next path after this node failed to connect to the target.
     fn after_direct(
         &mut self,
         failure: SendFailure,
@@ -234,7 +240,8 @@ impl AttemptPaths {
         self.next_relay(env)
     }
 
-    /// Whether the request may use a further path. If not, the blame stays with the last one.
+    /// Whether the request may use a further path. If not, the blame stays with the path that
+    /// failed last.
     fn may_take_next_path(
         &self,
         failure: &SendFailure,
@@ -263,7 +270,7 @@ impl AttemptPaths {
     }
 }
 
-/// Says who is at fault when a failed connection is not replaced within the attempt.
+/// Assigns the blame for a failed connection that is not replaced within the attempt.
 fn blame_beyond_connection(path: Path, failure: SendFailure, retries: &Retries<'_>) -> SendFailure {
     match failure.cause {
         Cause::ConnectTimeout | Cause::RelaySilent => return failure.blaming(Blame::Path),
@@ -274,7 +281,8 @@ fn blame_beyond_connection(path: Path, failure: SendFailure, retries: &Retries<'
         return SendFailure { cause: Cause::RelayBroken, blame: Blame::Path, ..failure };
     }
 
-    // A target may close a connection that it is not using. That is excused if the request can go on.
+    // A target may close an idle connection, so it is not blamed if the request can safely be sent
+    // again.
     if failure.cause == Cause::StaleConnection && retries.is_safe_after(&failure) {
         return failure;
     }

@@ -1,7 +1,7 @@
 //! Which relay or detour an attempt uses next.
 //!
-//! A relay may fail itself, or report that it does not reach the target. After such a report the target is
-//! probably down, so the attempt only asks further relays that have nothing against them.
+//! A relay may fail itself, or report that it cannot reach the target. After such a report the
+//! target is probably down, so the attempt tries only further relays that have no known problem.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
@@ -11,22 +11,22 @@ use super::failure::{Blame, Cause, SendFailure};
 use super::step::PathStep;
 use crate::path_health::{Path, PathStanding};
 
-/// After so many relays have failed or refused, only detours are left. This bounds how long a request waits
-/// for a region that is down.
+/// After this many relays have failed or refused, only detours are tried. This bounds how long a
+/// request waits for a region that is down.
 pub const MAX_FAILED_RELAYS: usize = 4;
 /// How often an attempt connects again to the last address of a region. The address may be a load balancer
 /// (`--relay-advertise`), which can send the new connection to another relay.
 const MAX_RECONNECTS: u8 = 3;
 /// The pauses before relays that lack the rule are asked again. Most changes reach all nodes within them.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
-/// Further pauses, just after the rules of this node have changed.
+/// The pauses that follow `PAUSES` if the rules of this node have just changed.
 const PAUSES_AFTER_CHANGE: [Duration; 6] = [Duration::from_millis(500); 6];
 
 /// The relays and detours that one attempt has tried.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RelayChoice {
     failed: Vec<(Path, SendFailure)>,
-    /// What relays have reported about the target.
+    /// The failure of the target that relays have reported.
     report: Option<SendFailure>,
     reconnects: u8,
     pauses: usize,
@@ -65,7 +65,8 @@ impl RelayChoice {
         }
     }
 
-    /// The next step among the relays; none if all have failed without a report on the target.
+    /// Chooses the next step among the relays. Returns `None` if all have failed without a report
+    /// about the target.
     pub(super) fn next(
         &mut self,
         candidates: &[RelayCandidate],
@@ -122,7 +123,8 @@ impl RelayChoice {
         self.failed.iter().any(|(path, _)| *path == relay)
     }
 
-    /// A relay has reported that it cannot connect to the target, or that the target fails its check.
+    /// Records a relay's report that it cannot connect to the target, or that the target fails its
+    /// health check.
     fn add_report(
         &mut self,
         relay: Path,
@@ -139,7 +141,8 @@ impl RelayChoice {
         };
         self.report = Some(report);
 
-        // The transit relay of a detour chooses the relay, so another path may lead to the same one.
+        // The transit relay of a detour chooses the final relay, so another path may lead to the
+        // same relay.
         if relay.is_detour() && failure.is_unreached() || self.best(candidates).is_none() {
             return Break(confirm(report, env));
         }
@@ -162,7 +165,8 @@ impl RelayChoice {
         }
     }
 
-    /// Failures to connect to the target do not count, because the time of the request limits those.
+    /// The number of relays that have failed. Failures to connect to the target are excluded,
+    /// because the request's timeout limits them.
     fn failed_relay_count(&self) -> usize {
         self.failed.iter().filter(|(path, it)| !path.is_detour() && !it.is_unreached()).count()
     }
@@ -183,7 +187,8 @@ impl RelayChoice {
             return others.all(|other| other.path.is_detour());
         }
 
-        // A timeout delays the request, so only the first is repeated, and not at a relay known to be down.
+        // A timeout delays the request, so only the first timeout leads to a reconnect, and not at
+        // a relay that is known to be down.
         let is_reachable = candidates.iter().any(|it| it.path == relay && it.is_reachable);
         self.reconnects == 0 && is_reachable && others.next().is_none()
     }

@@ -9,7 +9,7 @@ use super::step::{NextSend, PathStep, Purpose, Step, StopReason};
 use super::targets::{FailedAttempt, Scope, TargetChoice};
 use crate::path_health::Path;
 
-/// Decides where a request goes next, and owns all of its counts.
+/// Decides where a request goes next, and counts its sends and retries.
 #[derive(Clone, Debug)]
 pub struct Plan<'r> {
     retries: Retries<'r>,
@@ -51,7 +51,7 @@ impl<'r> Plan<'r> {
         self.continue_attempt(step, time, env)
     }
 
-    /// The step after a hedged attempt, which has had a plan of its own, has failed on this path.
+    /// The step after a hedged attempt has failed on `path`. The hedged attempt had its own plan.
     pub fn after_hedge(
         &mut self,
         path: Path,
@@ -87,7 +87,7 @@ impl<'r> Plan<'r> {
                 Step::AwaitTarget(failure)
             }
             Err(reason) => {
-                // A request that had no retry to ask for says nothing about the use of retries.
+                // Only a request that asked for a retry shows whether retries help.
                 if failure.is_timeout_under_load() && !self.tried().is_empty() {
                     let rule = self.retries.rule;
                     rule.budget.timed_out(&rule.retry.budget, time.now);
@@ -97,7 +97,8 @@ impl<'r> Plan<'r> {
         }
     }
 
-    /// A copy of the request goes to this target. It uses a retry, but hedging has its own budget.
+    /// Records that a hedged copy goes to this target. The copy uses one of `retry.attempts`, but
+    /// not the retry budget, because hedging has its own.
     pub fn count_hedge(&mut self, target: usize) {
         self.retries.take();
         self.targets.mark_tried(self.attempt.target);

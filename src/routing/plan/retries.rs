@@ -11,15 +11,18 @@ use super::step::StopReason;
 use crate::balance::budget::Budget;
 use crate::path_health::Path;
 
-/// After so many sends, each further one uses a retry. That leaves room for the longest ordinary case, in
-/// which four relays and three detours are asked nine times for a rule that has yet to reach them.
+/// After this many sends, each further send uses a retry.
+///
+/// The limit covers the longest ordinary case: four relays and three detours are each tried nine
+/// times while a new rule is on its way to them.
 pub const MAX_FREE_SENDS: u32 = 64;
 
-/// The maximum of the first pause, as in other proxies: a crashed target is not back sooner.
+/// The upper limit of the first backoff. Other proxies use the same value, since a crashed target
+/// is not back sooner.
 const FIRST_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// The settings of a rule that a plan goes by.
+/// The settings of a rule that control retries.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryRule<'r> {
     /// `retry.attempts`, `retry.on` and `retry.budget`.
@@ -32,7 +35,7 @@ pub struct RetryRule<'r> {
     pub connect_timeout: Duration,
     /// Whether the rule has `waitForTarget`.
     pub waits_for_target: bool,
-    /// The retries that all requests of the rule share.
+    /// The retry budget that all requests of the rule share.
     pub budget: &'r Budget,
 }
 
@@ -41,10 +44,11 @@ pub struct RetryRule<'r> {
 pub enum RequestKind {
     /// The request is never repeated, like a POST.
     Write,
-    /// The request is repeated after a stale connection and after what `retry.on` names, like a PUT.
+    /// The request is idempotent, like a PUT. It is repeated after a stale connection and after the
+    /// failures in `retry.on`.
     Idempotent,
-    /// The request is also repeated by default if its connection breaks: a GET, or a method in
-    /// `retry.methods`.
+    /// The request is a GET, or has a method in `retry.methods`. It is repeated like an idempotent
+    /// request, and by default also if its connection breaks.
     Read,
 }
 
@@ -64,7 +68,7 @@ impl<'r> Retries<'r> {
         Retries { rule, kind, left: rule.retry.attempts.saturating_sub(1), sends: 0 }
     }
 
-    /// Leaves the request only the sends that use no retry.
+    /// Removes all retries, so that only sends that need no retry remain.
     #[must_use]
     pub fn used_up(self) -> Retries<'r> {
         Retries { left: 0, ..self }
@@ -76,7 +80,8 @@ impl<'r> Retries<'r> {
         self.left > 0
     }
 
-    /// Whether the request may be sent again although a target may have processed it, if its body is kept.
+    /// Whether the request may be sent again even if a target has processed it. The caller must
+    /// check that the body was kept.
     #[inline]
     pub fn may_repeat(&self) -> bool {
         self.has_any() && self.kind != RequestKind::Write
@@ -106,7 +111,8 @@ impl<'r> Retries<'r> {
         self.sends < MAX_FREE_SENDS
     }
 
-    /// Whether a further send after this failure would be complete, and could do no harm.
+    /// Whether the request can be sent again after this failure, with its whole body and without
+    /// harm.
     pub(super) fn is_safe_after(&self, failure: &SendFailure) -> bool {
         failure.body == BodyState::Kept
             && failure.delivery != Delivery::InTransit
@@ -139,12 +145,14 @@ impl<'r> Retries<'r> {
         {
             return Err(StopReason::NotInRetryOn);
         }
+
         if failure.delivery != Delivery::Unsent && self.kind == RequestKind::Write {
             return Err(StopReason::NotIdempotent);
         }
         if failure.delivery == Delivery::InTransit {
             return Err(StopReason::InTransit);
         }
+
         if failure.cause == Cause::Status(Pushback::Forbidden) {
             return Err(StopReason::Pushback);
         }
@@ -155,7 +163,8 @@ impl<'r> Retries<'r> {
             return Err(StopReason::BodyNotKept);
         }
 
-        // Last, because a stale connection would have been replaced whatever `retry.on` says.
+        // This check comes last, because a stale connection would have been replaced regardless of
+        // `retry.on`.
         if !self.is_retried_by_rule(failure, path) && !self.is_retried_by_default(failure) {
             return Err(StopReason::NotInRetryOn);
         }
@@ -176,7 +185,8 @@ impl<'r> Retries<'r> {
             }
         }
 
-        // A status also stands for the failures to which this node would respond with it.
+        // A status in `retry.on` also covers the failures for which this node would respond with
+        // that status.
         let has_status = self.names(failure.status, failure.grpc_status);
         self.kind != RequestKind::Write && (has_status || failure.cause == Cause::StaleResponse)
     }
@@ -213,8 +223,8 @@ impl<'r> Retries<'r> {
         self.left += 1;
     }
 
-    /// The pause before a target that has just failed. It is random, so that requests which failed together
-    /// do not come back together, and its maximum doubles with each retry.
+    /// The pause before retrying a target that has just failed. Its upper limit doubles with each
+    /// retry. It is random, so that requests which failed together do not return together.
     pub(super) fn backoff(&self, random: f64) -> Duration {
         let doublings = self.rule.retry.attempts.saturating_sub(self.left + 1);
         let longest = FIRST_BACKOFF.saturating_mul(1 << doublings.min(8)).min(MAX_BACKOFF);

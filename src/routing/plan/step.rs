@@ -1,4 +1,4 @@
-//! The answers of a plan.
+//! The steps that a plan returns to the proxy.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ pub enum Step {
     Send(NextSend),
     /// Wait this long, and then resume the plan.
     Wait(Duration),
-    /// No target takes the request now, and it can still be sent. It waits for one (`waitForTarget`), and then
-    /// gets a new plan, because the rule may have other targets by then.
+    /// Wait for a target to become available (`waitForTarget`). The request then gets a new plan,
+    /// because the rule may have other targets by then.
     AwaitTarget(SendFailure),
     /// Give up with the failure of the last attempt.
     Stop(StopReason, SendFailure),
@@ -26,24 +26,25 @@ pub enum Step {
 pub struct NextSend {
     /// The index of the target, or of its replica, in the rule's list.
     pub target: usize,
-    /// `None` if the target needs a relay and has none. The send then fails at once.
+    /// The path to the target, or `None` if the target needs a relay and has none. The send then
+    /// fails at once.
     pub path: Option<Path>,
-    /// Whether a kept connection may be used.
+    /// Whether a pooled connection may be used.
     pub connection: Connection,
-    /// What differs from the send before.
+    /// How this send relates to the previous send.
     pub purpose: Purpose,
 }
 
 /// Which connection a send may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connection {
-    /// A kept connection, if there is one.
+    /// A pooled connection, if there is one.
     Any,
-    /// A new connection, because a kept one has broken and the others may be as stale.
+    /// A new connection, because a pooled connection has broken and the others may be stale too.
     New,
 }
 
-/// What a send changes.
+/// How a send relates to the previous send of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// This is the request's first send.
@@ -57,13 +58,14 @@ pub enum Purpose {
 }
 
 words! {
-    /// Why a request gets no further attempt. The access log has the word in `no_retry`.
+    /// Why a request gets no further attempt. The access log shows the reason in the field
+    /// `no_retry`.
     pub enum StopReason {
         /// The client's upload has failed.
         ClientError = "client_error",
         /// The target may have processed the request, and its method allows no repetition.
         NotIdempotent = "not_idempotent",
-        /// The first copy of a write may still arrive, and would then undo later ones.
+        /// The first copy of a write may still arrive, and would then undo later writes.
         InTransit = "in_transit",
         /// The rule does not retry this failure.
         NotInRetryOn = "not_in_retry_on",
@@ -71,7 +73,7 @@ words! {
         Pushback = "pushback",
         /// `retry.attempts` is used up.
         NoAttemptsLeft = "no_attempts_left",
-        /// A part of the request body was sent without a copy.
+        /// Part of the request body was sent, and no copy was kept.
         BodyNotKept = "body_not_kept",
         /// All targets are down, or the failure is retried only at another target and there is none.
         NoOtherTarget = "no_other_target",
@@ -79,7 +81,8 @@ words! {
         NoTimeLeft = "no_time_left",
         /// `retry.budget` is used up.
         NoBudgetLeft = "no_budget_left",
-        /// Another plan decides: that of the node which has sent the request, or that of a hedged request.
+        /// Another plan decides about retries: the plan of the sending node, or the main plan of a
+        /// hedged request.
         LeftToSender = "left_to_sender",
     }
 }

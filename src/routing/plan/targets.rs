@@ -1,4 +1,4 @@
-//! Which target gets the next attempt after one has failed.
+//! Chooses the target for the next attempt after an attempt has failed.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use super::retries::Retries;
 use super::step::{Connection, StopReason};
 use crate::path_health::Path;
 
-/// After so many replicas that refuse a connection, or two that do not answer, their name has failed.
+/// A host name has failed once this many of its replicas refuse a connection. A replica that times
+/// out uses half of this limit.
 const MAX_REPLICA_FAILURES: u8 = 16;
 
 /// How far a plan may move its request.
@@ -18,7 +19,7 @@ pub enum Scope {
     Rule,
     /// The request stays among the replicas of its target, which another node has chosen.
     Target,
-    /// The request has a single attempt, which races with another one.
+    /// The request has a single attempt, which races with another attempt.
     Attempt,
 }
 
@@ -27,11 +28,13 @@ pub enum Scope {
 pub(super) struct TargetChoice {
     pub(super) scope: Scope,
     pub(super) tried: Vec<usize>,
-    /// `New` once the request has been repeated for a broken connection.
+    /// Which connections further sends may use. It becomes `New` after a retry for a broken
+    /// connection.
     pub(super) connection: Connection,
-    /// What the current attempt has cost.
+    /// Whether the current attempt has used a retry.
     cost: Cost,
-    /// What the replicas of the current name have used of `MAX_REPLICA_FAILURES`.
+    /// The failures among the replicas of the current host name, as counted towards
+    /// `MAX_REPLICA_FAILURES`.
     replica_failures: u8,
     /// How many targets were replaced because relays reported them as down.
     replaced: usize,
@@ -49,11 +52,13 @@ pub(super) struct NextAttempt {
     cost: Cost,
 }
 
-/// What an attempt uses of `retry.attempts`. The budget pays for all attempts but replacements.
+/// Whether an attempt uses one of `retry.attempts`. Independently of this, every further attempt
+/// except a `replacement` is charged to the retry budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cost {
     Free,
-    /// The retry is returned if the attempt finds its target gone, so that another target can be tried.
+    /// The attempt uses a retry, which is refunded if its target turns out to be gone, so that
+    /// another target can be tried.
     RefundableRetry,
     Retry,
 }
@@ -71,7 +76,7 @@ impl TargetChoice {
         }
     }
 
-    /// Chooses the next attempt and pays for it.
+    /// Chooses the next attempt, and charges it to the request's retries and the rule's budget.
     pub(super) fn next(
         &mut self,
         failed: &FailedAttempt,
@@ -120,7 +125,7 @@ impl TargetChoice {
         }
     }
 
-    /// The target that takes an unsent request without a retry.
+    /// Finds a target that can take an unsent request without using a retry.
     fn replacement(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
         // A node in the target's region would not have chosen a target that fails its check.
         if failed.failure.cause == Cause::CheckFails && self.replaced < env.target_count() {
@@ -135,7 +140,8 @@ impl TargetChoice {
         self.other_replica(failed, env)
     }
 
-    /// A host name is one target to its rule. If no replica is left, all of them count as tried.
+    /// Chooses another replica of the failed target's host name. If it gives up, all replicas are
+    /// marked as tried, because the rule treats the name as one target.
     fn other_replica(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
         let replicas = env.replicas_of(failed.target);
         if replicas.len() == 1 {
@@ -185,12 +191,14 @@ impl TargetChoice {
             return true;
         }
 
-        // A retry would lose the visitor's session, or leave a name of which only one replica has stopped.
+        // An ordinary retry would lose the visitor's session, or abandon a host name although only
+        // one replica has stopped.
         retries.is_retried_by_default(failure)
             && (env.binding(*target) == Binding::Cookie || env.replicas_of(*target).len() > 1)
     }
 
-    /// Repeats the request without a pause. A stale connection moves no bound request, and opens no standby.
+    /// Chooses where to repeat a request, without a pause, after its connection broke. A stale
+    /// connection neither moves a bound request nor puts a standby into use.
     fn after_broken_connection(
         &mut self,
         failed: &FailedAttempt,
@@ -201,7 +209,8 @@ impl TargetChoice {
         let is_stale = failure.blame == Blame::Connection;
         let binding = env.binding(own);
         let replicas = env.replicas_of(own);
-        // A request that is kept from the rule's other targets saves its retry for them.
+
+        // A request that stays although the rule has other targets keeps its retry for them.
         let cost_of_staying =
             if replicas.len() < env.target_count() { Cost::Free } else { Cost::RefundableRetry };
 
@@ -230,7 +239,8 @@ impl TargetChoice {
         }
     }
 
-    /// The rule's retry goes to another target at once. If there is none, it returns to one after a pause.
+    /// Chooses the target for an ordinary retry. An untried target is used at once, and a target
+    /// that has failed only after a backoff.
     fn retry(
         &mut self,
         failed: &FailedAttempt,
@@ -255,6 +265,7 @@ impl TargetChoice {
             _ if has_failed => retries.backoff(env.random()),
             _ => Duration::ZERO,
         };
+
         // Without time left, the next target would be blamed for the slowness of the last one.
         if pause >= time.left {
             return Err(StopReason::NoTimeLeft);

@@ -1,7 +1,9 @@
-//! Counts the outcome of an attempt for those that it concerns: a failure to connect for all rules of the
-//! target, and any other error for its own rule. The first errors of each rule also count for the address,
-//! so that many quiet rules need not each find the same fault. The outcomes of a replica count for its name
-//! in the same way.
+//! Records the outcome of an attempt, and decides which rules it applies to.
+//!
+//! A failure to connect applies to all rules of the target. Any other error applies to the
+//! attempt's own rule. The first errors of each rule are also recorded for the address, so that
+//! many quiet rules need not each discover the same fault. The outcomes of a replica apply to its
+//! host name in the same way.
 
 use std::cell::LazyCell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,6 +40,7 @@ impl TargetCell {
             place.failures.add(has_failed, now);
             place.refusals.add(outcome == RequestOutcome::Refused, now);
         }
+
         match outcome {
             RequestOutcome::Failed(fault) => return cell.failed(attempt, fault, at),
             RequestOutcome::Refused => {
@@ -50,15 +53,18 @@ impl TargetCell {
         None
     }
 
-    /// A replica has answered. As far as that has ended its own failures, it ends those of its name.
+    /// Resets the failures of this replica's host name after a response, if the replica has no
+    /// failures left itself.
     #[inline]
     pub(super) fn clear_name(&self, cells: &RuleCells, now: Moment) {
         let Some(name) = self.name() else { return };
+
         let clear = |of_name: &Health, own: &Health| {
             if !own.ejection.has_failures() {
                 of_name.ejection.succeeded(now);
             }
         };
+
         clear(name.health(), &self.address.health);
         if let Some(name) = cells.own(name) {
             clear(name.health(), self.health());
@@ -74,6 +80,7 @@ impl TargetCell {
                 self.clear_name(&at.selector.cells(), at.now);
             }
         }
+
         if let Some(place) = at.place
             && self.address.is_exploration(attempt.begun)
             && place.backoff_ms.load() < 1.0
@@ -81,18 +88,22 @@ impl TargetCell {
             place.failures.forgive(FORGIVEN_BY_EXPLORATION);
             place.refusals.forgive(FORGIVEN_BY_EXPLORATION);
         }
+
         if self.has_own_health() && self.health().is_at_rest(at.now) {
             at.selector.prune_cells(at.now);
         }
     }
 
-    /// A TCP target has closed a connection at once. That is normal for some protocols, so it is no failure.
-    /// It only keeps the target from looking idle beside others whose connections last.
+    /// Records that a TCP target closed a connection immediately.
+    ///
+    /// This is normal for some protocols, so it is not a failure. It only keeps the target from
+    /// looking idle beside targets whose connections last.
     pub fn closed_at_once(&self, now: Moment) {
         self.address.health.errors.add(true, now);
     }
 
-    /// Clients can cause refusals, so these eject nobody.
+    /// Records a refusal, such as a status 4xx. Clients can cause refusals, so they never eject a
+    /// target.
     fn refused(&self, now: Moment) {
         for health in self.healths() {
             health.ejection.succeeded(now);
@@ -104,6 +115,7 @@ impl TargetCell {
         let shared = &self.address.health;
         health.errors.add(true, now);
         health.troubled.store(now);
+
         if !std::ptr::eq(health, shared) && health.errors.share(now).certain == 0.0 {
             shared.errors.add(true, now);
         }
@@ -116,6 +128,7 @@ impl TargetCell {
         let is_first = is_of_rule && !self.health().ejection.has_failures();
         address.failing_rules.fetch_add(is_first.into(), Relaxed);
         let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
+
         match fault {
             Fault::Unavailable { .. } | Fault::Application if !is_late => {
                 self.answered(attempt, at.place, selector, now);
@@ -124,7 +137,7 @@ impl TargetCell {
                     self.clear_name(&RuleCells::default(), now);
                 }
             }
-            // The response would have taken longer: never a reason to expect it sooner.
+            // The response would have taken even longer, so a timeout must not lower the mean.
             Fault::TimedOut | Fault::CutShort => {
                 address.add_to_mean(attempt.took_ms(now).max(address.mean_ms.load()), now);
             }
@@ -132,13 +145,15 @@ impl TargetCell {
         }
 
         let health = if fault == Fault::Unreachable { &address.health } else { self.health() };
-        // Frequent trials are worth their failures only if no sibling has taken over, or if they are a
-        // tiny share of the requests.
+
+        // Frequent trials cost failed requests. They are worthwhile only if no other target of the
+        // place has taken over, or if they are a tiny share of the rule's requests.
         let of_name = self.name().map(|name| selector.cells().of(name).last_error());
         let troubled = of_name.into_iter().fold(health.troubled.load(), Moment::min);
         let has_sibling = at.place.is_some_and(|it| it.worked.load() > troubled);
         let had_worked = !health.ejection.has_failures();
         let is_urgent = !has_sibling || selector.is_busy();
+
         self.count_error(health, now);
         health.fails_late.store(is_late, Relaxed);
         if health.is_lost(attempt.begun) && health.ejection.is_half_open(now) {
@@ -146,7 +161,8 @@ impl TargetCell {
             return None;
         }
 
-        // The trial of a replica may be that of its name too, and is paid for once.
+        // One request may be the trial of both a replica and its host name, but it is charged to
+        // the exploration budget only once.
         let is_paid = LazyCell::new(|| {
             address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0)
         });
@@ -168,7 +184,8 @@ impl TargetCell {
             for_rule = of_target.or(of_name);
         }
 
-        // Each rule counts once, so those that keep failing leave the trial to one that may work.
+        // Each rule adds only its first failure to the shared health. Rules that keep failing thus
+        // leave the trial to a rule that may work.
         if !is_of_rule || is_common && is_first {
             let of_target = address.health.ejection.failed(&failure, now);
             let of_name = name.and_then(|it| it.health().replica_failed(had_worked, &failure, now));
@@ -176,11 +193,12 @@ impl TargetCell {
                 return Some(Ejected { is_for_all_rules: true, ..ejected });
             }
         }
+
         for_rule
     }
 }
 
-/// A target that fails for so many rules, without a success in between, is ejected for all.
+/// A target that fails for this many rules, without a success in between, is ejected for all rules.
 const MANY_RULES: u32 = 5;
-/// The part of a place's errors that a successful exploration makes up for.
+/// The fraction of a place's errors that is forgotten after a successful exploration.
 const FORGIVEN_BY_EXPLORATION: f64 = 0.5;

@@ -1,8 +1,9 @@
-//! What an attempt shows about a hang, and when a hang counts as failures.
+//! Detects targets that hang, and decides when a hang leads to an ejection.
 //!
-//! Requests that may go to any target avoid a hang at once. Those that a hash, a cookie, `first`, a weight
-//! or a priority binds to their target move only with an ejection, which needs more evidence: the hang has
-//! lasted, and either the target has lost a comparison or its clients give up.
+//! Requests that may go to any target avoid a hanging target at once. Requests that are bound to
+//! their target by a hash, a cookie, `first`, a weight or a priority move only after an ejection.
+//! An ejection needs more evidence: the hang must have lasted, and either the target has lost a
+//! comparison or its clients give up.
 
 use std::time::Duration;
 
@@ -21,26 +22,29 @@ use crate::balance::state::witnesses::Stake;
 
 /// A hang of this duration is more than a pause of the garbage collector.
 const LASTING_HANG: Duration = Duration::from_secs(5);
-/// A client that waits this long may not have expected a response.
+/// A request that its client abandons after this time may have been a long poll.
 const LONG_POLL_MS: f64 = 20_000.0;
-/// An answer may take so many times as long as the slowest one of its path.
+/// A response is expected within this multiple of the slowest known response for its path.
 const LONGEST_MARGIN: f64 = 1.5;
-/// The least time between the comparisons of one target, and for how long a lost one is evidence.
+/// The minimum time between two comparisons of one target.
 const COMPARISON_INTERVAL_MS: f64 = 4_000.0;
+/// How long a lost comparison remains evidence against a target.
 const COMPARISON_TTL_MS: f64 = 10_000.0;
 
-/// What follows from a request that is sent into a lasting hang.
+/// The consequence of sending a request to a target that has hung for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HangStep {
     /// The caller compares the target with others, and calls [`TargetCell::lose_comparison`] if it fails.
     Compare,
-    /// The target has gone out of service.
+    /// The target has been ejected.
     Ejected(Ejected),
 }
 
 impl TargetCell {
-    /// An attempt that has just begun asks for this path. If the target is certain to hang, that counts as
-    /// a failure at once, because a patient client would only end it a minute later.
+    /// Records the request path of an attempt that has just begun.
+    ///
+    /// If the target is certain to hang, a failure is recorded at once. A patient client would
+    /// otherwise delay the failure by a minute.
     pub fn ask_for(
         &self,
         attempt: &mut Attempt,
@@ -66,6 +70,7 @@ impl TargetCell {
         let expected = self.expected_by(attempt, place, selector)?;
         self.silences(place)
             .for_each(|silence| silence.confirming.add(expected.max(self.due_at(attempt))));
+
         let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
         let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
@@ -73,7 +78,8 @@ impl TargetCell {
             return None;
         }
 
-        // Slow calls look the same. The comparison runs while further requests confirm the hang.
+        // Slow requests look like a hang, so bound requests move only after a comparison. It runs
+        // while further requests confirm the hang.
         if !self.has_lost_comparison(now) && stake() == Stake::Moving {
             return self.claim_comparison(now).then_some(HangStep::Compare);
         }
@@ -84,29 +90,34 @@ impl TargetCell {
         let outcome = RequestOutcome::Failed(Fault::TimedOut);
         let ejected =
             self.judge(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
+
         // The trial must not wait for the requests that hang.
         selector.cells().of(self).health().restart(now);
         ejected.map(HangStep::Ejected)
     }
 
-    /// Whether requests wait in a confirmed hang. Operators hear of that, also if the target passes its tests.
+    /// Whether requests are waiting in a confirmed hang. This is reported to operators even if the
+    /// target passes its tests.
     pub fn is_stalled(&self, now: Moment) -> bool {
         self.in_flight() > 0 && self.health().silence.is_confirmed(now)
     }
 
-    /// Whether the target has answered others long after this attempt began. The end of a kept connection
-    /// then says nothing about it, however many requests have piled up there in a gap.
+    /// Whether the target answered other requests long after this attempt began.
+    ///
+    /// If so, the end of a kept-alive connection is not the target's fault, however many requests
+    /// piled up on it during a network outage.
     pub fn has_worked_beside(&self, attempt: &Attempt) -> bool {
         self.health().answered.load().since(attempt.begun) >= LASTING_HANG
     }
 
-    /// Whether the caller shall compare the target with others. That is true only every few seconds.
+    /// Whether the caller should compare the target with other targets now. Returns `true` at most
+    /// once every few seconds.
     pub fn claim_comparison(&self, now: Moment) -> bool {
         self.health().compared.claim(COMPARISON_INTERVAL_MS, now)
     }
 
-    /// The target has failed the tests that began then, while another one passed. An answer to a real
-    /// request in the meantime takes precedence.
+    /// Records that the target failed a comparison that another target passed. This is ignored if
+    /// the target has answered a real request since the comparison began.
     pub fn lose_comparison(&self, begun: Moment, now: Moment) {
         if self.health().answered.load() < begun {
             self.health().lost_comparison.store(now);
@@ -127,21 +138,23 @@ impl TargetCell {
         self.hangs_since(now).into_iter().chain(of_place).min()
     }
 
-    /// The target owes the answer to a watched attempt.
+    /// Registers a watched attempt as unanswered, for the detection of hangs.
     pub(super) fn expect_answer(&self, attempt: &Attempt, place: Option<&Place>) {
         let due = self.due_at(attempt);
         for health in self.healths() {
             health.expect_answer(self.overdue_at(attempt));
             health.silence.expect_answer(due);
         }
-        // A choice by latency uses only the near replicas of a name, which say nothing about the others.
+
+        // The latency policy uses only the near replicas of a host name. Their silence is therefore
+        // recorded for their place, and not for the whole name.
         let of_name = self.name().map(|name| &name.health().silence);
         if let Some(silence) = place.map(|place| &place.silence).or(of_name) {
             silence.expect_answer_from(self.key(), due);
         }
     }
 
-    /// A response head has come, whatever its status.
+    /// Records a response head of any status, for the detection of hangs.
     pub(super) fn answered(
         &self,
         attempt: &Attempt,
@@ -157,15 +170,18 @@ impl TargetCell {
         }
     }
 
-    /// The target owes no answer any more, for a reason that says nothing about a hang.
+    /// Removes an attempt from the unanswered requests, because it stopped waiting for a reason
+    /// other than a hang.
     pub(super) fn excuse(&self, attempt: &Attempt, place: Option<&Place>) {
         if attempt.is_watched() && attempt.is_due() {
             self.silences(place).for_each(|silence| silence.excuse(attempt.begun));
         }
     }
 
-    /// Whether a client has given up on a target that was already known to hang. Sticky visitors would
-    /// otherwise stay there for as long as they are less patient than the rule.
+    /// Whether a client has given up on a target that was already known to hang.
+    ///
+    /// This is recorded as a failure. Sticky visitors who give up before the rule's timeout would
+    /// otherwise never leave the target.
     pub(super) fn confirms_hang(&self, attempt: &Attempt, rule: &Selector, now: Moment) -> bool {
         let is_known = |since| since < attempt.begun && now.since(since) >= LASTING_HANG;
         let is_hopeless = |late: f64| attempt.took_ms(now) >= late;
@@ -175,6 +191,7 @@ impl TargetCell {
             Some(_) => self.expected_by(attempt, None, rule).is_some_and(|by| by <= now),
             None => attempt.place.is_some(),
         };
+
         attempt.is_due()
             && self.hangs_since(now).is_some_and(is_known)
             && !self.address.is_exploration(attempt.begun)
@@ -183,8 +200,11 @@ impl TargetCell {
             && is_late
     }
 
-    /// By when a working target would answer, going by earlier requests for the same path. An unknown path
-    /// may be a long poll, unless it is one of many that get no answer.
+    /// Returns when a working target would have answered, judging by earlier requests for the same
+    /// path.
+    ///
+    /// An unknown path may be a long poll, and yields `None`. If many different paths are
+    /// unanswered, the times of its directory are used instead.
     fn expected_by(
         &self,
         attempt: &Attempt,
@@ -199,17 +219,17 @@ impl TargetCell {
         Some(attempt.after(LONGEST_MARGIN * longest_ms(path.whole).or_else(of_directory)?))
     }
 
-    /// From when on few requests of its rule are still unanswered.
+    /// When the attempt becomes overdue. Few requests of its rule take that long.
     pub(super) fn overdue_at(&self, attempt: &Attempt) -> Moment {
         attempt.after(attempt.profile.overdue_after(self.net_ms()))
     }
 
-    /// Until when its answer is prompt.
+    /// The last moment at which a response to the attempt is still prompt.
     pub(super) fn due_at(&self, attempt: &Attempt) -> Moment {
         attempt.after(attempt.profile.prompt_within(self.net_ms()))
     }
 
-    /// Its own, and those of its name and its place.
+    /// The records of unanswered requests for this target, its host name and its place.
     fn silences<'a>(&'a self, place: Option<&'a Place>) -> impl Iterator<Item = &'a Silence> {
         let healths = self.healths().chain(self.name().map(TargetCell::health));
         healths.map(|health| &health.silence).chain(place.map(|place| &place.silence))

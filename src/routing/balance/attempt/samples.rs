@@ -1,4 +1,5 @@
-//! What the times of an attempt show about its target, its place and its rule. Errors are no samples.
+//! Updates the latency estimates of a target, its place and its rule from the times of an attempt.
+//! Error responses are not sampled.
 
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
@@ -10,9 +11,11 @@ use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
 impl TargetCell {
-    /// Enters a request in the history of its place, if that is compared with others and a sample is due.
+    /// Adds a request to the history of its place, if the rule has several places and a sample is
+    /// due.
     pub(super) fn enter(&self, place: &Place, rule: &Selector, now: Moment) -> Option<Entry> {
-        // A new target needs requests to warm up, and the choice by load deals with a single slow one.
+        // Untypical targets are not sampled: a new target needs requests to warm up, and the choice
+        // by load already avoids a single slow target.
         let is_typical = !self.address.is_cold(place, now)
             && self.address.slowness.load() < place.slowness.load() + 1.0;
         let is_due = || place.history.newest.claim(rule.by_latency().interval_ms(), now);
@@ -20,7 +23,8 @@ impl TargetCell {
             .then(|| place.history.add(self.concurrency(rule), now))
     }
 
-    /// A good head has come.
+    /// Records that the target and its place work, if a good response head arrived within the usual
+    /// time.
     pub(super) fn learn_from_head(
         &self,
         of: &Attempt,
@@ -31,6 +35,7 @@ impl TargetCell {
         if f64::from(of.service_ms) > of.profile.longest_usual() {
             return;
         }
+
         let hang = self.hang_in(place, now);
         let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
         if let Some(place) = place {
@@ -38,19 +43,21 @@ impl TargetCell {
                 .or(ejected.map(|it| it.troubled.load()))
                 .is_some_and(|at| place.worked.load() < at)
             {
-                // The whole place was out, and is back.
+                // The whole place has recovered from an outage, so its samples are obsolete.
                 place.forget(of.begun);
             }
             place.worked.advance(of.begun);
         }
+
         self.healths().for_each(|health| health.worked.advance(of.begun));
+
         if hang.is_some() && self.address.is_exploration(of.begun) {
-            // Its siblings may have recovered too, and each needs an exploration to show that.
+            // Other targets may have recovered too, and each needs an exploration to show it.
             rule.save(1.0);
         }
     }
 
-    /// An attempt with a good head has ended.
+    /// Records the total service time of an attempt that received a good response head.
     pub(super) fn learn_from_body(&self, attempt: &Attempt, place: &Place, at: &Ending<'_>) {
         let Ending { selector: rule, now, outcome, .. } = *at;
         let service_ms = f64::from(attempt.service_ms);
@@ -60,27 +67,32 @@ impl TargetCell {
             _ => Time::Unknown,
         };
         attempt.record(Some(place), time);
+
         if !attempt.times_body() || !matches!(time, Time::Exactly(_)) {
             return;
         }
+
         if !rule.whole().is_long_poll(service_ms) {
             self.address.compare(service_ms, rule.whole().profile.load().median(), place);
         }
+
+        // An exploration that is much faster than the place's samples shows a recovery.
         let is_exploration = self.address.is_exploration(attempt.begun);
         if is_exploration
             && service_ms < place.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
         {
             place.forget(attempt.begun);
         }
+
         if attempt.is_measured && !attempt.has_lost && !self.address.is_cold(place, attempt.begun) {
             place.sample_for_rule(service_ms, rule.by_latency(), now);
         }
     }
 
-    /// An attempt was given up after an unusually long time without a response.
+    /// Records an attempt that was abandoned after an unusually long time without a response.
     pub(super) fn learn_from_silence(&self, attempt: &Attempt, service_ms: f64, at: &Ending<'_>) {
         if !attempt.is_of_all && !self.has_own_health() {
-            // The responses of other rules may hide that the target hangs for this one.
+            // Responses for other rules may hide that the target hangs for this rule.
             let cells = at.selector.cells_with(self, at.now);
             let health = cells.of(self).health();
             if attempt.begun >= health.answered.load() && !self.health().is_outdated(attempt.begun)

@@ -1,6 +1,6 @@
 //! The latency policy: the cheapest places share the requests, and a few requests explore the others.
 //!
-//! `places` has the costs, and `by_load` chooses the target.
+//! `places` computes the costs, and `by_load` chooses the target.
 
 use rand::Rng;
 
@@ -13,15 +13,17 @@ use crate::balance::estimate::distance::is_nearby;
 use crate::balance::estimate::shared::SharedMoment;
 use crate::balance::state::selector::Selector;
 
-/// What a place has to match to get ordinary requests.
+/// The cost and round trip of the cheapest place. Other places must come close to both to receive
+/// ordinary requests.
 #[derive(Clone, Copy)]
 pub(crate) struct Cheapest {
     cost: f64,
     net: f64,
-    /// Places in their slow start get no more requests unless they cost less than this, which is what
-    /// the best other place takes longer than usual.
+    /// How much more than usual the cheapest open place costs. A place at its slow start limit
+    /// receives further requests only if its whole cost is below this delay.
     delay: f64,
-    /// Targets that are notably farther than this get no requests at all.
+    /// The longest acceptable round trip. Targets that are notably farther receive no requests at
+    /// all.
     reach: f64,
 }
 
@@ -29,13 +31,17 @@ impl Cheapest {
     pub(crate) fn of(places: &Places<'_>) -> Cheapest {
         let offers = places.offers.iter().filter(|it| it.fitness < Fitness::DueForTrial);
         let by_cost = |a: &&Offer, b: &&Offer| a.cost.total_cmp(&b.cost);
-        // Only a first request finds out an unknown distance.
+
+        // Places of unknown distance do not limit the reach, because only a first request measures
+        // them.
         let placed =
             offers.clone().filter(|it| places.eligible.stays_near && it.estimate.net > 0.0);
         let reach = placed.min_by(by_cost).map_or(f64::INFINITY, |offer| offer.estimate.net);
         let offers = offers.filter(|offer| is_nearby(offer.estimate.net, reach));
+
         let open = offers.clone().filter(|offer| offer.fitness == Fitness::Open).min_by(by_cost);
         let delay = open.map_or(f64::INFINITY, |it| it.cost - it.estimate.usual_cost(1.0));
+
         let none = Cheapest { cost: f64::INFINITY, net: f64::INFINITY, delay, reach };
         let cheapest = offers.filter(|offer| none.admits(offer)).min_by(by_cost);
         cheapest.map_or(none, |it| Cheapest { cost: it.cost, net: it.estimate.net, ..none })
@@ -55,13 +61,16 @@ impl Cheapest {
             }
     }
 
-    /// Whether this cost and round trip are as good. Service times are estimates, so a part of them is
-    /// tolerated. Distances are exact: long requests do not make a far place equal.
+    /// Whether a cost and a round trip are as good as those of the cheapest place.
+    ///
+    /// Costs are estimates, so they have a tolerance. Distances are exact and are compared
+    /// separately, so that long requests do not make a far place look equal.
     fn equals(&self, cost: f64, net: f64) -> bool {
         cost <= self.cost * (1.0 + TOLERANCE) + TOLERANCE_MS && is_nearby(net, self.net)
     }
 
-    /// Whether a target would get requests if it took this part of the rule's usual time.
+    /// Whether a target would receive requests if its service time were `part` times the rule's
+    /// mean.
     fn would_use(&self, estimate: &Estimate, part: f64) -> bool {
         let hoped = estimate.usual_cost(part);
         is_nearby(estimate.net, self.reach)
@@ -75,9 +84,11 @@ impl Eligible<'_> {
         let streams = selector.streams();
         let places = Places::survey(self, selector, |all| self.by_load(all, streams, rng));
         let cheapest = Cheapest::of(&places);
+
         if let Some(first) = places.first_request_or_trial(&cheapest, rng) {
             return Some(first);
         }
+
         // The last exploration of the budget is kept for a trial.
         if !self.is_retry
             && selector.can_spend(1.0)
@@ -85,17 +96,20 @@ impl Eligible<'_> {
         {
             return Some(explored);
         }
+
         let mut in_use = places.offers.iter().filter(|offer| cheapest.includes(offer));
         let first = in_use.next()?;
         if in_use.next().is_none() {
             return Some(first.target);
         }
+
         self.by_load(&places.best_targets(|at| cheapest.includes(&places.offers[at])), streams, rng)
     }
 }
 
 impl Places<'_> {
-    /// An unknown target, or one whose trial after an ejection would matter.
+    /// Draws a target that is still unknown, or that is due for a trial and is near or cheap enough
+    /// to be useful.
     fn first_request_or_trial(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let Eligible { candidates, now, stays_near, .. } = *self.eligible;
         let is_due = |(index, fitness): &&(usize, Fitness)| {
@@ -109,17 +123,21 @@ impl Places<'_> {
                 _ => false,
             }
         };
+
         draw(self.eligible.targets.iter().filter(is_due).map(|(index, _)| *index), |_| 1.0, rng)
     }
 
-    /// An unused target that may be better than its estimate, if the rule can pay for the request.
+    /// Chooses an unused target that may be better than its estimate, if the rule's exploration
+    /// budget allows it.
     fn explore(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let (Eligible { candidates, now, .. }, rule) = (self.eligible, self.selector);
-        // The pause is short at first, as most faults are.
+
+        // Most faults are brief, so the pause between explorations starts short and grows.
         let is_due = |asked: &SharedMoment, worked: &SharedMoment, longest_ms| {
             let pause = (worked.age_ms(*now) / 4.0).clamp(MIN_PAUSE_MS, longest_ms);
             asked.age_ms(*now) >= pause.max(rule.exploration_pause_ms())
         };
+
         let unused = self.offers.iter().filter(|offer @ Offer { place, .. }| {
             !cheapest.includes(offer) && is_due(&place.history.newest, &place.worked, MAX_PAUSE_MS)
         });
@@ -129,6 +147,7 @@ impl Places<'_> {
             let longest_ms = if is_missed { MAX_PAUSE_MS } else { MAX_SPARE_PAUSE_MS };
             is_due(&cell.health().asked, &cell.health().worked, longest_ms)
         });
+
         let promising = unused.clone().filter(|offer| cheapest.would_use(&offer.estimate, 1.0));
         let index = match draw(promising.map(|offer| offer.target).chain(stuck), |_| 1.0, rng) {
             Some(index) => rule.spend(1.0).then_some(index)?,
@@ -138,19 +157,21 @@ impl Places<'_> {
                     cheapest.would_use(&it.estimate, LEAST_PART)
                         && it.place.history.newest.age_ms(*now) >= it.place.backoff_ms.load()
                 })?;
+
                 let longer = (place.backoff_ms.load() * 3.0).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS);
                 rule.spend(3.0).then(|| place.backoff_ms.store(longer))?;
                 *target
             }
         };
+
         let offer = self.offers.iter().find(|offer| offer.target == index);
         let cell = candidates[index].cell;
         cell.explore(&offer.map_or_else(|| cell.own_estimate(*now), |it| it.estimate), *now);
         Some(index)
     }
 
-    /// The targets that would be in use but for requests that they do not answer: those that hang beside
-    /// working siblings, and those whose trial is under way.
+    /// Returns the targets that are unused only because they have unanswered requests. Such a
+    /// target either hangs while others of its place work, or has a trial in progress.
     fn stuck(&self, cheapest: &Cheapest) -> impl Iterator<Item = usize> {
         let Eligible { candidates, on_trial, stays_near, .. } = self.eligible;
         let hanging = self.members().filter(|(_, fitness, at)| {
@@ -165,15 +186,16 @@ impl Places<'_> {
     }
 }
 
-/// The least time between the last request and an exploration.
+/// The shortest pause between the last request to a target or place and its exploration.
 const MIN_PAUSE_MS: f64 = 100.0;
-/// What that grows to.
+/// The limit to which the pause before an exploration grows.
 const MAX_PAUSE_MS: f64 = 2_000.0;
-/// The same for a target whose requests others serve from as near.
+/// Replaces `MAX_PAUSE_MS` for a stuck target whose requests are served by equally near targets.
 const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
-/// A place about which nothing is known might take only this part of the usual time.
+/// The best case for an unknown place: its service time as a fraction of the rule's mean.
 const LEAST_PART: f64 = 0.25;
-/// The pause between explorations that nothing speaks for triples between these limits.
+/// The first pause between explorations of a place that shows no sign of being better. The pause
+/// triples each time, up to `MAX_BACKOFF_MS`.
 const MIN_BACKOFF_MS: f64 = 10_000.0;
 const MAX_BACKOFF_MS: f64 = 600_000.0;
 /// Places that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.

@@ -1,9 +1,12 @@
 //! Chooses among the targets of a place: the one with the least load for its weight.
 //!
-//! A request that waits for its head counts 1 to 4 by its age, and an open body or tunnel counts 1.
-//! A late request still counts for a while after it was given up, because most applications finish it.
-//! Among equals a slow target has a smaller chance. A target with clearly more errors than the others
-//! is idle only because errors are quick, so it gets a fixed part of an equal share instead.
+//! A request that waits for its response head adds a load of 1 to 4, depending on its age. An open
+//! body or tunnel adds 1. A late request still adds load for a while after it was abandoned,
+//! because most applications finish it.
+//!
+//! Among equally loaded targets, a slow target has a smaller chance. A target with clearly more
+//! errors than the others looks idle only because errors are quick, so it receives a fixed fraction
+//! of its usual share instead.
 
 use rand::{Rng, RngExt};
 use smallvec::SmallVec;
@@ -12,18 +15,19 @@ use super::draw::draw;
 use super::eligible::{Eligible, FEW};
 use crate::balance::estimate::errors::ErrorShare;
 
-/// One target in one choice. Loads are divided by the weight.
+/// The load of one target at the time of a choice, divided by the target's weight.
 #[derive(Clone, Copy)]
 struct Loaded {
     index: usize,
     load: f64,
-    /// Its transfers, if they are not part of `load`.
+    /// The open uploads, response bodies and tunnels, unless `load` already includes them.
     transfers: f64,
     errors: ErrorShare,
 }
 
 impl Eligible<'_> {
-    /// One of these targets.
+    /// Chooses the least loaded of `targets`. With `streams`, open bodies weigh as much as waiting
+    /// requests.
     pub(crate) fn by_load(
         &self,
         targets: &[usize],
@@ -33,11 +37,13 @@ impl Eligible<'_> {
         if targets.len() < 2 {
             return targets.first().copied();
         }
+
         let all: SmallVec<[Loaded; FEW]> =
             targets.iter().map(|index| self.loaded(*index, streams)).collect();
         let errors: f64 = all.iter().map(|one| one.errors.likely).sum();
         let is_suspect = |one: &&Loaded| is_suspect(one.errors, errors, all.len());
         let trusted = all.iter().filter(|one| !is_suspect(one));
+
         let mut best = self.least(trusted.clone(), rng)?;
         if best.transfers > 0.0 {
             // Only two targets are compared by their transfers. A new target beside others with many
@@ -46,16 +52,20 @@ impl Eligible<'_> {
             let is_better = |it: &&Loaded| it.load + it.transfers < best.load + best.transfers;
             best = second.filter(is_better).unwrap_or(best);
         }
+
+        // A target with many errors still receives a few requests, so that it can recover.
         if all.iter().any(|one| is_suspect(&one)) {
             let drawn = &all[draw(0..all.len(), |at| self.weight(all[at].index), rng)?];
             if is_suspect(&drawn) && rng.random_bool(drawn.chance_beside(best)) {
                 best = drawn;
             }
         }
+
         Some(best.index)
     }
 
-    /// The less loaded of two targets. `other` does not win by having quick errors.
+    /// Returns the less loaded of two targets. `other` cannot win if it has clearly more errors,
+    /// since quick errors make it look idle.
     pub(super) fn less_loaded(&self, one: usize, other: usize) -> usize {
         let load = |at: usize| f64::from(self.candidates[at].cell.open()) / self.weight(at);
         if load(other) >= load(one) {
@@ -71,6 +81,7 @@ impl Eligible<'_> {
         let (cell, weight) = (self.candidates[index].cell, self.weight(index));
         let mut load = f64::from(cell.address.health.waiting());
         let mut transfers = f64::from(cell.transfers());
+
         if load > 0.0 {
             load += cell.address.ages.extra_load(cell.net_ms(), self.now);
         }
@@ -80,11 +91,12 @@ impl Eligible<'_> {
         if streams {
             load += std::mem::take(&mut transfers);
         }
+
         let errors = cell.errors(self.now);
         Loaded { index, load: load / weight, transfers: transfers / weight, errors }
     }
 
-    /// Draws one of those with the least load.
+    /// Draws one of the least loaded targets, by weight and speed.
     fn least<'l>(
         &self,
         among: impl Iterator<Item = &'l Loaded> + Clone,
@@ -93,20 +105,22 @@ impl Eligible<'_> {
         let least = among.clone().map(|one| one.load).fold(f64::INFINITY, f64::min);
         let mut equals = among.filter(|one| one.load <= least);
         let indexes = equals.clone().map(|one| one.index);
+
         let slowness = |index: usize| self.candidates[index].cell.address.slowness.load();
         let fastest = indexes.clone().map(slowness).fold(f64::INFINITY, f64::min);
         let chance = |index: usize| {
             let slower = slowness(index) - fastest - TOLERATED_SLOWNESS;
             self.weight(index) * (1.0 - slower).clamp(MIN_CHANCE, 1.0)
         };
+
         let drawn = draw(indexes, chance, rng)?;
         equals.find(|one| one.index == drawn)
     }
 }
 
 impl Loaded {
-    /// The part of an equal share that a target with errors gets. Where the others are busier, one that
-    /// still serves many requests is needed.
+    /// The fraction of its usual share that a target with errors receives. It is larger if `best`
+    /// is busier and this target still serves many requests, because its capacity is then needed.
     fn chance_beside(&self, best: &Loaded) -> f64 {
         let needed = if best.load > self.load { 1.0 - self.errors.likely.powi(2) } else { 0.0 };
         needed.clamp(MIN_CHANCE, 1.0)
@@ -120,11 +134,13 @@ fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
         && own.certain > (sum - own.likely) / (count - 1) as f64 + TOLERATED_ERRORS
 }
 
-/// More than a new request, and less than an old one that is known to be in progress.
+/// The load of an abandoned request: more than a new request, and less than an old request that is
+/// known to be in progress.
 const GIVEN_UP_LOAD: f64 = 2.0;
 /// A slow or failing target keeps this part of its chance, so that it can warm up or recover.
 const MIN_CHANCE: f64 = 0.2;
-/// A difference in slowness that costs nothing: the logarithm of about 1.35.
+/// The difference in slowness up to which a target keeps its full chance: the logarithm of about
+/// 1.35.
 const TOLERATED_SLOWNESS: f64 = 0.3;
-/// A difference in the share of errors that costs nothing.
+/// The difference in error rates up to which a target keeps its full share.
 const TOLERATED_ERRORS: f64 = 0.05;

@@ -1,6 +1,7 @@
-//! What a choice between targets is made from: the candidates, and what the rule and the request say.
+//! The inputs of a choice between targets: the candidates, and the criteria of the rule and the
+//! request.
 //!
-//! Types only; `pick` chooses.
+//! This file only defines types. `pick` makes the choice.
 
 use std::time::Duration;
 
@@ -11,40 +12,44 @@ use crate::balance::state::cell::{Standing, TargetCell};
 use crate::balance::state::rule_cells::RuleCells;
 use crate::balance::state::selector::SetNumber;
 
-/// One target of a rule, or one replica of a target. The replicas of a name stand next to each other, and
-/// each has the weight, the set and the identity of the name.
+/// One target of a rule, or one replica of a target.
+///
+/// The replicas of a host name are adjacent in a list of candidates. Each has the weight, the set
+/// and the identity of the name.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its numbers.
+    /// The target's latency, load and health.
     pub cell: &'a TargetCell,
-    /// Those of its name, if it is a replica.
+    /// The cell of the host name, if the candidate is a replica.
     pub name: Option<&'a TargetCell>,
-    /// Its share; 0 means no traffic.
+    /// The target's relative share of the traffic; 0 means no traffic.
     pub weight: u32,
-    /// The set that it shares its traffic in; none where its rule has one.
+    /// The set that the target belongs to, or `None` if the rule has only one set.
     pub set: Option<SetNumber>,
-    /// A hash of its URL, which is the same at every node.
+    /// A hash of the target's URL, which is the same at every node.
     pub identity: u64,
-    /// A hash that tells it from the other replicas of its name.
+    /// A hash that distinguishes this replica from the other replicas of its host name.
     pub replica_identity: u64,
-    /// A hash of the name of its pool, if its set is a pool.
+    /// A hash of the pool's name, if the target's set is a pool.
     pub pool_identity: Option<u64>,
-    /// Whether the rule's own check says that it is down.
+    /// Whether the target fails the rule's health check.
     pub down: bool,
-    /// It is used only if no other target in this scope is available, as before its first check.
+    /// If set, the target is used only when no other target in this scope is available. This
+    /// applies before its first health check, for example.
     pub last_resort: Option<Scope>,
-    /// Whether a hash passes it over while it has far more than its share (`balance.boundedLoad`).
+    /// Whether the hash policy skips the target while it has far more than its share of the
+    /// requests (`balance.boundedLoad`).
     pub has_load_bound: bool,
 }
 
-/// The targets that are preferred to a last resort, the fewest first.
+/// Which targets are preferred to a target of last resort. The narrowest scope sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// The other replicas of its name.
+    /// The other replicas of the same host name.
     Name,
-    /// The other targets of its set.
+    /// The other targets of the same set.
     Set,
-    /// All other targets of its priority.
+    /// All other targets of the same priority.
     Priority,
 }
 
@@ -66,54 +71,55 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// The same as a rule with these cells sees it.
+    /// Like `new`, but uses the rule's own cell for a target at which the rule has had errors.
     #[inline]
     pub fn seen_by(rule: &'a RuleCells, shared: &'a TargetCell) -> Candidate<'a> {
         let name = shared.name().map(|name| rule.of(name));
         Candidate { name, ..Candidate::new(rule.of(shared)) }
     }
 
-    /// Whether it may be sent to, by its check, its own ejection and that of its name.
+    /// Whether the target may receive requests, given its health check, its own ejection and the
+    /// ejection of its host name.
     #[inline]
     pub fn standing(&self, now: Moment) -> Standing {
         if self.down { Standing::Down } else { self.cell.standing_in(self.name, now) }
     }
 
-    /// Whether it is down, or has had no success since it or its name was ejected.
+    /// Whether the target is down, or has had no success since it or its host name was ejected.
     pub fn is_out_of_service(&self) -> bool {
         let after_every_pause = Moment::from_nanos(u64::MAX / 2);
         matches!(self.standing(after_every_pause), Standing::Down | Standing::HalfOpen)
     }
 
-    /// Whether it has part in the traffic of this set; none means the rule's.
+    /// Whether the target has a weight and belongs to `set`. `None` matches every set.
     pub(crate) fn counts_in(&self, set: Option<SetNumber>) -> bool {
         self.weight > 0 && (set.is_none() || self.set == set)
     }
 
-    /// Whether both are replicas of one name.
+    /// Whether both candidates are replicas of the same host name.
     pub(crate) fn is_sibling_of(&self, other: &Candidate<'_>) -> bool {
         self.name.zip(other.name).is_some_and(|(own, other)| own.key() == other.key())
     }
 
-    /// Whether it is ejected for a fault that all of its visitors would meet.
+    /// Whether the target is ejected for a fault that affects all clients.
     pub fn fails_for_everybody(&self, now: Moment) -> bool {
         self.cell.ejections_in(self.name, now).any(|it| it.concerns_everybody(now))
     }
 
-    /// What is left of its ejection.
+    /// The remaining time of the target's ejection.
     pub(crate) fn pause(&self, now: Moment) -> Duration {
         self.cell.ejections_in(self.name, now).map(|it| it.pause(now)).max().unwrap_or_default()
     }
 }
 
-/// What a choice goes by.
+/// The settings of the rule and the key of the request that determine a choice.
 #[derive(Clone, Copy, Debug)]
 pub struct Criteria<'a> {
     /// The rule's policy.
     pub balance: &'a Balance,
-    /// The rule's idea of failing.
+    /// The rule's settings for ejecting targets.
     pub outlier: &'a Outlier,
-    /// Of the request, for the hash policy; a request without one goes where least is under way.
+    /// The request's key for the hash policy. Requests without a key are balanced by open requests.
     pub key: Option<u64>,
 }
 
@@ -123,19 +129,19 @@ impl Criteria<'_> {
         self.hash_key().is_some() || matches!(self.balance, Balance::First)
     }
 
-    /// The client's key, if that decides where it goes.
+    /// The request's key, if the rule uses the hash policy.
     pub(super) fn hash_key(&self) -> Option<u64> {
         self.key.filter(|_| matches!(self.balance, Balance::Hash(_)))
     }
 }
 
-/// Why no target may be sent to.
+/// Why no target can receive a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoneReady {
-    /// Every one has weight 0, or there is none.
+    /// The rule has no target with a weight above 0.
     NoWeight,
-    /// Every one fails its health check.
+    /// Every target fails its health check.
     AllDown,
-    /// Every one that is left was tried for this request already.
+    /// Every remaining target was already tried for this request.
     AllTried,
 }

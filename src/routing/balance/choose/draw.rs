@@ -2,7 +2,7 @@
 
 use rand::{Rng, RngExt};
 
-/// One of them, with probability proportional to its weight, in one pass.
+/// Draws one index in a single pass, with a probability proportional to its weight.
 pub(crate) fn draw(
     among: impl Iterator<Item = usize>,
     weight: impl Fn(usize) -> f64,

@@ -1,4 +1,4 @@
-//! The targets that are left for the policy, and the policies that need no estimates.
+//! The targets from which a policy chooses, and all policies except the latency policy.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ use crate::balance::state::selector::Selector;
 /// Indexes of candidates.
 pub(crate) type Targets = SmallVec<[usize; FEW]>;
 
-/// A choice among so many targets keeps its lists on the stack, and looks at all of them.
+/// Up to this many targets, a choice examines all of them and keeps its lists on the stack.
 pub(crate) const FEW: usize = 32;
 
 /// The limits of the time between two requests to a target that hangs.
@@ -34,16 +34,18 @@ type Usable = (usize, Fitness);
 pub(crate) struct Eligible<'a> {
     pub(crate) candidates: &'a [Candidate<'a>],
     pub(crate) now: Moment,
-    /// None is worse than `DueForTrial`. The replicas of a name stand next to each other.
+    /// The usable targets, all with the fitness `DueForTrial` or better. The replicas of a host
+    /// name are adjacent.
     pub(crate) targets: SmallVec<[Usable; FEW]>,
-    /// For each candidate, how many of `targets` share the weight of its name. Empty if none do.
+    /// For each candidate, how many usable replicas share the weight of its host name. Empty if no
+    /// weight is shared.
     pub(crate) replica_counts: Vec<u16>,
     /// The target that gets the request as its trial, whatever the policy would choose.
     pub(crate) trial: Option<usize>,
     /// The targets whose trial is under way.
     pub(crate) on_trial: Vec<usize>,
     pub(crate) is_retry: bool,
-    /// The choice binds a visitor for long, so it is not used to find out about far targets.
+    /// Whether the choice binds a visitor for a long time, and so must not explore far targets.
     pub(crate) stays_near: bool,
 }
 
@@ -52,7 +54,7 @@ impl Eligible<'_> {
         self.targets.iter().map(|(index, _)| *index)
     }
 
-    /// The part of its name's requests that a replica gets.
+    /// The fraction of its host name's requests that a replica receives.
     pub(crate) fn part_of_name(&self, index: usize) -> f64 {
         self.replica_counts.get(index).map_or(1.0, |count| 1.0 / f64::from(*count))
     }
@@ -66,7 +68,8 @@ impl Eligible<'_> {
         self.names(&self.targets).min_by_key(|name| name[0].0).unwrap_or_default()
     }
 
-    /// `turn` is where the request's turn fell if that was for the choice of a set.
+    /// Chooses a target with the rule's policy. `turn` is the request's round-robin position, if
+    /// the choice of a set has already taken one.
     #[inline]
     pub(super) fn by_policy(
         &self,
@@ -82,6 +85,7 @@ impl Eligible<'_> {
             (Balance::First, _) => self.first_name(),
             _ => &self.targets,
         };
+
         let answering = answering(among);
         if !self.is_retry
             && answering.len() < among.len()
@@ -89,9 +93,10 @@ impl Eligible<'_> {
         {
             return Some(explored);
         }
+
         let among = &*answering;
         let chosen = match criteria.balance {
-            // The turn of a repeat would be missed by the request after it.
+            // A retry takes no turn, because the next request would then skip a target.
             Balance::RoundRobin if self.is_retry => self.draw(among, |_| true, rng)?,
             Balance::RoundRobin => self.in_turn(among, turn, selector)?,
             // Mitzenmacher, The Power of Two Choices.
@@ -101,25 +106,29 @@ impl Eligible<'_> {
                     .map_or(one, |other| self.less_loaded(one, other))
             }
         };
-        // Another target takes over while this one has as many requests as its slow start allows.
+
+        // Another target takes over while the chosen target is at its slow start limit.
         let is_full = |index: usize| self.candidates[index].cell.is_full();
         is_full(chosen).then(|| self.draw(among, |at| !is_full(at), rng)).flatten().or(Some(chosen))
     }
 
-    /// A hanging target that gets this request to show whether it has recovered. The pauses between such
-    /// requests grow with the hang.
+    /// Chooses a hanging target for this request, to find out whether it has recovered. The pause
+    /// between such requests grows with the duration of the hang.
     fn explore_hang(&self, among: &[Usable], rule: &Selector) -> Option<usize> {
         let now = self.now;
         rule.earn(now);
+
         let hanging = among.iter().filter(|(_, fitness)| *fitness == Fitness::Hanging);
         let (index, _) =
             hanging.min_by_key(|(at, _)| self.candidates[*at].cell.health().asked.load())?;
+
         let cell = self.candidates[*index].cell;
         let estimate = cell.own_estimate(now);
         let pause_ms = (estimate.hang? / 2.0).clamp(MIN_HANG_PAUSE_MS, MAX_HANG_PAUSE_MS);
         if cell.health().asked.age_ms(now) < pause_ms || !rule.spend(0.0) {
             return None;
         }
+
         cell.explore(&estimate, now);
         Some(*index)
     }
@@ -138,18 +147,21 @@ impl Eligible<'_> {
         draw(wanted, |index| self.weight(index), rng)
     }
 
-    /// The key chooses the name, and then one of its replicas.
+    /// Chooses a host name by the request's key, and then one of its replicas.
     fn by_hash(&self, key: u64) -> Option<usize> {
         let open = |(index, _): &Usable| {
             let candidate = &self.candidates[*index];
             if candidate.has_load_bound { candidate.cell.open() } else { 0 }
         };
+
         let of_name = |name: &[Usable]| Claim::of(&self.candidates[name[0].0]);
         let name =
             hash::choose(self.names(&self.targets), of_name, |it| it.iter().map(open).sum(), key)?;
+
         if let [(only, _)] = name {
             return Some(*only);
         }
+
         let of_replica = |(index, _): &Usable| Claim {
             identity: self.candidates[*index].replica_identity,
             weight: 1.0,
@@ -157,7 +169,8 @@ impl Eligible<'_> {
         hash::choose(name.iter(), of_replica, open, key).map(|(index, _)| *index)
     }
 
-    /// The names take turns, and so do the replicas of each.
+    /// Chooses by weighted round robin: first among the host names, then among the replicas of the
+    /// chosen name.
     fn in_turn(&self, among: &[Usable], turn: Option<Turn>, rule: &Selector) -> Option<usize> {
         let firsts = self.names(among).map(|name| name[0].0);
         let name_of = |index: usize| {
@@ -166,6 +179,7 @@ impl Eligible<'_> {
             };
             self.names(among).find(|name| is_same(name[0].0))
         };
+
         let name = if is_one_name(self.candidates) {
             self.names(among).next()?
         } else if let Some((index, rest)) = turn {
@@ -173,7 +187,9 @@ impl Eligible<'_> {
         } else {
             let weight = |index: usize| u64::from(self.candidates[index].weight);
             let total: u64 = firsts.map(weight).sum();
-            // A step that shares no factor with the total visits every slot once a round, spread out.
+
+            // A step that is coprime to the total visits every slot once per round, and interleaves
+            // the targets.
             let slot = rule.turn().wrapping_mul(spread_step(total)).checked_rem(total)?;
             let mut passed = 0;
             self.names(among).find(|name| {
@@ -181,12 +197,13 @@ impl Eligible<'_> {
                 slot < passed
             })?
         };
+
         let turn = self.candidates[name[0].0].name.map_or(0, |name| name.next_turn());
         Some(name[turn % name.len()].0)
     }
 }
 
-/// Those that do not hang, unless all do.
+/// Returns the targets that do not hang, or all targets if they all hang.
 pub(crate) fn answering(among: &[Usable]) -> Cow<'_, [Usable]> {
     let hangs = |(_, fitness): &Usable| *fitness == Fitness::Hanging;
     if among.iter().all(hangs) || !among.iter().any(hangs) {

@@ -1,5 +1,5 @@
-//! How well a target suits a request. A choice computes this once for each target, and all of its steps
-//! go by it.
+//! How well a target suits a request. A choice computes the fitness once for each target, and uses
+//! it in all steps.
 
 use std::time::Duration;
 
@@ -8,32 +8,38 @@ use tradewind_model::moment::Moment;
 use super::candidate::{Candidate, Criteria};
 use crate::balance::state::cell::{Standing, TargetCell};
 
-/// The best first.
+/// How well a target suits a request. Better values sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
+    /// The target is in service and can take the request.
     Open,
-    /// It has as many requests as its slow start allows.
+    /// The target is at the request limit of its slow start.
     Full,
-    /// The same just after an ejection, when other sets and levels take what it cannot.
+    /// The target is at its slow start limit just after an ejection. Other sets and levels take the
+    /// excess requests.
     Returning,
     Hanging,
-    /// It may get one request, as its trial after an ejection.
+    /// The target may receive one request, as its trial after an ejection.
     DueForTrial,
-    /// It is in service, but another replica of its name has had this request.
+    /// The replica is in service, but this request was already sent to another replica of its host
+    /// name.
     SiblingTried,
-    /// One of the above, but it is leaving. Only the choice of a level tells this apart.
+    /// The target would have a better fitness, but it is leaving. Only the choice of a level uses
+    /// this value.
     Leaving,
-    /// Its trial is under way, or the request is a retry, which is not used for trials.
+    /// The target needs a trial, but one is already in progress or this request is a retry. Retries
+    /// are not used as trials.
     OnTrial,
     Ejected,
-    /// It has had this request.
+    /// This request was already sent to the target.
     Tried,
-    /// It fails its health check.
+    /// The target fails its health check.
     Down,
 }
 
 impl Fitness {
-    /// Of the target with this index, for a request that has `tried` some before.
+    /// Rates the candidate at `index`, for a request that was already sent to the targets in
+    /// `tried`.
     pub(super) fn of(
         candidate: &Candidate<'_>,
         criteria: &Criteria<'_>,
@@ -61,7 +67,7 @@ impl Fitness {
         }
     }
 
-    /// Of a target that is not ejected, or whose ejection is ignored.
+    /// Rates a target that is not ejected, or whose ejection is ignored.
     pub(crate) fn in_service(cell: &TargetCell, now: Moment) -> Fitness {
         let is_returning = || cell.healths().any(|it| it.ejection.has_ended_within(RETURN, now));
         match cell.is_full() {
@@ -73,6 +79,6 @@ impl Fitness {
     }
 }
 
-/// For how long after an ejection a target is returning. Later on, a standby must not get requests
-/// because of a burst.
+/// How long after an ejection a target can be `Returning`. The time is limited so that a later
+/// burst does not send requests to a standby.
 const RETURN: Duration = Duration::from_secs(3);

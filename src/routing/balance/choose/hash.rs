@@ -1,23 +1,24 @@
-//! The same target for the same key, at every node.
+//! Consistent hashing: every node chooses the same target for the same key.
 //!
-//! Weighted rendezvous hashing (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker
-//! 2005): every target has a score for a key, the highest has it. A target that joins or leaves
-//! moves only the keys that it gets or had. Scores depend on addresses and keys alone, so nodes agree
-//! without talking.
+//! This is weighted rendezvous hashing (Thaler and Ravishankar 1998; weights by Schindelhauer and
+//! Schomaker 2005). Every target has a score for a key, and the highest score wins. When a target
+//! joins or leaves, only its own keys move. Scores depend on addresses and keys alone, so nodes
+//! agree without communicating.
 //!
-//! With `balance.boundedLoad`, a target with more than its share under way is passed over for the next by
-//! score, so that one hot key cannot drown it (Mirrokni, Thorup and Zadimoghaddam 2016).
+//! With `balance.boundedLoad`, a target with more than its share of the open requests is skipped
+//! for the target with the next score. One hot key then cannot overload it (Mirrokni, Thorup and
+//! Zadimoghaddam 2016).
 
 use super::candidate::Candidate;
 
-/// A number for bytes that stand for a client, or for a target.
+/// Hashes the bytes that identify a client or a target.
 pub fn identity(bytes: &[u8]) -> u64 {
     let hash = blake3::hash(bytes);
     let first: [u8; 8] = std::array::from_fn(|at| hash.as_bytes()[at]);
     u64::from_le_bytes(first)
 }
 
-/// A hash that is cheap enough for every request. Anybody can find collisions.
+/// A hash that is cheap enough for every request. It is not collision-resistant.
 pub fn quick(bytes: &[u8]) -> u32 {
     let mix =
         |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -26,7 +27,7 @@ pub fn quick(bytes: &[u8]) -> u32 {
     (mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last) >> 32) as u32
 }
 
-/// What the scores of a pool, a target or a replica depend on.
+/// The inputs from which the scores of a pool, a target or a replica are computed.
 #[derive(Clone, Copy)]
 pub(crate) struct Claim {
     pub(crate) identity: u64,
@@ -39,7 +40,8 @@ impl Claim {
     }
 }
 
-/// Which of these has a request with this key, given the requests that are `open` at each.
+/// Chooses the item with the highest score for `key`, skipping items that have too many `open`
+/// requests.
 pub(crate) fn choose<T: Copy>(
     among: impl Iterator<Item = T> + Clone,
     claim: impl Fn(T) -> Claim,
@@ -49,11 +51,12 @@ pub(crate) fn choose<T: Copy>(
     let all_open = 1.0 + among.clone().map(|one| f64::from(open(one))).sum::<f64>();
     let all_weight: f64 = among.clone().map(|one| claim(one).weight).sum();
     let share = |one: T| (SLACK * all_open * claim(one).weight / all_weight).max(FLOOR);
+
     let room = among.clone().filter(|one| f64::from(open(*one)) < share(*one));
     owner(room, &claim, key).or_else(|| owner(among, &claim, key))
 }
 
-/// Which of these a key belongs to, whatever they have to do.
+/// Returns the item with the highest score for `key`, regardless of load.
 pub(crate) fn owner<T: Copy>(
     among: impl Iterator<Item = T>,
     claim: impl Fn(T) -> Claim,
@@ -63,9 +66,9 @@ pub(crate) fn owner<T: Copy>(
     scored.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, one)| one)
 }
 
-/// How strongly a target claims a key: of two with weights 1 and 2 the second has two of three.
+/// The score of a target for a key. Targets win keys in proportion to their weights.
 fn score(key: u64, Claim { identity, weight }: Claim) -> f64 {
-    // In (0, 1): 53 bits, and half a step away from both ends.
+    // This maps 53 bits of the hash into (0, 1). Adding half a step excludes both ends.
     let unit = ((mix(key ^ mix(identity)) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
     -weight / unit.ln()
 }
@@ -77,9 +80,9 @@ pub(crate) fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// How far above its share of what is under way a target may be.
+/// With bounded load, a target may have this multiple of its share of the open requests.
 const SLACK: f64 = 1.25;
-/// Requests under way that are never too many: shares of little are noise.
+/// A target may always have this many open requests, because shares of a small total are noise.
 const FLOOR: f64 = 8.0;
 
 #[cfg(test)]

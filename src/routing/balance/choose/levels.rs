@@ -1,7 +1,7 @@
 //! The levels of a rule's targets at one node: priorities, and the steps of `balance.regions`.
 //!
-//! Compiled once for each rule and node. Knows which targets are left out and in which order the
-//! others are used; `narrow` applies that order to the health of the moment.
+//! Levels are compiled once for each rule and node. They define which targets are left out, and in
+//! which order the others are used. `narrow` combines that order with the targets' current health.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,11 +20,12 @@ const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 /// Where a target stands in the order of use at one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Level {
-    /// Whether it is used only after all others, except by the visitors that it has.
+    /// Whether the target is used only after all others, except by visitors that are already bound
+    /// to it.
     pub leaving: bool,
-    /// As the rule says.
+    /// The target's priority in the rule.
     pub priority: u8,
-    /// The first step of `use` that has its region, from 0.
+    /// The index of the first step of `use` that includes the target's region.
     pub step: u8,
 }
 
@@ -39,12 +40,14 @@ pub enum LeftOut {
     NoRegion,
 }
 
-/// The levels of the targets of one rule, where they differ.
+/// The levels of a rule's targets. A rule has this only if its targets differ in level.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Levels {
-    /// In the rule's order. A target that is left out has the default; its candidate has weight 0.
+    /// The level of each target, in the rule's order. A target that is left out has the default
+    /// level, and its candidate has weight 0.
     pub(crate) of_target: Box<[Level]>,
-    /// 0.0 where the next level is used only when no target is left.
+    /// The next level is also used when less than this share of a level's weight is available. With
+    /// 0.0, it is used only when no target is left.
     pub(crate) spill_below: f64,
     /// The first level that has a target with a weight.
     pub(crate) first: Level,
@@ -55,6 +58,7 @@ impl Level {
     pub fn of_targets(rule: &Rule, node_region: &str) -> Vec<Result<Level, LeftOut>> {
         let entries = rule.region_preferences();
         let entry = RegionPreference::of_node(entries, node_region);
+
         let level = |target: &Target| {
             let step = match entry {
                 None if entries.is_empty() => 0,
@@ -70,7 +74,7 @@ impl Level {
         rule.targets().iter().map(level).collect()
     }
 
-    /// The priorities of ordinary targets come first, and then those of leaving ones.
+    /// A sort key that orders levels by priority, with leaving targets after all others.
     pub(crate) fn rank(self) -> usize {
         usize::from(self.priority) + if self.leaving { PRIORITIES } else { 0 }
     }
@@ -94,7 +98,8 @@ impl fmt::Display for LeftOut {
 }
 
 impl Levels {
-    /// From the result of `Level::of_targets`. None where all targets in use have the same level.
+    /// Compiles the result of `Level::of_targets`. Returns `None` if all targets in use have the
+    /// same level.
     pub fn compile(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Option<Levels> {
         let weighted = rule.targets().iter().zip(levels).filter(|(target, _)| target.weight > 0);
         let mut used = weighted.filter_map(|(_, level)| level.ok());
@@ -102,6 +107,7 @@ impl Levels {
         if used.all(|level| level == first) {
             return None;
         }
+
         let spill_below = rule.balance_options.as_ref().and_then(|options| options.spill_below);
         Some(Levels {
             of_target: levels.iter().map(|level| level.unwrap_or_default()).collect(),
@@ -110,18 +116,20 @@ impl Levels {
         })
     }
 
-    /// The same for a list of replicas, which belong to the targets with these indexes.
+    /// Expands the levels to a list of replicas. `targets` holds the index of each replica's
+    /// target.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_replicas(self, targets: &[usize]) -> Levels {
         Levels { of_target: targets.iter().map(|index| self.of_target[*index]).collect(), ..self }
     }
 
-    /// Whether a target has a later priority than the first one.
+    /// Whether a target is a standby: its priority comes after the rule's first priority.
     pub fn is_standby(&self, index: usize) -> bool {
         self.of_target[index].priority > self.first.priority
     }
 
-    /// Whether the priority of a target is in use: each lower one has too few available targets.
+    /// Whether the priority of a target is in use, because every earlier priority has too few
+    /// available targets.
     fn is_priority_in_use<'c>(
         &self,
         index: usize,
@@ -132,11 +140,14 @@ impl Levels {
         if !self.is_standby(index) {
             return true;
         }
+
         let priority = self.of_target[index].priority;
         let mut weights = [Weights::default(); PRIORITIES];
         let is_lower = |(_, level): &(usize, &Level)| !level.leaving && level.priority < priority;
         let lower = self.of_target.iter().enumerate().filter(is_lower);
         let mut lower = lower.map(|(at, level)| (candidate(at), level.priority)).peekable();
+
+        // A host name adds its weight once, and is available if any of its replicas is.
         while let Some((first, priority)) = lower.next() {
             let mut has_replica = is_available(&first, outlier, now);
             while let Some((sibling, _)) = lower.next_if(|(next, _)| next.is_sibling_of(&first)) {
@@ -144,16 +155,20 @@ impl Levels {
             }
             weights[usize::from(priority)].add(first.weight, has_replica);
         }
+
         weights.iter().all(|it| it.available == 0 || it.spills(self.spill_below))
     }
 }
 
-/// The weight of each target at a node, from the result of `Level::of_targets`: 0 for one that is left
-/// out. A pool keeps its share, so its other members take over the weight of those that are left out
-/// or leaving. Where that would need rounding, all weights are multiplied by the same factor.
+/// Computes the weight of each target at a node, from the result of `Level::of_targets`.
+///
+/// A target that is left out has weight 0. A pool keeps its share: its remaining members take over
+/// the weight of members that are left out or leaving. To avoid rounding, all weights may be
+/// multiplied by a common factor.
 pub fn weights(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Vec<u32> {
     let targets = rule.targets();
     let has_sets = targets.iter().any(|target| target.group != targets[0].group);
+
     let mut pools: BTreeMap<_, Weights> = BTreeMap::new();
     for (target, level) in targets.iter().zip(levels) {
         if has_sets && target.is_from_pool() {
@@ -161,6 +176,8 @@ pub fn weights(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Vec<u32> {
             pool.add(target.weight, level.is_ok_and(|level| !level.leaving));
         }
     }
+
+    // Each new weight is first computed exactly, as a numerator and a denominator.
     let fraction = |(target, level): (&Target, &Result<Level, LeftOut>)| {
         let weight = u64::from(target.weight);
         match (level, pools.get(&(&target.group, target.priority))) {
@@ -172,6 +189,7 @@ pub fn weights(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Vec<u32> {
         }
     };
     let fractions = targets.iter().zip(levels).map(fraction);
+
     let heaviest = fractions.clone().map(|(whole, parts)| whole.div_ceil(parts)).fold(1, u64::max);
     let divisors = fractions.clone().map(|(whole, parts)| parts / gcd(whole, parts));
     let factor = common_factor(divisors, MAX_WEIGHT / heaviest);
@@ -179,8 +197,10 @@ pub fn weights(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Vec<u32> {
     scaled.map(|weight| u32::try_from(weight).unwrap_or(u32::MAX)).collect()
 }
 
-/// Whether a client that is bound to a target, by a cookie or by an authenticated connection, stays
-/// there. That takes precedence over sets, steps and the policy, but it opens no standby.
+/// Whether a client stays at the target to which a cookie or an authenticated connection binds it.
+///
+/// The binding takes precedence over sets, steps and the policy, but it does not put a standby into
+/// use.
 pub fn keeps_client<'c>(
     levels: Option<&Levels>,
     index: usize,
@@ -193,17 +213,19 @@ pub fn keeps_client<'c>(
     let is_better =
         |other: Candidate<'_>| is_available(&other, outlier, now) && !other.cell.hangs(now);
     let has_alternative = || (0..count).map(&candidate).any(is_better);
+
     let is_in_service = match own.standing(now) {
         Standing::Down => false,
         Standing::Ejected if !own.fails_for_everybody(now) => true,
         // Moving from one ejected target to another would only lose the session.
         Standing::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
-        // Its trial may never end, and all of its visitors would wait with it.
+        // The trial of a hanging target may never end, and all of its visitors would wait too.
         Standing::HalfOpen if own.cell.hangs(now) => {
             outlier.max_ejected <= 0.0 || !has_alternative()
         }
         Standing::Ready | Standing::Unknown | Standing::HalfOpen => true,
     };
+
     own.weight > 0
         && is_in_service
         && levels.is_none_or(|levels| levels.is_priority_in_use(index, &candidate, outlier, now))
@@ -219,7 +241,7 @@ pub(crate) fn is_available(candidate: &Candidate<'_>, outlier: &Outlier, now: Mo
         }
 }
 
-/// The weight of the targets of a level.
+/// The total and the available weight of a level's targets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Weights {
     all: u64,
@@ -234,9 +256,10 @@ impl Weights {
         }
     }
 
-    /// Whether less than this share is available.
+    /// Whether the available share of the weight is less than `below`.
     pub(crate) fn spills(self, below: f64) -> bool {
-        // Shares are hundredths of a percent: a quotient just below one is meant as equal.
+        // Shares are configured in hundredths of a percent, so a smaller difference is a rounding
+        // error.
         (self.available as f64 / self.all as f64) < below - 1e-6
     }
 }

@@ -1,6 +1,10 @@
-//! The steps of a choice: `pick` has `narrow` and `sets` find the `eligible` targets by their `fitness`,
-//! and then calls the rule's policy. For many targets, a `shortlist` saves most of that work.
-//! The steps before the policy see one replica of each of the `names`.
+//! The steps that choose a target for a request.
+//!
+//! - `pick` is the entry point.
+//! - `fitness` rates each target, and `names` reduces each host name to one replica.
+//! - `narrow` and `sets` find the targets that may receive the request.
+//! - `eligible` applies the rule's policy to those targets, with all of their usable replicas.
+//! - `shortlist` saves most of this work for rules with many targets.
 //!
 //! The latency policy is `by_latency`, which compares `places` and lets `by_load` choose the target.
 

@@ -1,7 +1,7 @@
-//! Makes a name one target in a choice, however many replicas it has.
+//! Treats a host name as one target in a choice, however many replicas it has.
 //!
-//! Its best replica represents it while priorities, sets, steps and the limits of ejection are applied.
-//! The policy then gets all usable replicas of the names that are left.
+//! The best replica represents the name while priorities, sets, steps and ejection limits are
+//! applied. The policy then chooses among all usable replicas of the remaining names.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use super::eligible::Targets;
 use super::fitness::Fitness;
 use crate::balance::state::cell::Standing;
 
-/// The indexes of all replicas of the same name as the candidate with this index.
+/// Returns the index range of the candidate at `index` and all other replicas of its host name.
 pub(super) fn replicas_of(candidates: &[Candidate<'_>], index: usize) -> Range<usize> {
     let is_sibling = |other: &&Candidate<'_>| other.is_sibling_of(&candidates[index]);
     let before = candidates[..index].iter().rev().take_while(is_sibling).count();
@@ -33,6 +33,7 @@ pub(super) fn representatives(
 ) -> Targets {
     let mut found = Targets::new();
     let mut start = 0;
+
     for replicas in candidates.chunk_by(Candidate::is_sibling_of) {
         let fitness = &mut fitness[start..start + replicas.len()];
         if replicas.len() == 1 {
@@ -43,21 +44,26 @@ pub(super) fn representatives(
         }
         start += replicas.len();
     }
+
     found
 }
 
-/// A retry prefers another name, unless the replica that has failed is known to be faulty by itself.
+/// Marks the siblings of a tried replica, so that a retry prefers another host name. They stay
+/// unmarked if the tried replica is itself known to be faulty.
 fn mark_tried(replicas: &[Candidate<'_>], fitness: &mut [Fitness], now: Moment) {
     let is_unexplained = |(replica, fitness): (&Candidate<'_>, &Fitness)| {
         *fitness == Fitness::Tried
             && matches!(replica.cell.standing(now), Standing::Ready | Standing::Unknown)
     };
+
     if replicas.iter().zip(fitness.iter()).any(is_unexplained) {
         fitness.iter_mut().for_each(|it| *it = Fitness::SiblingTried.max(*it));
     }
 }
 
-/// A name without a replica in service has one trial at a time, and its replicas take turns at that.
+/// Returns the index of the replica that represents a host name.
+///
+/// A name without a replica in service has one trial at a time, which its replicas take in turn.
 fn best_replica(replicas: &[Candidate<'_>], fitness: &[Fitness]) -> usize {
     let asked = |at: usize| replicas[at].cell.address.health.asked.load();
     let rank = |at: &usize| {
@@ -68,10 +74,12 @@ fn best_replica(replicas: &[Candidate<'_>], fitness: &[Fitness]) -> usize {
             asked(*at),
         )
     };
+
     let best = (0..replicas.len()).min_by_key(rank).unwrap_or(0);
     if fitness[best] != Fitness::DueForTrial {
         return best;
     }
+
     let failed = replicas[best].name.map_or(Moment::START, |name| name.last_error());
     let has_trial = |at: &usize| fitness[*at] == Fitness::OnTrial && asked(*at) > failed;
     (0..replicas.len()).find(has_trial).unwrap_or(best)

@@ -1,14 +1,15 @@
 //! Narrows the targets of a rule to those that its policy chooses from.
 //!
-//! The order: the lowest priority that has a target for the request, then the set by weight (`sets`),
-//! then the first step that has a target of this set. A later level is used only while each earlier one
-//! has no target for the request, or less available weight than `spillBelow`.
+//! Narrowing first takes the lowest priority that has a target for the request, then a set by
+//! weight (`sets`), and then the first step that has a target of this set. A later level is used
+//! only while every earlier level has no target for the request, or less available weight than
+//! `spillBelow`.
 //!
 //! Ejections are counted over all levels together. However many there are, a level with only ejected
 //! targets gives way to a later one that has an available target.
 //!
-//! All of this counts a name once (`names`). Only in a rule whose sole target is a name does it count the
-//! replicas, so that `maxEjected` keeps the last ones from being overloaded.
+//! A host name is counted as one target (`names`). Replicas are counted separately only if the name
+//! is the rule's sole target, so that `maxEjected` protects the last replicas from overload.
 
 use std::cmp::Reverse;
 
@@ -23,20 +24,20 @@ use super::levels::{Level, Levels, Weights, is_available};
 use super::names::{is_one_name, replicas_of, representatives};
 use crate::balance::state::selector::SetNumber;
 
-/// One choice, up to the priority.
+/// The state of one choice of a target, after the priorities in use have been determined.
 pub(crate) struct Choice<'a> {
     pub(super) criteria: Criteria<'a>,
     pub(super) candidates: &'a [Candidate<'a>],
     levels: Option<&'a Levels>,
-    /// The targets that have had the request.
+    /// The targets to which the request was already sent.
     pub(super) tried: &'a [usize],
     now: Moment,
     pub(super) fitness: SmallVec<[Fitness; FEW]>,
-    /// The candidates that count as targets: one for each name.
+    /// The candidates that are counted as targets: one for each host name.
     counted: Targets,
-    /// Those of them that have a weight and a priority in use.
+    /// The counted candidates that have a weight and whose priority is in use.
     pub(super) in_use: Targets,
-    /// Whether they have several priorities.
+    /// Whether `in_use` spans several priorities.
     spills: bool,
 }
 
@@ -52,6 +53,7 @@ impl<'a> Choice<'a> {
         for replica in candidates.iter().filter(|it| it.name.is_some()) {
             replica.cell.address.joined.replace(Moment::START, now);
         }
+
         let of = |(at, one)| Fitness::of(one, &criteria, (at, tried), now);
         let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(of).collect();
         let is_one_name = is_one_name(candidates);
@@ -60,6 +62,7 @@ impl<'a> Choice<'a> {
         } else {
             representatives(candidates, &mut fitness, now)
         };
+
         let in_use = Targets::new();
         let choice = Choice {
             criteria,
@@ -72,11 +75,13 @@ impl<'a> Choice<'a> {
             in_use,
             spills: false,
         };
+
         let mut in_use: Targets = choice.members(None).collect();
         let best = choice.best(&in_use).ok_or(NoneReady::NoWeight)?;
         if best == Fitness::Down {
             return Err(NoneReady::AllDown);
         }
+
         let spills = choice.keep_first(&mut in_use, best, Level::rank);
         choice.skip_last_resorts(
             &mut in_use,
@@ -86,13 +91,16 @@ impl<'a> Choice<'a> {
         Ok(Choice { in_use, spills, ..choice })
     }
 
-    /// The targets of a set in the steps that are in use.
+    /// Narrows the choice to the targets of `set` in the region steps that are in use.
     pub(crate) fn narrow(&self, set: Option<SetNumber>, stays_near: bool) -> Eligible<'a> {
         let Choice { candidates, now, .. } = *self;
         let mut members = self.in_use.clone();
         members.retain(|index| candidates[*index].counts_in(set));
         let best = self.best(&members).unwrap_or(Fitness::Down);
         self.skip_last_resorts(&mut members, best, Scope::Set);
+
+        // Within each priority, only the first usable step and the steps that it spills into
+        // remain.
         let mut spills = self.spills;
         if self.levels.is_some() {
             members.sort_by_key(|index| self.level(*index).rank());
@@ -103,15 +111,19 @@ impl<'a> Choice<'a> {
             });
             members = steps.collect();
         }
+
         let with = |fitness| members.iter().copied().filter(move |at| self.fitness[*at] == fitness);
-        // Beside a later level, the policy might never prefer a target that is on trial.
+        // While a later level is in use, the policy might never choose a target that is due for a
+        // trial, so the trial is forced.
         let is_alone = || members.iter().all(|index| self.fitness[*index] >= Fitness::DueForTrial);
         let needs_trial = |_: &usize| spills && self.criteria.hash_key().is_none() || is_alone();
         let trial = with(Fitness::DueForTrial).next().filter(needs_trial);
+
         let is_retry = !self.tried.is_empty();
         let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
-        // A target that has had the request is as good as an ejected one.
+        // A target that was already tried is no worse than an ejected target.
         let worst = if best == Fitness::Ejected { Fitness::Tried } else { best };
+
         let on_trial = with(Fitness::OnTrial).collect();
         let mut eligible = Eligible {
             candidates,
@@ -122,6 +134,7 @@ impl<'a> Choice<'a> {
             stays_near,
             ..Eligible::default()
         };
+
         for index in &members {
             match (self.fitness[*index], readmitted.contains(index)) {
                 (_, true) => self.admit(*index, worst.max(Fitness::Ejected), &mut eligible),
@@ -132,16 +145,21 @@ impl<'a> Choice<'a> {
                 _ => self.admit(*index, worst, &mut eligible),
             }
         }
+
         eligible
     }
 
-    /// Adds a target, or the replicas that it represents, as far as they have at least this fitness. If
-    /// that is one out of service, they are used as if they were in service.
+    /// Adds a target, or the replicas that it represents, to `eligible` if their fitness is `worst`
+    /// or better.
+    ///
+    /// If `worst` is an out-of-service fitness, the added targets are treated as if they were in
+    /// service.
     fn admit(&self, index: usize, worst: Fitness, eligible: &mut Eligible<'_>) {
         let Choice { candidates, now, .. } = *self;
         if self.fitness[index] > worst {
             return;
         }
+
         let represents = self.counted.len() < candidates.len();
         let replicas = if represents { replicas_of(candidates, index) } else { index..index + 1 };
         let before = eligible.targets.len();
@@ -152,13 +170,14 @@ impl<'a> Choice<'a> {
                 eligible.targets.push((at, self.fitness[at]));
             }
         }
+
         if replicas.len() > 1 {
             eligible.replica_counts.resize(candidates.len(), 1);
             eligible.replica_counts[replicas].fill((eligible.targets.len() - before) as u16);
         }
     }
 
-    /// Leaves out the last resorts of this scope, if another one of the targets is available.
+    /// Removes the last resorts of this scope from `targets`, if another target is available.
     fn skip_last_resorts(&self, targets: &mut Targets, best: Fitness, scope: Scope) {
         let is_usual = |index: &usize| self.candidates[*index].last_resort < Some(scope);
         if targets.iter().any(|at| is_usual(at) && self.tier(*at) <= best.max(Fitness::Returning)) {
@@ -166,8 +185,11 @@ impl<'a> Choice<'a> {
         }
     }
 
-    /// Whether trials decide when requests return from a later level. Paid ones are at most a few seconds
-    /// apart, so the rule needs a budget, which only the latency policy has in any case.
+    /// Whether this request must add to the exploration budget, so that the rule can pay for
+    /// trials.
+    ///
+    /// Trials decide when traffic returns from a later level, and paid trials are at most a few
+    /// seconds apart. The latency policy fills the budget by itself.
     pub(super) fn is_paying_for_trials(&self) -> bool {
         let is_out = |it: &Fitness| matches!(it, Fitness::OnTrial | Fitness::Ejected);
         self.levels.is_some()
@@ -180,10 +202,11 @@ impl<'a> Choice<'a> {
         self.counted.iter().copied().filter(move |index| self.candidates[*index].counts_in(set))
     }
 
-    /// The fitness of a target as far as sets and levels go by it. To them, a busy target is available.
+    /// The fitness of a target for the choice of a set or level, which treats a busy target as
+    /// available.
     pub(super) fn tier(&self, index: usize) -> Fitness {
         let tier = match self.fitness[index] {
-            // A client that has a target of its own goes there in any case.
+            // A request with a hash key goes to its target even during a slow start.
             Fitness::Returning if self.criteria.hash_key().is_none() => Fitness::Returning,
             fitness if fitness <= Fitness::DueForTrial => Fitness::Open,
             fitness => fitness,
@@ -199,13 +222,15 @@ impl<'a> Choice<'a> {
         self.levels.map_or(Level::default(), |levels| levels.of_target[index])
     }
 
-    /// Keeps the first level that has a target of this tier, and those that it spills into. Returns
-    /// whether there are such.
+    /// Reduces `targets` to the first level that has a target of the tier `best`, and the levels
+    /// that it spills into. Returns whether it spills.
     fn keep_first(&self, targets: &mut Targets, best: Fitness, of: fn(Level) -> usize) -> bool {
         let Some(Levels { spill_below, .. }) = self.levels else { return false };
+
         let level = |index: &usize| of(self.level(*index));
         let suitable = targets.iter().filter(|index| self.tier(**index) == best);
         let first = suitable.map(level).min().unwrap_or(usize::MAX);
+
         let staying = targets.iter().filter(|index| !self.level(**index).leaving);
         let spills = |from: usize| {
             let mut weights = Weights::default();
@@ -216,6 +241,7 @@ impl<'a> Choice<'a> {
             }
             weights.spills(*spill_below)
         };
+
         let mut last = first;
         while *spill_below > 0.0
             && best <= Fitness::Returning
@@ -224,35 +250,42 @@ impl<'a> Choice<'a> {
         {
             last = next;
         }
+
         targets.retain(|index| (first..=last).contains(&level(index)));
         first < last
     }
 
-    /// The targets whose ejection is ignored, because more are ejected than the rule allows. Those with
-    /// the longest pauses stay out, unless the others could not bear the load.
+    /// Returns the targets whose ejection is ignored, because more are ejected than the rule
+    /// allows. The targets with the longest pauses stay out, unless the others could not bear the
+    /// load.
     fn readmitted(&self, set: Option<SetNumber>) -> Targets {
         let (members, outlier) = (self.members(set), self.criteria.outlier);
         let with = |wanted: fn(Fitness) -> bool| {
             members.clone().filter(move |index| wanted(self.fitness[*index]))
         };
+
         let mut ejected: Targets = with(|it| it == Fitness::Ejected).collect();
-        // Those of a set only relieve its healthy ones. Otherwise other sets take over.
+        // Within a set, targets are readmitted only to relieve its healthy targets. If it has none,
+        // other sets take over.
         if ejected.is_empty() || set.is_some() && with(|it| it <= Fitness::Hanging).count() == 0 {
             return Targets::new();
         }
+
         let all = members.clone().count() as f64;
         if is_panic(with(|it| it >= Fitness::Ejected).count() as f64 / all, outlier) {
             return with(|it| (Fitness::DueForTrial..Fitness::Down).contains(&it)).collect();
         }
-        // Shares are hundredths of a percent: a product just below a whole number is meant as one.
+
+        // Shares are configured in hundredths of a percent, so a product just below a whole number
+        // is a rounding error.
         let most = ((outlier.max_ejected * all + 1e-6) as usize).max(1);
         ejected.sort_by_key(|index| Reverse(self.candidates[*index].pause(self.now)));
         ejected.into_iter().skip(most).collect()
     }
 }
 
-/// Whether ejection is ignored while this share of the targets is out of service: more than half, or
-/// than a rule lets be ejected.
+/// Whether all ejections are ignored (panic mode). This is so when the `share` of targets out of
+/// service exceeds both one half and `maxEjected`.
 pub(super) fn is_panic(share: f64, outlier: &Outlier) -> bool {
     share > outlier.max_ejected.max(0.5)
 }

@@ -1,7 +1,7 @@
-//! Chooses a target among a rule's.
+//! Chooses one of a rule's targets for a request.
 //!
-//! Reads cells and a selector, draws from the randomness handed in, and says which. Starting the
-//! attempt is the caller's.
+//! A choice reads the targets' cells and the rule's selector, and uses the caller's random
+//! generator. The caller then begins the attempt.
 
 use rand::Rng;
 use tradewind_model::moment::Moment;
@@ -12,19 +12,20 @@ use super::narrow::Choice;
 use crate::balance::state::cell::Standing;
 use crate::balance::state::selector::{Selector, SetNumber};
 
-/// The choice.
+/// The result of choosing a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Picked {
-    /// This one of the candidates.
+    /// The index of the chosen candidate.
     Target(usize),
-    /// None may be sent to.
+    /// No target can receive the request.
     NoneReady(NoneReady),
 }
 
-/// What a choice goes by besides the policy. The default suits a rule without levels and cookies.
+/// The inputs of a choice besides the policy. The default suits a rule without levels and sticky
+/// cookies.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Steering<'a> {
-    /// The levels of the rule's targets, where they differ.
+    /// The levels of the rule's targets, or `None` if all have the same level.
     pub levels: Option<&'a Levels>,
     /// Whether a cookie will keep the visitor on the chosen target.
     pub is_sticky: bool,
@@ -35,13 +36,15 @@ pub struct Steering<'a> {
 /// The set of a request whose target is not chosen yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChosenSet {
-    /// Its number.
+    /// The number of the set within its rule.
     pub number: SetNumber,
-    /// The turn that led to it. Taking another one for the target would distort the shares.
+    /// The round-robin turn that selected the set. It is reused for the target, because a second
+    /// turn would distort the shares.
     pub(super) turn: u64,
 }
 
-/// Chooses a target; `tried` are those that this request was sent to before.
+/// Chooses a target. `tried` holds the indexes of the candidates to which this request was already
+/// sent.
 pub fn pick(
     criteria: Criteria<'_>,
     steering: Steering<'_>,
@@ -52,26 +55,29 @@ pub fn pick(
     tried: &[usize],
 ) -> Picked {
     if let ([only], []) = (candidates, tried) {
-        // Nothing to choose, and nothing to learn from having chosen.
+        // A single target that is in service needs no choice and no bookkeeping.
         let standing = only.standing(now);
         if only.weight > 0 && matches!(standing, Standing::Ready | Standing::Unknown) {
             return Picked::Target(0);
         }
     }
+
     let choice = match Choice::new(criteria, steering.levels, candidates, tried, now) {
         Ok(choice) => choice,
         Err(none) => return Picked::NoneReady(none),
     };
+
     let (set, turn) = choice.set(steering.set.map(|set| set.turn), selector, rng);
     if choice.is_paying_for_trials() {
         selector.earn(now);
     }
+
     let chosen = choice.narrow(set, steering.is_sticky).by_policy(criteria, turn, selector, rng);
     chosen.map_or(Picked::NoneReady(NoneReady::AllTried), Picked::Target)
 }
 
-/// Chooses the set of a request before its target, after regions and priorities. None where the rule
-/// has one set, or no target is available.
+/// Chooses the set of a request ahead of its target, taking regions and priorities into account.
+/// Returns `None` if the rule has only one set, or no target is available.
 pub fn choose_set(
     criteria: Criteria<'_>,
     levels: Option<&Levels>,
@@ -85,7 +91,8 @@ pub fn choose_set(
     Some(ChosenSet { number: choice.set(Some(turn), selector, rng).0?, turn })
 }
 
-/// Whether a request would now go to a priority before that of this target, if only as a trial.
+/// Whether a request would now go to an earlier priority than that of the target at `index`, even
+/// if only as a trial.
 pub fn stops_before_priority(
     criteria: Criteria<'_>,
     levels: &Levels,
@@ -99,9 +106,11 @@ pub fn stops_before_priority(
         .is_ok_and(|it| it.in_use.iter().all(is_before))
 }
 
-/// The targets whose distance the caller shall measure with a connection, after `chosen` was picked
-/// by latency. Mostly there are none. A target without requests would otherwise keep its guessed
-/// distance, and one with kept connections its first.
+/// Returns the targets whose round trip the caller should measure with a new connection, after
+/// `chosen` was picked by latency. The list is usually empty.
+///
+/// Without these measurements, an unused target would keep its guessed distance, and a target with
+/// pooled connections would keep its first measurement.
 ///
 /// Unknown targets get a request instead, unless the rule `is_steered` by levels or a sticky cookie.
 pub fn unmeasured<'c>(
@@ -114,6 +123,7 @@ pub fn unmeasured<'c>(
     if !selector.history().surveyed.claim(SURVEY_INTERVAL_MS, now) {
         return Vec::new();
     }
+
     let is_due = |index: &usize| {
         let candidate @ Candidate { cell, weight, .. } = candidate(*index);
         // The first request to a target opens a connection itself.
@@ -122,10 +132,11 @@ pub fn unmeasured<'c>(
         let is_ready = standing == Standing::Ready || is_steered && standing == Standing::Unknown;
         weight > 0 && is_ready && !is_first && cell.address.distance.claim_measurement(now)
     };
+
     (0..count).filter(is_due).take(MAX_MEASURED).collect()
 }
 
-/// Time between two looks at the distances of a rule's targets.
+/// How often a rule checks whether the distances of its targets need measuring.
 const SURVEY_INTERVAL_MS: f64 = 1_000.0;
-/// Connections that a rule opens at once only to measure distances.
+/// The most connections that a rule opens at once only to measure distances.
 const MAX_MEASURED: usize = 8;

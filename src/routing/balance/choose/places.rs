@@ -1,6 +1,6 @@
 //! Sorts the usable targets of one choice into places, and estimates what each place costs.
 //!
-//! A place costs what a request is expected to take at the target that would get it.
+//! The cost of a place is the expected time of a request at the target that would receive it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,12 +19,12 @@ use crate::balance::estimate::{Estimate, MIN_MS};
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
-/// One place in one choice.
+/// What one place offers for a request: its best target, and that target's cost.
 pub(crate) struct Offer {
     pub(crate) place: Arc<Place>,
-    /// That of its best targets. The others get no ordinary requests.
+    /// The fitness of the place's best targets. Its other targets receive no ordinary requests.
     pub(crate) fitness: Fitness,
-    /// The target that would get the request, with its estimate and its cost.
+    /// The target that would receive the request. `estimate` and `cost` refer to this target.
     pub(crate) target: usize,
     pub(crate) estimate: Estimate,
     pub(crate) cost: f64,
@@ -40,7 +40,8 @@ pub(crate) struct Places<'a> {
 }
 
 impl<'a> Places<'a> {
-    /// Finds the places and their costs. `choose` takes one of the best targets of a place.
+    /// Groups the eligible targets into places, and estimates their costs. `choose` selects one of
+    /// the best targets of a place.
     pub(crate) fn survey(
         eligible: &'a Eligible<'a>,
         selector: &'a Selector,
@@ -52,6 +53,7 @@ impl<'a> Places<'a> {
             offer_of: SmallVec::default(),
             offers: SmallVec::default(),
         };
+
         let mut known = selector.places();
         for &(index, fitness) in &eligible.targets {
             let Candidate { cell, set, .. } = eligible.candidates[index];
@@ -64,13 +66,16 @@ impl<'a> Places<'a> {
                 known = selector.places();
             }
         }
+
         for at in 0..places.offers.len() {
             let best = places.best_targets(|offer| offer == at);
             let target = choose(&best).unwrap_or(places.offers[at].target);
             let estimate = places.estimate(target, at);
+
             let offer = &mut places.offers[at];
             (offer.target, offer.estimate, offer.cost) = (target, estimate, estimate.cost().total);
         }
+
         places
     }
 
@@ -82,6 +87,7 @@ impl<'a> Places<'a> {
             self.offers.push(Offer { place, fitness, target: index, estimate, cost: 0.0 });
             self.offers.len() - 1
         });
+
         self.offers[at].fitness = fitness.min(self.offers[at].fitness);
         self.offer_of.push(at);
     }
@@ -92,29 +98,32 @@ impl<'a> Places<'a> {
         members.map(|((index, fitness), offer)| (*index, *fitness, *offer))
     }
 
-    /// The targets that get the ordinary requests of the offers with these indexes.
+    /// Returns the fittest targets of each offer whose index `is_wanted`. They receive the ordinary
+    /// requests.
     pub(crate) fn best_targets(&self, is_wanted: impl Fn(usize) -> bool) -> Targets {
         let best = self.members().filter(|(_, fitness, at)| *fitness == self.offers[*at].fitness);
         best.filter(|(.., at)| is_wanted(*at)).map(|(index, ..)| index).collect()
     }
 
-    /// The estimate for a target of the offer with this index.
+    /// Estimates the target at `index`, which belongs to the offer at `offer`.
     pub(crate) fn estimate(&self, index: usize, offer: usize) -> Estimate {
         let (cell, now) = (self.eligible.candidates[index].cell, self.eligible.now);
         let place = &self.offers[offer].place;
         let mut estimate = cell.estimate(place, self.selector, now);
+
         // The errors of one target are no reason to leave its healthy siblings.
         let own = cell.errors(now).likely;
         if own > 0.0 {
             estimate.errors = own.min(self.excess_errors(place));
         }
+
         let nets = self.offers.iter().map(|other| f64::from(other.place.location.net));
         estimate.nearer = nets.filter(|net| !is_nearby(place.location.net.into(), *net)).count();
         estimate
     }
 
-    /// The share of a place's requests that would not go wrong elsewhere. Clients can cause refusals,
-    /// so these never send traffic farther away.
+    /// The share of a place's requests that end in errors which another place would avoid. Clients
+    /// can cause refusals, so refusals never send traffic farther away.
     fn excess_errors(&self, place: &Place) -> f64 {
         let now = self.eligible.now;
         let (mut failures, mut refusals) = (1.0f64, 1.0f64);
@@ -124,13 +133,14 @@ impl<'a> Places<'a> {
                 refusals = refusals.min(other.refusals.share(now).likely + TOLERATED_REFUSALS);
             }
         }
+
         (place.failures.share(now).certain - failures).max(0.0)
             + (place.refusals.share(now).certain - refusals).max(0.0)
     }
 }
 
 impl TargetCell {
-    /// What a request of a rule is expected to take at this target of a place, apart from errors.
+    /// Estimates how long a request of `rule` would take at this target. Errors are not included.
     pub(crate) fn estimate(&self, place: &Place, rule: &Selector, now: Moment) -> Estimate {
         let (usual, in_flight, fit) = (
             rule.mean_ms(),
@@ -138,32 +148,39 @@ impl TargetCell {
             place.fit(rule.by_latency(), rule.memory_ms(), now),
         );
         let own = self.own_estimate(now);
+
         let (service, queue) = if self.address.imported.load(Relaxed) {
-            // A peer's mean may be that of other kinds of requests: the first response replaces it.
+            // A mean from peers may describe other kinds of requests, so it is used only until the
+            // first response.
             (usual.max(own.service), 0.0)
         } else if fit.samples > 0 {
             (fit.time(in_flight), fit.delay_of_others(in_flight))
         } else {
             (usual, 0.0)
         };
+
         let is_compared = usual == 0.0 || rule.places().len() > 1;
         let is_assumed =
             is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
+
         let hang = self.hang_in(Some(place), now).map(|since| ms_between(since, now));
-        // A hang is a queue too. Otherwise it would look cheaper than the load that it moves elsewhere.
+        // A hang is charged like a queue. Otherwise it would look cheaper than the place that takes
+        // over its load.
         let queue = queue.max(QUEUE_SURCHARGE * hang.unwrap_or(0.0));
+
         Estimate { usual, service, is_assumed, queue, in_flight, hang, ..own }
     }
 
-    /// The requests that the target works on. Open bodies count only for a rule that streams, because
-    /// many idle tunnels would hide a queue of pages.
+    /// The number of requests that the target is working on. Open bodies are included only for a
+    /// rule that streams, because many idle tunnels would hide a queue of ordinary requests.
     pub(crate) fn concurrency(&self, rule: &Selector) -> u32 {
         let bodies = if rule.streams() { self.address.bodies.load(Relaxed) } else { 0 };
         self.address.health.waiting().saturating_add(bodies)
     }
 }
 
-/// A place may fail twice as often as the best one, and for this share of its requests besides.
+/// A place is not penalised for up to twice the failure rate of the best place, plus this margin.
 const TOLERATED_FAILURES: f64 = 0.03;
-/// A place may refuse this share of its requests more than a nearer one.
+/// A place is not penalised for a refusal rate that exceeds that of a nearer place by up to this
+/// margin.
 const TOLERATED_REFUSALS: f64 = 0.2;

@@ -1,10 +1,11 @@
-//! Shares of the traffic: which set of a rule's targets a request goes to.
+//! Traffic splitting: chooses the set of targets that receives a request.
 //!
-//! A set has the share that the weights of its targets add up to; which of them takes a request is
-//! the balance policy's decision. Requests are assigned by a counter that all traffic threads
-//! share, not by chance or load, so the shares hold at any concurrency and for any latencies. A set
-//! without an available target leaves its share to the others in proportion. Rules with one set,
-//! and those that take the first target, do without this.
+//! The share of a set is the sum of its targets' weights. The balance policy then chooses a target
+//! within the set. Requests are assigned by a counter that all traffic threads share, not by chance
+//! or load, so the shares hold at any concurrency and latency.
+//!
+//! The share of a set without an available target is divided proportionally among the other sets.
+//! Rules with one set, and rules with the policy `first`, skip this step.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,12 +24,12 @@ use super::narrow::{Choice, is_panic};
 use crate::balance::state::selector::Selector;
 pub use crate::balance::state::selector::SetNumber;
 
-/// What makes targets a set.
+/// The property that the targets of one set have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SetName<'a> {
-    /// The rule names it.
+    /// The targets have this group name in the rule.
     Group(&'a str),
-    /// The rule does not: those of this weight.
+    /// The targets have no group name, and all have this weight.
     Weight(u32),
 }
 
@@ -48,13 +49,15 @@ impl fmt::Display for SetName<'_> {
     }
 }
 
-/// The set of each target; none for all where those with a weight are one set.
+/// Returns the set number of each target. All are `None` if the targets with a weight form a single
+/// set.
 pub fn number(targets: &[Target]) -> Vec<Option<SetNumber>> {
     let mut names = targets.iter().filter(|target| target.weight > 0).map(SetName::of);
     let first = names.next();
     if names.all(|name| Some(name) == first) {
         return vec![None; targets.len()];
     }
+
     let mut known = BTreeMap::new();
     let mut number = |target| {
         let next = u16::try_from(known.len() + 1).ok().and_then(NonZeroU16::new);
@@ -63,18 +66,20 @@ pub fn number(targets: &[Target]) -> Vec<Option<SetNumber>> {
     targets.iter().map(|target| Some(number(target))).collect()
 }
 
-/// What decides between targets in proportion to their weights.
+/// A value that selects one of several targets, in proportion to their weights.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Position {
-    /// In the sequence of a rule's requests, as a fraction of 2^64.
+    /// The request's round-robin position, as a fraction of 2^64.
     Turn(u64),
-    /// The client's key: it stays where it is.
+    /// The request's hash key, which always selects the same target.
     Key(u64),
 }
 
 impl Position {
-    /// The target at this position, and the position within that target's share: for those that
-    /// take its place, so that they do so in proportion, too.
+    /// Returns the target at this position, and the position within that target's share.
+    ///
+    /// If the target is unavailable, the returned position selects a substitute, again in
+    /// proportion to the weights.
     pub(crate) fn find(
         self,
         candidates: &[Candidate<'_>],
@@ -87,6 +92,7 @@ impl Position {
                     .map(|index| (index, self));
             }
         };
+
         let weight = |index: usize| u128::from(candidates[index].weight);
         let total: u128 = among.clone().map(weight).sum();
         let mut left = u128::from(fraction) * total;
@@ -97,33 +103,36 @@ impl Position {
             }
             left -= share;
         }
+
         None
     }
 }
 
-/// A target of the set that has a key. A pool claims keys as a whole, whichever members it has.
+/// Returns a target of the set that owns `key`. A pool claims keys as a whole, whichever members it
+/// has.
 fn owner_of_key(candidates: &[Candidate<'_>], among: &[usize], key: u64) -> Option<usize> {
     let pool = |index: &usize| candidates[*index].pool_identity;
     let claim = |members: &[usize]| Claim {
         identity: pool(&members[0]).unwrap_or(candidates[members[0]].identity),
         weight: members.iter().map(|index| f64::from(candidates[*index].weight)).sum(),
     };
+
     let claimants = among.chunk_by(|a, b| pool(a).is_some() && pool(a) == pool(b));
     hash::owner(claimants, claim, key).map(|members| members[0])
 }
 
-/// The target whose turn it is in a set, and the request's position there.
+/// The index of the target whose turn it is, and the request's position within that target's share.
 pub(crate) type Turn = (usize, Position);
 
 impl Choice<'_> {
-    /// Not where a rule has one set, or takes the first target.
+    /// Whether a set must be chosen: the rule has several sets, and its policy is not `first`.
     pub(super) fn has_sets(&self) -> bool {
         let has_set = self.candidates.first().is_some_and(|one| one.set.is_some());
         has_set && !matches!(self.criteria.balance, Balance::First)
     }
 
-    /// The set that has the request, and the target at the request's position. `turn` is that of the
-    /// request, if it has taken one already.
+    /// Chooses the request's set, and also returns the target at the request's position. `turn` is
+    /// the request's round-robin turn, if it has already taken one.
     pub(super) fn set(
         &self,
         turn: Option<u64>,
@@ -134,9 +143,10 @@ impl Choice<'_> {
             return (None, None);
         }
         if is_one_name(self.candidates) {
-            // The rule's turns are for choices between names.
+            // The rule's turns are reserved for choices between host names.
             return (self.candidates[0].set, None);
         }
+
         let (takes, in_use) = (self.takers(), self.in_use.iter().copied());
         let position = match (self.criteria.hash_key(), self.tried.last()) {
             (_, Some(last)) if takes(last) => return (self.candidates[*last].set, None),
@@ -144,29 +154,34 @@ impl Choice<'_> {
             (None, None) => {
                 Position::Turn(turn.unwrap_or_else(|| selector.turn()).wrapping_mul(GOLDEN_RATIO))
             }
-            // The turn of a repeat would be missed by the request after it.
+            // A retry takes no turn, because the next request would then skip a position.
             (None, Some(_)) => Position::Turn(rng.random()),
         };
-        // Only the requests of a set that is out move. The others keep theirs, and divide these by weight.
+
+        // Only the requests of an unavailable set move. They are divided by weight among the other
+        // sets.
         let turn = position.find(self.candidates, in_use.clone()).and_then(|(index, rest)| {
             let other = || rest.find(self.candidates, in_use.filter(&takes));
             if takes(&index) { Some((index, rest)) } else { other() }
         });
+
         (turn.and_then(|(index, _)| self.candidates[index].set), turn)
     }
 
-    /// The available sets, each with its share of the requests as things stand.
+    /// The available sets, each with its current share of the requests.
     pub(crate) fn shares(&self) -> BTreeMap<Option<SetNumber>, f64> {
         let (takes, mut shares) = (self.takers(), BTreeMap::new());
         let taking = self.in_use.iter().filter(|at| takes(at)).map(|at| &self.candidates[*at]);
         for Candidate { set, weight, .. } in taking {
             *shares.entry(set.filter(|_| self.has_sets())).or_default() += f64::from(*weight);
         }
+
         let total: f64 = shares.values().sum();
         shares.into_iter().map(|(set, weight)| (set, weight / total)).collect()
     }
 
-    /// Whether the set of a target is available: none has a better target, or ejections are ignored.
+    /// Returns a predicate for whether a target's set is available. A set is available if no other
+    /// set has a fitter target, or if ejections are ignored.
     fn takers(&self) -> impl Fn(&usize) -> bool {
         let tiers = self.best_of_sets(self.in_use.iter().map(|index| (*index, self.tier(*index))));
         let best = tiers.iter().copied().min().unwrap_or(Fitness::Down);
@@ -175,8 +190,10 @@ impl Choice<'_> {
         move |index| tiers.get(self.slot(*index)).is_some_and(|tier| *tier <= worst)
     }
 
-    /// Whether so much is ejected or down that the rest could not bear its share. Sets count by
-    /// weight, and one of them may always be out: a release that fails is no reason to use it.
+    /// Whether so many sets, by weight, are ejected or down that the rest could not bear their
+    /// traffic.
+    ///
+    /// A single set may always be out, so that a failing release is never put back into use.
     fn in_panic(&self) -> bool {
         let members = self.members(None);
         let best = self.best_of_sets(members.clone().map(|index| (index, self.fitness[index])));
@@ -184,6 +201,7 @@ impl Choice<'_> {
         let mut sets = lost.clone().map(|index| self.slot(index));
         let weight = |index: usize| f64::from(self.candidates[index].weight);
         let share = || lost.map(weight).sum::<f64>() / members.map(weight).sum::<f64>();
+
         sets.next().is_some_and(|first| sets.any(|other| other != first))
             && is_panic(share(), self.criteria.outlier)
     }
@@ -203,7 +221,9 @@ impl Choice<'_> {
     }
 }
 
-/// 2^64 over the golden ratio: its multiples fill any part of the range in proportion, after few of
-/// them as after many (Knuth, The Art of Computer Programming, section 6.4). They never repeat, so
-/// a client that always asks for the same things in the same order meets every set with each.
+/// 2^64 divided by the golden ratio.
+///
+/// Even a few of its multiples spread evenly over the range (Knuth, The Art of Computer
+/// Programming, section 6.4). They never repeat, so if a client sends the same sequence of requests
+/// again and again, each of them reaches every set.
 pub(super) const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,8 +1,10 @@
 //! Chooses among many targets without looking at all of them.
 //!
-//! Now and then a choice looks at all, and notes which ones are eligible, by set and place. The choices
-//! in between give their policy a few of each place. If one of those is no longer in service, the list is
-//! made anew. Retries, hashes with a key and `first` depend on every target, and always look at all.
+//! An occasional choice examines all targets, and lists the eligible targets by set and place. The
+//! choices in between pass only a few targets of each place to the policy. If one of these is no
+//! longer in service, the list is rebuilt.
+//!
+//! Retries, hashes with a key and the policy `first` always examine all targets.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ use super::sets::GOLDEN_RATIO;
 use crate::balance::estimate::place::Location;
 use crate::balance::state::selector::{Selector, SetNumber};
 
-/// The eligible targets of one rule. It holds their indexes, so each list of targets needs its own.
+/// A cached list of one rule's eligible targets. It holds indexes, so it is valid for only one list
+/// of targets.
 #[derive(Debug, Default)]
 pub struct Shortlist(ArcSwapOption<Listed>);
 
@@ -32,21 +35,22 @@ pub struct Shortlist(ArcSwapOption<Listed>);
 struct Listed {
     until: Moment,
     targets: Vec<Entry>,
-    /// The parts of `targets` that are compared with each other.
+    /// Each place, with its range in `targets`.
     places: Vec<(Location, Range<usize>)>,
 }
 
 #[derive(Debug)]
 struct Entry {
     index: u32,
-    /// The share of the requests that it and those before it have by weight.
+    /// The cumulative share of the requests, by weight, up to and including this target.
     share: f32,
-    /// How many names it and those before it in its place make up. A replica is a part of one.
+    /// The cumulative number of host names in the place, up to and including this target. A replica
+    /// adds a fraction of a name.
     names: f32,
 }
 
 impl Shortlist {
-    /// Like [`pick`], for so many targets, of which `candidate` gives each.
+    /// Like [`pick`], for `count` targets. `candidate` builds the candidate at an index on demand.
     pub fn pick<'c>(
         &self,
         (criteria, steering): (Criteria<'_>, Steering<'_>),
@@ -59,6 +63,8 @@ impl Shortlist {
         let has_key = criteria.hash_key().is_some();
         let needs_all = has_key || *criteria.balance == Balance::First || !tried.is_empty();
         let mut is_stale = count > FEW && !needs_all;
+
+        // A valid list needs only a sample of the targets.
         if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {
             let drawn = listed.draw(criteria, steering.set, selector, rng);
             let few: SmallVec<[_; FEW]> = drawn.iter().map(|index| candidate(*index)).collect();
@@ -66,21 +72,25 @@ impl Shortlist {
             let choice =
                 choice.filter(|it| it.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
             is_stale = choice.is_none() && !drawn.is_empty();
-            // Only a look at all targets finds one that takes the turn of a hanging one.
+
+            // If the turn falls on a hanging target, only a full scan can find a substitute.
             let choice = choice.filter(|it| it.fitness[..] != [Fitness::Hanging]);
             let eligible = choice.map(|choice| choice.narrow(None, steering.is_sticky));
             if let Some(at) = eligible.and_then(|it| it.by_policy(criteria, None, selector, rng)) {
                 return Picked::Target(drawn[at]);
             }
         }
+
         let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
         if is_stale && let Ok(choice) = Choice::new(criteria, steering.levels, &all, &[], now) {
             self.0.store(Some(Arc::new(Listed::of(&choice, now))));
         }
+
         pick(criteria, steering, &all, selector, now, rng, tried)
     }
 
-    /// Like [`choose_set`], for such targets.
+    /// Like [`choose_set`], for `count` targets. `candidate` builds the candidate at an index on
+    /// demand.
     pub fn choose_set<'c>(
         &self,
         (criteria, levels): (Criteria<'_>, Option<&Levels>),
@@ -95,6 +105,7 @@ impl Shortlist {
             let turn = selector.turn();
             return Some(ChosenSet { number: listed.at_turn(turn)?.1?, turn });
         }
+
         let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
         choose_set(criteria, levels, &all, selector, now, rng)
     }
@@ -105,19 +116,23 @@ impl Listed {
         let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging)
             && !choice.candidates.iter().any(|candidate| candidate.last_resort.is_some());
         let until = now + if is_calm { KEPT } else { KEPT_WHILE_CHANGING };
+
         let (mut listed, mut passed) = (Listed { until, targets: vec![], places: vec![] }, 0.0);
         for (set, share) in choice.shares() {
             let eligible = choice.narrow(set, false);
             if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {
-                // Ejections are ignored, which only a look at all targets can tell.
+                // Ejections are being ignored, which only a full scan can decide. An empty list
+                // forces that scan.
                 return Listed { until, targets: vec![], places: vec![] };
             }
+
             let location = |index: usize| match choice.criteria.balance {
                 Balance::Latency => choice.candidates[index].cell.location(set),
                 _ => Location { set, ..Location::default() },
             };
             let mut all: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
             all.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
+
             let total: f64 = eligible.usable().map(|index| eligible.weight(index)).sum();
             for (location, index) in all {
                 let at = listed.targets.len();
@@ -129,10 +144,12 @@ impl Listed {
                     }
                     _ => listed.places.push((location, at..at + 1)),
                 }
+
                 passed += share * eligible.weight(index) / total;
                 listed.targets.push(Entry { index: index as u32, share: passed as f32, names });
             }
         }
+
         listed
     }
 
@@ -144,7 +161,8 @@ impl Listed {
         Some((at, place.set))
     }
 
-    /// A few targets of each place of the request's set, or the one whose turn it is.
+    /// Samples a few targets from each place of the request's set. For round robin, returns only
+    /// the target whose turn it is.
     fn draw(
         &self,
         criteria: Criteria<'_>,
@@ -155,6 +173,7 @@ impl Listed {
         let turn = chosen.map_or_else(|| selector.turn(), |set| set.turn);
         let Some((at, set)) = self.at_turn(turn) else { return Targets::new() };
         let set = chosen.map_or(set, |chosen| Some(chosen.number));
+
         let mut drawn = Targets::new();
         let places = self.places.iter().filter(|(place, _)| place.set == set);
         let sampled = (SAMPLED / places.clone().count().max(1)).max(2);
@@ -162,8 +181,9 @@ impl Listed {
             if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
                 return Targets::from_elem(self.targets[at].index as usize, 1);
             }
+
             let members = &self.targets[range.clone()];
-            // Each name is as likely to be among them, however many replicas it has.
+            // Each host name is equally likely to be sampled, however many replicas it has.
             let count = members.len().min(sampled);
             let gap = members[members.len() - 1].names / count as f32;
             let first = rng.random_range(0.0..gap);
@@ -172,14 +192,16 @@ impl Listed {
                 drawn.push(members[at.min(members.len() - 1)].index as usize);
             }
         }
+
         drawn.sort_unstable();
         drawn.dedup();
         drawn
     }
 }
 
-/// So many targets are compared in all, and two of each place at least.
+/// How many targets are sampled in total. At least two are sampled from each place.
 const SAMPLED: usize = 8;
-/// For how long a list is used, and the same while a target is out of service and may return.
+/// How long a list is used before it is rebuilt.
 const KEPT: Duration = Duration::from_secs(5);
+/// How long a list is used while a target is out of service and may return.
 const KEPT_WHILE_CHANGING: Duration = Duration::from_millis(100);

@@ -1,19 +1,20 @@
-//! The cost of a target, from plain numbers: the same numbers give the same cost.
+//! Computes the cost of a target as a pure function of its estimate.
 
-/// The cost of a target in milliseconds, with what it is made of.
+/// The cost of a target in milliseconds, and its components.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cost {
-    /// What is compared; lower is better.
+    /// The value by which targets are compared; lower is better.
     pub total: f64,
-    /// The expected time of the response.
+    /// The expected latency: the round trip plus `svc`.
     pub est: f64,
-    /// Service part of the estimate.
+    /// The expected service time, which is the latency without the round trip.
     pub svc: f64,
-    /// How many times as long as is usual for the rule that is, apart from a hang.
+    /// The service time as a multiple of the rule's mean, ignoring any hang.
     pub price: f64,
-    /// Factor for a hang.
+    /// The service time that a hang implies, as a multiple of the rule's mean. It is 1 without a
+    /// hang.
     pub stall: f64,
-    /// The requests in flight that are at the target, and not on the wire.
+    /// The estimated number of requests that are at the target, as opposed to in transit.
     pub q: f64,
     /// Surcharge for errors, in milliseconds.
     pub err: f64,
@@ -22,18 +23,19 @@ pub struct Cost {
 /// The estimate of one target for one rule at one moment. Times are in ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Estimate {
+    /// The network round trip.
     pub(crate) net: f64,
     /// The mean service time of the rule.
     pub(crate) usual: f64,
-    /// The service time beside the requests in progress.
+    /// The expected service time at the target's current load.
     pub(crate) service: f64,
-    /// Whether that is the rule's, for lack of samples.
+    /// Whether `service` is just the rule's mean, because the place has too few samples.
     pub(crate) is_assumed: bool,
-    /// What the request adds to others.
+    /// The delay that one more request would cause for other requests.
     pub(crate) queue: f64,
     /// For how long the target has hung.
     pub(crate) hang: Option<f64>,
-    /// The share of errors that counts against it.
+    /// The error rate for which the target is penalised.
     pub(crate) errors: f64,
     /// How many of the rule's other places are clearly nearer.
     pub(crate) nearer: usize,
@@ -42,7 +44,7 @@ pub(crate) struct Estimate {
 }
 
 impl Estimate {
-    /// What it costs to send one more request there.
+    /// The cost of sending one more request to the target.
     pub(crate) fn cost(&self) -> Cost {
         let relative = |ms: f64| if self.usual > 0.0 { ms / self.usual } else { 1.0 };
         let stalled = self.hang.map(|hang| 2.0 * self.usual + hang);
@@ -54,19 +56,22 @@ impl Estimate {
         Cost { total, est: self.net + svc, svc, price, stall, q, err }
     }
 
-    /// The cost if the target took this part of the usual time.
+    /// The cost that the target would have if its service time were `part` times the rule's mean.
     pub(crate) fn usual_cost(&self, part: f64) -> f64 {
         self.net + part * self.usual + self.margin(part * self.usual)
     }
 
-    /// Estimates are noisy and distances are not, so a place has to be clearly faster than nearer ones.
+    /// The surcharge for being farther away than other places. Service times are noisy and
+    /// distances are not, so a farther place has to be clearly faster.
     fn margin(&self, service: f64) -> f64 {
         MARGIN * self.nearer as f64 * service
     }
 }
 
-/// The share of its service time that a place pays for each nearer one.
+/// The fraction of its service time that is added to a place's cost for each nearer place.
 const MARGIN: f64 = 0.15;
-/// What an error share of 1 costs: this time, and so many of the rule's mean service times.
+/// The fixed part of the surcharge for an error rate of 100 %.
 const ERROR_MS: f64 = 1_000.0;
+/// The variable part of the surcharge for an error rate of 100 %, in mean service times of the
+/// rule.
 const ERROR_MEANS: f64 = 4.0;

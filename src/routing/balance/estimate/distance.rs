@@ -1,8 +1,14 @@
 //! The network round trip to a target.
 //!
-//! It is the shortest time that a connection took to open lately. A response can only lower it,
-//! since a response includes the service time. Before the first connection, responses stand in for
-//! connections, and before those a peer's report or the rule's hint.
+//! The round trip comes from the first of these sources that is available:
+//!
+//! 1. The shortest recent time to open a connection.
+//! 2. The shortest recent response time.
+//! 3. The reports of peers.
+//! 4. The rule's latency hint.
+//!
+//! A response time includes the service time, so it can only lower a round trip that a connection
+//! has measured.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,17 +21,18 @@ use super::shared::{Float, SharedMoment, millis};
 /// The round trip to one target, in milliseconds.
 #[derive(Debug)]
 pub(crate) struct Distance {
-    /// The minima of the current window and of the one before it; infinite without a value.
+    /// The shortest times in the current and the previous window. A window without a measurement
+    /// holds infinity.
     minima: [Float; 2],
     window_begun: SharedMoment,
-    /// When a connection was opened last, or one was requested only to measure it.
+    /// When a connection was last opened, or a measurement was last requested.
     checked: SharedMoment,
     is_from_connection: AtomicBool,
     /// The growing pause before a long distance is measured again. The first connections may have been
     /// delayed by a busy start of the node or the target.
     confirm_after_ms: Float,
     is_from_peer: AtomicBool,
-    /// Not a number while there is none.
+    /// The rule's latency hint, or NaN if there is none.
     hint: Float,
 }
 
@@ -44,7 +51,7 @@ impl Default for Distance {
 }
 
 impl Distance {
-    /// The measured or reported round trip, else the hint, else 0.
+    /// Returns the measured or reported round trip. Falls back to the hint, and then to 0.
     pub(crate) fn ms(&self) -> f64 {
         self.measured().or_else(|| self.hinted()).unwrap_or(0.0)
     }
@@ -62,7 +69,7 @@ impl Distance {
         self.hint.store(millis(hint));
     }
 
-    /// A connection took this long to open.
+    /// Records the time that a connection took to open.
     pub(crate) fn connected(&self, ms: f64, now: Moment) {
         self.is_from_connection.store(true, Relaxed);
         self.checked.store(now);
@@ -70,7 +77,7 @@ impl Distance {
         self.lower(ms);
     }
 
-    /// A response took this long.
+    /// Records the time of a response, which is an upper bound of the round trip.
     pub(crate) fn responded(&self, ms: f64, now: Moment) {
         if !self.is_from_connection.load(Relaxed) {
             self.rotate(now);
@@ -78,7 +85,7 @@ impl Distance {
         self.lower(ms);
     }
 
-    /// Uses what peers report, unless a connection has measured the distance.
+    /// Sets the round trip from the reports of peers, unless a connection has measured it.
     pub(crate) fn import(&self, ms: f64, now: Moment) {
         if !self.is_from_connection.load(Relaxed) {
             self.minima[0].store(ms);
@@ -93,14 +100,15 @@ impl Distance {
         self.window_begun.age_ms(now) >= MAX_AGE_MS
     }
 
-    /// Whether the caller shall open a connection to measure the distance. After `true` the answer
-    /// is `false` for a while, whether or not the connection succeeds.
+    /// Whether the caller should open a connection to measure the distance. After returning `true`,
+    /// this returns `false` for a while, whether or not the connection succeeds.
     pub(crate) fn claim_measurement(&self, now: Moment) -> bool {
         let interval = match self.is_from_connection.load(Relaxed) {
             false => self.confirm_after_ms.load().min(RETRY_INTERVAL_MS),
             true if is_nearby(self.ms(), 0.0) => MAX_AGE_MS,
             true => self.confirm_after_ms.load(),
         };
+
         let is_due = self.checked.age_ms(now) >= interval;
         if is_due {
             let longer = self.confirm_after_ms.load() * CONFIRMATION_GROWTH;
@@ -110,8 +118,10 @@ impl Distance {
         is_due
     }
 
-    /// The first measurement replaces what peers reported: a distance that is too short would
-    /// otherwise last as long as the window.
+    /// Lowers the minimum of the current window to `ms`.
+    ///
+    /// The first measurement always replaces a value from peers. If that value was too low, it
+    /// would otherwise last for the whole window.
     fn lower(&self, ms: f64) {
         if self.is_from_peer.load(Relaxed) {
             self.is_from_peer.store(false, Relaxed);
@@ -121,6 +131,8 @@ impl Distance {
         }
     }
 
+    /// Starts a new window if the current window has expired. A value from peers is not carried
+    /// over.
     fn rotate(&self, now: Moment) {
         if self.window_begun.age_ms(now) >= WINDOW_MS {
             self.window_begun.store(now);
@@ -132,19 +144,21 @@ impl Distance {
     }
 }
 
-/// Whether a round trip is not notably longer than another one.
+/// Whether the round trip `net` is at most slightly longer than `other`.
 pub(crate) fn is_nearby(net: f64, other: f64) -> bool {
     net <= other * NEARBY_FACTOR + NEARBY_MS
 }
 
-/// Another zone of the same region is this much farther.
+/// The extra round trip that is still nearby, which covers another zone of the same region.
 const NEARBY_MS: f64 = 10.0;
 const NEARBY_FACTOR: f64 = 1.15;
-/// The distance is the minimum of the last one to two windows with a measurement.
+/// The length of a measurement window. The distance is the minimum of the current and the previous
+/// window.
 const WINDOW_MS: f64 = 60_000.0;
 /// A distance is measured again after this time.
 const MAX_AGE_MS: f64 = 300_000.0;
-/// The pauses between the confirmations of a long distance, after the first one.
+/// The first pause before a long distance is measured again. Each further pause is
+/// `CONFIRMATION_GROWTH` times as long.
 const MIN_CONFIRMATION_MS: f64 = 1_000.0;
 const CONFIRMATION_GROWTH: f64 = 2.0;
 /// The longest time between attempts to measure a target that has never accepted a connection.

@@ -1,7 +1,9 @@
-//! The distribution of a rule's service times, over all its targets: what "usual" means for it.
+//! The distribution of a rule's service times over all its targets, which defines what is "usual"
+//! for the rule.
 //!
-//! A histogram of logarithms that forgets old samples. Requests do not read it, but the few
-//! quantiles of a [`Profile`], which is computed anew after every few samples.
+//! The distribution is a histogram with logarithmic buckets. Its counts are halved regularly, so
+//! that old samples decay. Requests read only a [`Profile`] of its quantiles, which is recomputed
+//! every few samples.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU32};
@@ -10,7 +12,7 @@ use tradewind_model::moment::Moment;
 
 use super::shared::{Float, SharedMoment};
 
-/// What a rule's requests usually take at a target, in milliseconds.
+/// The usual service times of a rule, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Profile {
     /// The median; 0 while nothing is known.
@@ -18,29 +20,29 @@ pub(crate) struct Profile {
     longest_usual: f32,
 }
 
-/// A profile that threads share.
 #[derive(Debug, Default)]
 pub(crate) struct SharedProfile([Float; 2]);
 
 /// The service times of one rule.
 #[derive(Debug, Default)]
 pub(crate) struct Durations {
-    /// By doubling of the time, and by quarter of that.
+    /// The buckets of the histogram, four for each doubling of the time.
     counts: [[AtomicU16; 4]; BUCKETS / 4],
     total: AtomicU32,
     halved: SharedMoment,
     pub(crate) profile: SharedProfile,
-    /// The means of the times without long polls, and of their squares.
+    /// The mean of the service times and the mean of their squares, both without long polls.
     moments: [Float; 2],
 }
 
 impl Profile {
-    /// For a rule of which only a typical service time is known.
+    /// Creates a profile from a single typical service time, such as a mean from peers.
     pub(crate) fn guessed(ms: f64) -> Profile {
         Profile::new(ms.max(MIN_SERVICE_MS), ms, 1.0)
     }
 
-    /// The fewer samples there are, the more room is left for requests not seen yet.
+    /// Creates a profile from quantiles. With few samples, `longest_usual` has a wider margin for
+    /// slow requests that have not been seen yet.
     fn new(median: f64, upper_quantile: f64, samples: f64) -> Profile {
         let room = TOLERANCE * (1.0 + 0.5 / (TAIL * samples));
         Profile { median: median as f32, longest_usual: (upper_quantile * room + JITTER_MS) as f32 }
@@ -54,27 +56,29 @@ impl Profile {
         f64::from(self.median)
     }
 
-    /// Few requests take longer than this.
+    /// A service time that few requests exceed: the 95th percentile plus a margin.
     pub(crate) fn longest_usual(&self) -> f64 {
         f64::from(self.longest_usual)
     }
 
-    /// From this service time on, a request is late, and a copy would often overtake it.
+    /// The service time after which a request is late, so that a hedged copy would often overtake
+    /// it.
     pub(crate) fn late_after(&self) -> f64 {
         self.longest_usual().max(2.0 * self.median())
     }
 
-    /// A request without a response after this time is overdue, and counts towards a hang.
+    /// The time after which an unanswered request is overdue, and becomes evidence of a hang.
     pub(crate) fn overdue_after(&self, net_ms: f64) -> f64 {
         ROUND_TRIPS * net_ms + MIN_OVERDUE_MS.max(OVERDUE * self.longest_usual())
     }
 
-    /// A response within this time is prompt, as at least half of them are.
+    /// The time within which a response is prompt. At least half of all responses are prompt.
     pub(crate) fn prompt_within(&self, net_ms: f64) -> f64 {
         ROUND_TRIPS * net_ms + MIN_PROMPT_MS.max(2.0 * self.median())
     }
 
-    /// After this time even a cold target should have responded. None while nothing is known.
+    /// The time after which even a cold target should have responded, or `None` while the profile
+    /// is unknown.
     pub(crate) fn hopeless_after(&self, net_ms: f64) -> Option<f64> {
         let least = MIN_OVERDUE_MS.max(net_ms + self.longest_usual());
         self.is_known().then(|| least.max(HOPELESS * (net_ms + self.median())))
@@ -96,13 +100,16 @@ impl Durations {
     pub(crate) fn add(&self, service_ms: f64, now: Moment) {
         self.counts.as_flattened()[bucket(service_ms)].fetch_add(1, Relaxed);
         let total = self.total.fetch_add(1, Relaxed) + 1;
+
         if total == 1 || !self.is_long_poll(service_ms) {
             self.moments[0].blend(service_ms, 1.0 / f64::from(total));
             self.moments[1].blend(service_ms * service_ms, 1.0 / f64::from(total));
         }
+
         if total >= MAX_SAMPLES || total >= MIN_SAMPLES && self.halved.age_ms(now) > HALF_LIFE_MS {
             self.halve(now);
         }
+
         if total < MIN_SAMPLES || total.is_multiple_of(REFRESH_SAMPLES) {
             self.profile.store(Profile::new(
                 self.quantile(0.5),
@@ -112,7 +119,7 @@ impl Durations {
         }
     }
 
-    /// 0 without samples.
+    /// The mean service time without long polls, or 0 if there are no samples.
     pub(crate) fn mean(&self) -> f64 {
         self.moments[0].load()
     }
@@ -121,18 +128,20 @@ impl Durations {
         (self.moments[1].load() - self.mean().powi(2)).max(0.0)
     }
 
-    /// Such a request says nothing about its target, and would decide any mean.
+    /// Whether a request of this duration is taken for a long poll. Long polls do not reflect the
+    /// speed of a target, and would dominate any mean.
     pub(crate) fn is_long_poll(&self, ms: f64) -> bool {
         ms > LONG_POLL_MS + LONG_POLL_MEDIANS * self.profile.load().median()
     }
 
-    /// Whether they are more than a place's fault would have added before it was noticed.
+    /// Whether long polls are normal for the rule. They must be more frequent than the slow samples
+    /// that a faulty place adds before it is noticed.
     pub(super) fn has_long_polls(&self) -> bool {
         self.is_long_poll(self.quantile(0.985))
     }
 
-    /// The cumulative hazard of a time: the negative logarithm of the share of the requests that take
-    /// longer. Its mean over the rule's own requests is 1.
+    /// Returns the cumulative hazard function. It maps a time to the negative logarithm of the
+    /// share of requests that take longer. Its mean over the rule's own requests is 1.
     pub(super) fn hazard(&self) -> impl Fn(f64) -> f64 {
         let counts = self.counts();
         let total: f64 = counts.iter().sum();
@@ -146,6 +155,7 @@ impl Durations {
             }
             last.1
         });
+
         move |ms| hazards[bucket(ms)]
     }
 
@@ -153,7 +163,8 @@ impl Durations {
         std::array::from_fn(|at| self.counts.as_flattened()[at].load(Relaxed).into())
     }
 
-    /// Odd counts are rounded up and down in turn, so that a thin tail keeps its share.
+    /// Halves all counts, so that old samples decay. Odd counts are rounded down and up in turn, so
+    /// that a thin tail keeps its share.
     fn halve(&self, now: Moment) {
         self.halved.store(now);
         let (mut total, mut carried) = (0, 0);
@@ -163,6 +174,7 @@ impl Durations {
             carried = old % 2;
             total += old / 2;
         }
+
         self.total.store(total, Relaxed);
     }
 
@@ -172,54 +184,61 @@ impl Durations {
         while bucket < BUCKETS - 1 && counts[bucket] < left {
             (left, bucket) = (left - counts[bucket], bucket + 1);
         }
+
+        // This interpolates within the bucket, and converts the position back into a time.
         let above = (bucket as f64 + left / counts[bucket].max(1.0)) * f64::from(1 << BUCKET_BITS);
         f32::from_bits((MIN_SERVICE_MS as f32).to_bits() + above as u32).into()
     }
 }
 
-/// The least time between two samples of requests that take this long. Under load the samples then cover
-/// a useful time, and most requests cost next to nothing.
+/// The minimum time between two samples, for requests that usually take `usual_ms`.
+///
+/// Under load, the samples then span a useful period, and most requests skip the cost of sampling.
 pub(crate) fn sample_interval_ms(usual_ms: f64) -> f64 {
     MIN_SAMPLE_INTERVAL_MS.max(usual_ms / SAMPLES_PER_REQUEST)
 }
 
+/// The histogram bucket of a time. The bits of a positive `f32` approximate its logarithm.
 fn bucket(ms: f64) -> usize {
     let first = (MIN_SERVICE_MS as f32).to_bits();
     (((ms as f32).to_bits().saturating_sub(first) >> BUCKET_BITS) as usize).min(BUCKETS - 1)
 }
 
-/// Shorter service times are noise, and count as this.
+/// The lower bound to which service times are clamped. Shorter times are noise.
 pub(crate) const MIN_SERVICE_MS: f64 = 0.25;
-/// A request in progress may have needed a connection: TCP, TLS 1.2, and then the request itself.
+/// The round trips that a request may need on a new connection: one for TCP, two for TLS 1.2, and
+/// one for the request itself.
 pub(super) const ROUND_TRIPS: f64 = 4.0;
 /// The bits of an `f32` that a bucket spans, which makes four buckets for each doubling.
 const BUCKET_BITS: u32 = 21;
-/// They reach from `MIN_SERVICE_MS` to more than ten minutes.
+/// The number of buckets. They cover the times from `MIN_SERVICE_MS` to more than ten minutes.
 const BUCKETS: usize = 88;
-/// The counts are halved at this total. Far more than it takes to notice a slow target, so that its
-/// samples do not become the norm before.
+/// The total at which the counts are halved. It is large, so that a slow target is noticed long
+/// before its samples become the norm.
 const MAX_SAMPLES: u32 = 1_024;
 /// From this total on, the counts are also halved after `HALF_LIFE_MS`.
 const MIN_SAMPLES: u32 = 128;
 const HALF_LIFE_MS: f64 = 60_000.0;
 /// Samples between two computations of the profile.
 const REFRESH_SAMPLES: u32 = 16;
-/// So many requests are measured at the most while one is in progress.
+/// The most samples that are taken during the time of one usual request.
 const SAMPLES_PER_REQUEST: f64 = 16.0;
 const MIN_SAMPLE_INTERVAL_MS: f64 = 2.0;
-/// A long poll takes more than this time, plus so many medians.
+/// A request is taken for a long poll if it lasts longer than this time plus `LONG_POLL_MEDIANS`
+/// medians.
 const LONG_POLL_MS: f64 = 3_000.0;
 const LONG_POLL_MEDIANS: f64 = 30.0;
-/// At most this share of the requests take longer than is usual.
+/// The share of requests that may take longer than `Profile::longest_usual`.
 const TAIL: f64 = 0.05;
-/// A time is clearly longer than another one by this factor, and by `JITTER_MS` besides.
+/// A time is clearly longer than another if it exceeds this multiple of it, plus `JITTER_MS`.
 pub(crate) const TOLERANCE: f64 = 1.25;
 pub(crate) const JITTER_MS: f64 = 1.0;
-/// A request is overdue after so many times the longest usual time. A shorter delay than the minimum
-/// may be a pause of the machine.
+/// A request is overdue after this multiple of the longest usual time.
 const OVERDUE: f64 = 1.5;
+/// No request is overdue before this time, because a shorter delay may be a pause of the machine.
 const MIN_OVERDUE_MS: f64 = 100.0;
-/// A page may start a dozen calls at once that all take far longer than its static files.
+/// A response within this time is always prompt. A web page may start a dozen calls at once that
+/// all take far longer than its static files.
 const MIN_PROMPT_MS: f64 = 500.0;
-/// Waiting is hopeless after so many times the median.
+/// Waiting is hopeless after this multiple of the median latency.
 const HOPELESS: f64 = 10.0;

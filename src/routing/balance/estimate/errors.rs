@@ -1,4 +1,7 @@
-//! The share of recent requests that ended in an error. It fades while there are no requests.
+//! The share of recent requests that ended in an error.
+//!
+//! The counts decay with each request and also with time, so the errors of an unused target fade
+//! too.
 
 use tradewind_model::moment::Moment;
 
@@ -15,8 +18,9 @@ pub(crate) struct Errors {
 /// A share of errors, from 0 to 1.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ErrorShare {
+    /// The best estimate of the share.
     pub(crate) likely: f64,
-    /// The part that chance does not explain. It is 0 for one or two errors.
+    /// The part of the share that chance does not explain. It is 0 for one or two errors.
     pub(crate) certain: f64,
 }
 
@@ -25,12 +29,14 @@ impl Errors {
         if self.errors.load() == 0.0 {
             return ErrorShare::default();
         }
+
         let (errors, requests) = self.counts(now);
         let certain = (errors - STANDARD_ERRORS * errors.sqrt()).max(0.0);
         ErrorShare { likely: errors / (requests + 1.0), certain: certain / (requests + 1.0) }
     }
 
-    /// Starts with a share that a peer has reported. It weighs as much as one request.
+    /// Initialises the counts from an error share that peers reported. The report weighs as much as
+    /// one request.
     pub(crate) fn set(&self, share: f64, at: Moment) {
         self.errors.store(2.0 * share);
         self.requests.store(1.0);
@@ -43,28 +49,29 @@ impl Errors {
         } else {
             (0.0, self.requests.load())
         };
+
         let errors = errors * KEPT + f64::from(is_error);
         self.errors.store(if errors < NEGLIGIBLE { 0.0 } else { errors });
         self.requests.store(requests * KEPT + 1.0);
         self.updated.store(now);
     }
 
-    /// Forgets this part of the errors, after a sign of recovery.
+    /// Forgets the fraction `part` of the errors, after a sign of recovery.
     pub(crate) fn forgive(&self, part: f64) {
         self.errors.blend(0.0, part);
     }
 
+    /// Returns the numbers of errors and of requests, decayed to `now`.
     fn counts(&self, now: Moment) -> (f64, f64) {
         let left = (-self.updated.age_ms(now) / HALF_LIFE_MS).exp2();
         (self.errors.load() * left, self.requests.load() * left)
     }
 }
 
-/// The counts are halved in this time.
 const HALF_LIFE_MS: f64 = 30_000.0;
-/// What each request leaves of the counts.
+/// The factor by which each new request multiplies the earlier counts.
 const KEPT: f64 = 1.0 - 1.0 / 32.0;
-/// By so many standard errors a count may be too high by chance.
+/// How many standard errors of an error count are attributed to chance.
 const STANDARD_ERRORS: f64 = 1.5;
-/// A smaller count is none.
+/// An error count below this value is rounded to 0.
 const NEGLIGIBLE: f64 = 0.05;

@@ -1,33 +1,41 @@
-//! How long a place takes: a line through the times of its last requests, by the load at their targets.
+//! Predicts the service time of a place, by a linear regression of its recent service times on the
+//! load of their targets.
 //!
-//! A slow place has a high line, and an overloaded one a steep line. Without evidence the line is flat at
-//! the mean of the rule. Times are service times in ms.
+//! A slow place has a high line, and an overloaded place has a steep line. Without evidence, the
+//! line is flat at the rule's mean. All times are service times in milliseconds.
 
 use super::durations::{Durations, TOLERANCE};
 use super::history::Sample;
 
-/// The line of one place.
+/// The regression line of one place: its service time as a function of a target's load.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fit {
     pub(crate) samples: usize,
-    /// Their mean time, and how much of it is believed: the time at their mean `load`.
+    /// The measured mean of the samples' service times.
     pub(super) mean: f64,
+    /// The service time at `load`. It is `mean`, moved towards the assumed time to discount noise.
     pub(crate) level: f64,
+    /// The mean load of the samples.
     load: f64,
-    /// What each further request at the target adds, and how much of that is beyond doubt.
+    /// The time that each further request at the target adds.
     slope: f64,
+    /// The part of `slope` that is statistically significant.
     pub(super) proven_slope: f64,
-    /// The line ends here at the lower loads, for which there are no samples.
+    /// The lowest time that is predicted. It limits extrapolation to low loads, for which there are
+    /// no samples.
     floor: f64,
-    /// Most requests are slow, so a response within this time would show a recovery. Otherwise 0.
+    /// If the place has become slow, a response within this time shows that it has recovered.
+    /// Otherwise the value is 0.
     pub(crate) refuted_below: f64,
-    /// Whether there are hints at a change, but no proof.
+    /// Whether the samples hint at a change of the service times, but do not prove it yet.
     pub(super) is_undecided: bool,
 }
 
 impl Fit {
-    /// Fits the samples since a change, or all of them. `elsewhere` is the level of the best other
-    /// place, and `before` the last fit.
+    /// Fits a line to `samples`, which are only the samples since the change if the place
+    /// `has_changed`.
+    ///
+    /// `elsewhere` is the level of the best other place, and `before` is the previous fit.
     pub(super) fn of(
         (samples, has_changed): (&[Sample], bool),
         rule: &Durations,
@@ -35,33 +43,43 @@ impl Fit {
         before: &Fit,
     ) -> Fit {
         let (usual, median) = (rule.mean(), rule.profile.load().median());
-        // Of the youngest requests, only the short ones have ended.
+
+        // Young requests are left out: only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
         let is_old = |it: &Sample| it.age_ms >= watched_ms;
         let evidence = queue_evidence(samples.iter().filter(|it| is_old(it)), watched_ms, median);
+
+        // Open requests and long polls are used only after a change, in a rule that normally has no
+        // long polls.
         let counts_all = has_changed && !rule.has_long_polls();
         let counts = |it: &Sample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
         let mut samples: Vec<_> = samples.iter().filter(|it| is_old(it) && counts(it)).collect();
         if samples.is_empty() {
             return Fit::default();
         }
+
         let (count, mut means) = (samples.len() as f64, [0.0; 5]);
         for Sample { ms, load, .. } in &samples {
             let terms = [*ms, *load, ms * ms, load * load, ms * load];
             means.iter_mut().zip(terms).for_each(|(mean, term)| *mean += term / count);
         }
         let [mean, load, squared, load_squared, product] = means;
+
         let mut quantile = |share: f64| {
             samples
                 .select_nth_unstable_by((share * count) as usize, |a, b| a.ms.total_cmp(&b.ms))
                 .1
                 .ms
         };
-        // After a change, the median tells its size long before rare reports let the mean do so.
+
+        // The median shows the size of a change much sooner than the mean, which depends on rare
+        // slow requests.
         let (ratio, errors) =
             if has_changed { (quantile(0.5) / median, 1.0) } else { (1.0, DOUBTED_ERRORS) };
         let refuted_below = if ratio > 2.0 { quantile(0.25) / 2.0 } else { 0.0 };
-        // Few samples, or a low mean, may just lack the long requests that the rule is known to have.
+
+        // A small sample, or one with a low mean, may just lack the long requests that the rule is
+        // known to have. Both cases therefore add to the noise.
         let noise = (squared - mean * mean
             + rule.variance() * (FEW_SAMPLES as f64 / 2.0 / count).min(1.0))
             / count;
@@ -72,21 +90,28 @@ impl Fit {
         };
         let level = believe(ratio * usual, mean, errors * errors * (noise + lacking));
 
+        // The measured slope is the covariance of time and load, divided by the variance of the
+        // load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
         let slope = |assumed, errors: f64| {
             believe(assumed, (product - mean * load) / spread, errors * errors * noise / spread)
         };
-        // Once requests avoid a queue, no samples show it, so its slope is remembered.
+
+        // Once requests avoid a queue, the samples no longer show it, so a proven slope is
+        // remembered.
         let proven = if evidence > QUEUE_EVIDENCE[usize::from(has_changed)] {
             slope(0.0, PROVEN_ERRORS)
         } else {
             0.0
         };
         let proven_slope = proven.min(level / load).max(before.proven_slope);
-        // Until other loads show otherwise, its load is why it is slower than another place.
+
+        // Until samples at other loads show otherwise, load is assumed to be why this place is
+        // slower than the best other place.
         let assumed = (level - TOLERANCE * elsewhere).max(0.0) / load;
         let slope = slope(assumed, DOUBTED_ERRORS).max(proven_slope);
         let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
+
         let samples = samples.len();
         Fit {
             samples,
@@ -101,31 +126,34 @@ impl Fit {
         }
     }
 
-    /// The time of a request beside so many others at its target.
+    /// Predicts the service time of a request whose target already has `others` requests.
     pub(crate) fn time(&self, others: u32) -> f64 {
         (self.level + self.slope * (f64::from(others) + 1.0 - self.load)).max(self.floor)
     }
 
-    /// What that request adds to those behind it. Without this, near targets would fill up until they
-    /// are no better than far ones.
+    /// The delay that one more request causes for the requests behind it. Without this surcharge,
+    /// near targets would fill up until they are no better than far targets.
     pub(crate) fn delay_of_others(&self, others: u32) -> f64 {
         let proven = self.proven_slope / self.slope.max(f64::MIN_POSITIVE);
         (self.time(others) - self.time(0)) * QUEUE_SURCHARGE * (0.25 + proven)
     }
 }
 
-/// How many of the newest samples differ most from the rule's times, and the evidence for that if it
-/// is a hint at least.
+/// Finds the run of newest samples that differs most from the rule's service times. Returns its
+/// length and its log-likelihood ratio, or zeros if no ratio exceeds `HINT_EVIDENCE`.
 ///
-/// This is a one-sample log-rank test. It holds for any distribution, so reports among pages are no
-/// evidence, and it can use lower bounds, so a few requests without a response are.
+/// This is a one-sample log-rank test. It holds for any distribution, so a rule's usual mix of slow
+/// and fast requests is not mistaken for a change. It also accepts lower bounds, so a few
+/// unanswered requests can reveal a change.
 pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize, f64) {
     let hazard = rule.hazard();
     let (mut ended, mut expected, mut strongest, mut found) = (0.0, 0.0, HINT_EVIDENCE, (0, 0.0));
+
     for (count, sample) in (1..).zip(newest_first) {
         ended += f64::from(sample.is_exact);
         expected += hazard(sample.ms);
         let gap = expected - ended;
+
         // This bound on the log-likelihood ratio saves most logarithms.
         if gap * gap / 2.0 > strongest * expected.min(ended) {
             let evidence = gap + ended * (ended.max(1.0) / expected).ln();
@@ -134,12 +162,16 @@ pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize,
             }
         }
     }
+
     found
 }
 
-/// By how many standard errors requests take longer at higher loads, if long ones weigh little and count
-/// only as far as all were watched. A queue delays every request. The line through the times is also
-/// tilted by a few reports at high loads, and by young requests of which only the short ones have ended.
+/// Measures how strongly service times rise with load, in standard errors.
+///
+/// A queue delays every request. The regression line, however, is also tilted by a few slow
+/// requests at high loads, and by young requests of which only the short ones have ended. This test
+/// therefore gives long times little weight, and caps them at `watched_ms`, for which all samples
+/// were observed.
 fn queue_evidence<'a>(
     samples: impl Iterator<Item = &'a Sample>,
     watched_ms: f64,
@@ -151,27 +183,33 @@ fn queue_evidence<'a>(
         let terms = [1.0, rank, *load, rank * rank, load * load, rank * load];
         sums.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
     }
+
     let [_, rank, load, rank_squared, load_squared, product] = sums.map(|sum| sum / sums[0]);
     let variances = (rank_squared - rank * rank) * (load_squared - load * load);
     (product - rank * load) * (sums[0] / variances.max(f64::EPSILON)).sqrt()
 }
 
-/// Moves an assumption towards a measurement, as far as the squared difference exceeds this noise.
+/// Returns a value between `assumed` and `measured`. It stays at `assumed` while their squared
+/// difference is within `noise`, and approaches `measured` as the difference grows.
 fn believe(assumed: f64, measured: f64, noise: f64) -> f64 {
     let gap = measured - assumed;
     // Rounding can make the noise of equal times negative.
     if gap * gap > noise.max(0.0) { measured - noise.max(0.0) / gap } else { assumed }
 }
 
-/// The log-likelihood ratios that hint at a change, and that show it.
+/// The log-likelihood ratio that hints at a change of a place's service times.
 const HINT_EVIDENCE: f64 = 3.0;
+/// The log-likelihood ratio that proves a change of a place's service times.
 pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
-/// The standard errors within which a measurement changes nothing, and those that prove a queue.
+/// A measurement within this many standard errors of the assumption is ignored.
 const DOUBTED_ERRORS: f64 = 2.0;
+/// A slope must exceed this many standard errors to prove a queue.
 const PROVEN_ERRORS: f64 = 2.5;
-/// The same for `queue_evidence`: of all samples, and of those since a change, which were picked for being slow.
+/// The thresholds for `queue_evidence`, without and with a change. The second is higher, because
+/// the samples since a change were selected for being slow.
 const QUEUE_EVIDENCE: [f64; 2] = [1.0, 1.5];
-/// How much a wait adds to others, if the queue is proven. A quarter of that is added in any case.
+/// The delay that a request causes for others, as a multiple of its own wait in a proven queue. A
+/// further quarter of this surcharge applies with or without proof.
 pub(crate) const QUEUE_SURCHARGE: f64 = 4.0;
-/// With fewer samples, a place says little about itself.
+/// The fit of a place with fewer samples than this is unreliable.
 pub(crate) const FEW_SAMPLES: usize = 8;

@@ -1,7 +1,7 @@
 //! The last requests of one rule at one place, in the order in which they began.
 //!
-//! A request is entered when it begins, and counts with its age until it ends. Responses alone would
-//! mislead: the shortest ones come first, and those of a place that hangs never come.
+//! A request is added when it begins, and its age serves as its time until it ends. Recording only
+//! responses would mislead: the fastest arrive first, and those of a hanging place never arrive.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,27 +12,29 @@ use tradewind_model::moment::Moment;
 use super::durations::ROUND_TRIPS;
 use super::shared::{Float, SharedMoment, ms_between};
 
-/// A ring of requests, which is allocated with the first one.
+/// A ring buffer of sampled requests, allocated on first use.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     slots: OnceLock<Box<[Slot]>>,
     added: AtomicUsize,
     /// When the newest request began.
     pub(crate) newest: SharedMoment,
-    /// Requests that began before this count no more.
+    /// Requests that began up to this moment are ignored.
     pub(super) forgotten: SharedMoment,
 }
 
 #[derive(Debug, Default)]
 struct Slot {
-    /// `Moment::START` in an empty slot.
+    /// When the request began, or `Moment::START` if the slot is empty.
     begun: SharedMoment,
-    /// The service time in ms: 0 while the age counts, and negative for a lower bound.
+    /// The service time in milliseconds. A negative value is a lower bound, and 0 means that the
+    /// request's age is used.
     took: Float,
+    /// How many other requests the target had when this request began.
     others: AtomicU32,
 }
 
-/// Where a request is in its history.
+/// The index of a request's slot in a `History`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry(u8);
 
@@ -40,36 +42,37 @@ pub(crate) struct Entry(u8);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Time {
     Exactly(f64),
-    /// With 0, its age goes on counting.
+    /// A lower bound. With 0, the request's growing age is used as the bound.
     AtLeast(f64),
-    /// It says nothing about the speed of its place.
+    /// The request does not reflect the speed of its place, and is discarded.
     Unknown,
 }
 
-/// One request at one moment.
+/// A snapshot of one request in the history.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    /// Its service time, or a lower bound.
+    /// The service time, or a lower bound unless `is_exact`.
     pub(super) ms: f64,
     pub(super) is_exact: bool,
-    /// For how long it has been watched.
+    /// How long the request has been observed.
     pub(super) age_ms: f64,
-    /// The requests at its target when it began, including itself.
+    /// The number of requests at the target when this request began, including itself.
     pub(super) load: f64,
 }
 
 impl History {
-    /// Enters a request that begins beside so many others at its target.
+    /// Adds a request that begins now, at a target that already has `others` requests.
     pub(crate) fn add(&self, others: u32, now: Moment) -> Entry {
         let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| Slot::default()).collect());
         let at = self.added.fetch_add(1, Relaxed) % SLOTS;
+
         slots[at].took.store(0.0);
         slots[at].others.store(others, Relaxed);
         slots[at].begun.store(now);
         Entry(at as u8)
     }
 
-    /// Records the time of the request that began then, unless a newer one has taken its slot.
+    /// Records the service time of a request, unless a newer request has taken its slot.
     pub(crate) fn record(&self, entry: Entry, begun: Moment, time: Time) {
         let Some(slot) = self.slots.get().map(|all| &all[usize::from(entry.0)]) else { return };
         match time {
@@ -80,7 +83,8 @@ impl History {
         }
     }
 
-    /// The requests of the last `memory_ms` at a place with this round trip, the newest first.
+    /// Returns the requests of the last `memory_ms`, newest first. `net_ms` is the round trip to
+    /// the place.
     pub(super) fn samples(&self, net_ms: f64, memory_ms: f64, now: Moment) -> Vec<Sample> {
         let slots = self.slots.get().map_or(&[][..], |slots| slots);
         let (newer, older) = slots.split_at(slots.len().min(self.added.load(Relaxed) % SLOTS));
@@ -93,6 +97,7 @@ impl History {
             let load = f64::from(slot.others.load(Relaxed)) + 1.0;
             counts.then_some(Sample { ms, is_exact: took > 0.0, age_ms, load })
         };
+
         let mut samples = Vec::with_capacity(slots.len());
         samples.extend(newer.iter().rev().chain(older.iter().rev()).filter_map(sample));
         samples

@@ -1,5 +1,7 @@
-//! How long the answers for a rule's frequent paths have taken at the most. Long polls and reports come in
-//! bursts, and silence alone cannot tell such a burst from a hang.
+//! The longest response times of a rule's frequent paths.
+//!
+//! Long polls and other slow requests come in bursts. Without these times, such a burst would look
+//! like a hang.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU32;
@@ -9,20 +11,22 @@ use tradewind_model::moment::Moment;
 
 use super::shared::{Float, SharedMoment};
 
-/// Paths displace each other, so these hold the frequent ones and the slow ones.
+/// The size of the table. Paths displace each other, so it tends to keep the frequent and the slow
+/// paths.
 const SLOTS: usize = 32;
-/// For how long a late answer is remembered. It may also have been the end of a hang.
+/// How long a late response is remembered. It expires because a hang may have caused it.
 const MEMORY_MS: f64 = 600_000.0;
 
-/// The slots are allocated with the first path.
+/// A small hash table of response times by path, allocated on first use.
 #[derive(Debug, Default)]
 pub(crate) struct PathTimes(OnceLock<Box<[Slot; SLOTS]>>);
 
 #[derive(Debug, Default)]
 struct Slot {
     key: AtomicU32,
-    /// The time of its slowest answer, and when the last one came that was about as slow.
+    /// The time of the slowest response for the path.
     longest_ms: Float,
+    /// When a response last took at least half of `longest_ms`.
     was_late: SharedMoment,
 }
 
@@ -30,7 +34,7 @@ struct Slot {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PathKeys {
     pub(crate) whole: u32,
-    /// Of its first directory, for paths that never repeat.
+    /// The hash of the first directory, which is the fallback for paths that never repeat.
     pub(crate) directory: u32,
 }
 
@@ -42,6 +46,7 @@ impl PathKeys {
                 .flat_map(str::bytes)
                 .fold(1u32, |key, byte| key.wrapping_mul(37).wrapping_add(byte.into()))
         };
+
         let (directory, _) = path.trim_matches('/').split_once('/').unwrap_or_default();
         // Paths have the even slots, so that they displace no directories.
         PathKeys { whole: hash(path) << 1, directory: hash(directory) << 1 | 1 }
@@ -49,13 +54,14 @@ impl PathKeys {
 }
 
 impl PathTimes {
-    /// The time of the slowest answer: 0 if all were prompt, and none for an unknown path.
+    /// Returns the time of the slowest response for a path: 0 if all responses were prompt, and
+    /// `None` if the path is unknown.
     pub(crate) fn longest_ms(&self, key: u32, now: Moment) -> Option<f64> {
         let slot = self.slot(key);
         (slot.key.load(Relaxed) == key).then(|| slot.longest_ms(now))
     }
 
-    /// A request was answered; `late_ms` is its time if that was not prompt.
+    /// Records a response. `late_ms` is its time, or `None` if it was prompt.
     pub(crate) fn record(&self, path: PathKeys, late_ms: Option<f64>, now: Moment) {
         for key in [path.directory, path.whole] {
             let slot = self.slot(key);
@@ -63,6 +69,7 @@ impl PathTimes {
             if late_ms.unwrap_or(0.0) >= longest_ms {
                 slot.key.store(key, Relaxed);
             }
+
             if let Some(late_ms) = late_ms.filter(|ms| 2.0 * ms >= longest_ms) {
                 slot.longest_ms.store(late_ms.max(longest_ms));
                 slot.was_late.store(now);

@@ -1,8 +1,8 @@
-//! What the requests of one rule have shown about a place: the targets of one set and region that are
-//! about equally far away.
+//! The latency and error statistics of one rule at one place. A place consists of the targets of
+//! one set and region that are about equally far away.
 //!
-//! The evidence outlives single targets. The load of a request is that at its target, so the evidence
-//! also holds when their number changes.
+//! The statistics outlive individual targets. Each sample records the load of its own target, so
+//! the samples stay valid when the number of targets changes.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct SetNumber(pub(crate) NonZeroU16);
 /// What the latency policy knows about one rule.
 #[derive(Debug, Default)]
 pub(crate) struct RulePlaces {
-    /// The nearest first.
+    /// The rule's places, nearest first.
     pub(crate) places: ArcSwap<Vec<Arc<Place>>>,
     /// The service times to the end of the response.
     pub(crate) durations: Durations,
@@ -38,34 +38,34 @@ pub(crate) struct Location {
     pub(crate) set: Option<SetNumber>,
     /// A hash of the region's name; 0 without one.
     pub(crate) region: u32,
-    /// The round trip in ms. That of a place is that of its first target.
+    /// The round trip in milliseconds. A place keeps the round trip of its first target.
     pub(crate) net: f32,
 }
 
-/// The evidence about one place.
+/// The statistics of one rule at one place.
 #[derive(Debug, Default)]
 pub(crate) struct Place {
     pub(crate) location: Location,
     pub(crate) created: SharedMoment,
-    /// When a choice has last found a target here.
+    /// When a choice last found a target in this place.
     pub(crate) seen: SharedMoment,
     pub(crate) requests: Tally,
     pub(crate) history: History,
     pub(crate) silence: Silence,
     fit: ArcSwap<Fit>,
     fitted: SharedMoment,
-    /// Like the slowness of a target, over all of them.
+    /// Like `Address::slowness`, but averaged over all targets of the place.
     pub(crate) slowness: Float,
     pub(crate) failures: Errors,
     pub(crate) refusals: Errors,
-    /// When the last request began that was answered in a usual time.
+    /// The start of the latest request that was answered within the usual time.
     pub(crate) worked: SharedMoment,
-    /// The pause before the next exploration that nothing speaks for.
+    /// The pause between explorations while the place shows no sign of being better.
     pub(crate) backoff_ms: Float,
 }
 
 impl RulePlaces {
-    /// The least time between two samples of a place.
+    /// The minimum time between two samples of a place.
     pub(crate) fn interval_ms(&self) -> f64 {
         sample_interval_ms(self.durations.mean()).max(4.0)
     }
@@ -88,7 +88,8 @@ impl Place {
         place
     }
 
-    /// How long it takes now. Samples last for `memory_ms`, and the result while two arrive.
+    /// Returns the current regression line of the place, based on the samples of the last
+    /// `memory_ms`. The result is cached for two sample intervals.
     pub(crate) fn fit(&self, rule: &RulePlaces, memory_ms: f64, now: Moment) -> Fit {
         let (mut before, elapsed_ms) = (**self.fit.load(), self.fitted.age_ms(now));
         let (usual, has_samples) =
@@ -96,51 +97,66 @@ impl Place {
         if usual == 0.0 || !has_samples || !self.fitted.claim(2.0 * rule.interval_ms(), now) {
             return before;
         }
+
+        // A proven queue decays exponentially, unless new samples prove it again.
         before.proven_slope *= (-elapsed_ms / (memory_ms / 3.0)).exp();
-        // It takes many explorations to prove a place faster, and a wrong hope is soon corrected.
+
+        // A promising place keeps its samples for longer. Proving it faster takes many
+        // explorations, while too good an estimate is soon corrected.
         let memory_ms = memory_ms * if self.may_be_fastest(&before, usual) { 3.0 } else { 1.0 };
         let samples = self.history.samples(self.location.net.into(), memory_ms, now);
+
+        // If the service times have changed, only the samples since the change are fitted.
         let (count, evidence) = since_change(&samples, &rule.durations);
         let has_changed = evidence > CHANGE_EVIDENCE;
         let (newer, older) = samples.split_at(if has_changed { count } else { samples.len() });
         let elsewhere = self.best_other(rule).unwrap_or(usual);
         let mut fit = Fit::of((newer, has_changed), &rule.durations, elsewhere, &before);
-        // A young rule has seen only its short requests end.
+
+        // Hints are ignored at first, because only the short requests of a new rule have ended.
         let is_settled = self.created.age_ms(now) > 20.0 * usual;
         fit.is_undecided = is_settled
             && count > 0
             && !has_changed
             && !has_common_cause(fit.level, elsewhere, usual);
+
         if let Some(last) = older.first().filter(|_| has_common_cause(fit.level, elsewhere, usual))
         {
-            // The change will soon be usual. With the older samples, it would then look like a queue.
+            // The new times will soon be the usual ones. Beside the older samples, they would then
+            // look like a queue.
             self.history.forgotten.advance(now - Duration::from_secs_f64(last.age_ms / 1e3));
         }
+
         if self.may_be_fastest(&fit, usual) {
             self.backoff_ms.store(0.0);
         }
+
         self.fit.store(Arc::new(fit));
         fit
     }
 
-    /// Whether its samples suggest that it is faster than usual by more than its distance.
+    /// Whether the place's samples suggest that it beats the rule's mean by more than its round
+    /// trip.
     fn may_be_fastest(&self, fit: &Fit, usual: f64) -> bool {
         fit.samples > 0 && TOLERANCE * fit.mean + f64::from(self.location.net) < usual
     }
 
-    /// Adds a service time to those of its rule, which shall be the times of the best place.
+    /// Adds a service time to the rule's distribution, which should describe the best place.
+    ///
+    /// The times of a clearly slower place are ignored. If all places are slow, the time is added
+    /// several times, so that the distribution adapts quickly.
     pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &RulePlaces, now: Moment) {
         let Fit { level, is_undecided, .. } = **self.fit.load();
         let weight = match self.best_other(rule) {
             Some(other) if has_common_cause(level, other, rule.durations.mean()) => 6,
             Some(other) if level > TOLERANCE * other => 0,
-            // A rule with few samples would take a change for usual before it was proven.
+            // A rule with few samples would otherwise accept a change as usual before it is proven.
             _ => usize::from(!is_undecided),
         };
         (0..weight).for_each(|_| rule.durations.add(service_ms, now));
     }
 
-    /// The lowest level among the measured places that it competes with.
+    /// The lowest `Fit::level` among the other places of the same set that have enough samples.
     fn best_other(&self, rule: &RulePlaces) -> Option<f64> {
         let (places, own) = (rule.places.load(), self.location);
         let others = places.iter().filter(|it| it.location != own && it.location.set == own.set);
@@ -148,7 +164,7 @@ impl Place {
         fits.map(|fit| fit.level).min_by(f64::total_cmp)
     }
 
-    /// The place has recovered, so the requests up to the one that began then say nothing about it.
+    /// Discards the samples that began up to `begun`, because the place has recovered.
     pub(crate) fn forget(&self, begun: Moment) {
         self.history.forgotten.store(begun);
         self.fitted.store(Moment::START);
@@ -160,7 +176,7 @@ fn has_common_cause(level: f64, elsewhere: f64, usual: f64) -> bool {
     level.min(elsewhere) > TOLERANCE * usual
 }
 
-/// A target that is nearer than this share of a place's round trip, less `NEARER_MS`, starts a new
-/// place. A place could otherwise span twice the distance that counts as nearby.
+/// A target starts a new place if its round trip is below this share of the place's, minus
+/// `NEARER_MS`. A place could otherwise span twice the distance that is considered nearby.
 const NEARER_SHARE: f32 = 0.85;
 const NEARER_MS: f32 = 3.0;

@@ -23,7 +23,7 @@ impl Float {
         self.0.store((value as f32).to_bits(), Relaxed);
     }
 
-    /// Moves the number by this part of the way to a value.
+    /// Updates a moving average: moves the number towards `value` by the fraction `weight`.
     pub(crate) fn blend(&self, value: f64, weight: f64) {
         let old = self.load();
         self.store(old + weight * (value - old));
@@ -43,7 +43,7 @@ impl SharedMoment {
         self.0.store(at.as_nanos(), Relaxed);
     }
 
-    /// Stores a moment if `old` is stored, and returns whether it was.
+    /// Stores `new` if the current value is `old`. Returns whether the value was replaced.
     pub(crate) fn replace(&self, old: Moment, new: Moment) -> bool {
         self.load() == old
             && self.0.compare_exchange(old.as_nanos(), new.as_nanos(), Relaxed, Relaxed).is_ok()
@@ -56,7 +56,8 @@ impl SharedMoment {
         }
     }
 
-    /// Stores a moment if the stored one is at least this old, and returns whether it was.
+    /// Stores `now` and returns `true` if the stored moment is at least `interval_ms` old. This
+    /// limits how often an action runs.
     pub(crate) fn claim(&self, interval_ms: f64, now: Moment) -> bool {
         let is_due = self.age_ms(now) >= interval_ms;
         if is_due {
@@ -65,14 +66,14 @@ impl SharedMoment {
         is_due
     }
 
-    /// Milliseconds since the stored moment; infinite where none was stored.
+    /// Milliseconds since the stored moment, or infinity if none was stored.
     pub(crate) fn age_ms(&self, now: Moment) -> f64 {
         let at = self.load();
         if at == Moment::START { f64::INFINITY } else { ms_between(at, now) }
     }
 }
 
-/// A count of requests in which those of the last ten seconds or so matter.
+/// A count of requests that decays exponentially, so that it reflects about the last ten seconds.
 #[derive(Debug, Default)]
 pub(crate) struct Tally(Float, SharedMoment);
 
@@ -89,7 +90,7 @@ impl Tally {
 
 const TALLY_MS: f64 = 5_000.0;
 
-/// Milliseconds from one moment to a later one; 0 if it is earlier.
+/// Milliseconds from `earlier` to `later`, saturating at 0.
 pub(crate) fn ms_between(earlier: Moment, later: Moment) -> f64 {
     later.as_nanos().saturating_sub(earlier.as_nanos()) as f64 * 1e-6
 }

@@ -1,8 +1,9 @@
-//! Requests in a row without an answer, at a target, a name or a place.
+//! Counts consecutive unanswered requests at a target, a host name or a place.
 //!
-//! A few requests are a hang once they are older than nearly all of their rule, which takes seconds if the
-//! rule has reports. But at most half of any rule's requests take twice the median, so twelve such in a row
-//! are as unlikely, and show a hang much sooner.
+//! A few requests show a hang only when they are older than nearly all requests of their rule. That
+//! takes seconds if the rule has slow requests. However, at most half of any rule's requests take
+//! twice the median. Twelve such requests in a row are therefore just as unlikely, and show a hang
+//! much sooner.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicUsize};
@@ -11,9 +12,10 @@ use tradewind_model::moment::Moment;
 
 use super::shared::SharedMoment;
 
-/// So many late answers end a silence. Fewer may be reports that were accepted just before a hang.
+/// The number of late responses that end a silence. Fewer may belong to slow requests that were
+/// accepted just before a hang.
 const LATE_ANSWERS: u32 = 5;
-/// Long polls have fewer different paths than this.
+/// Unanswered requests for this many different paths are unlikely to be all long polls.
 const MANY_PATHS: u32 = 6;
 
 /// A count of unanswered requests, and when the first `N` of them are all overdue.
@@ -23,25 +25,27 @@ pub(crate) struct Unanswered<const N: u32> {
     overdue: SharedMoment,
 }
 
-/// The requests since the last prompt answer.
+/// The unanswered requests since the last prompt response.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
-    /// If a fifth of the requests are reports, twelve in a row are so once in 240 million times.
+    /// The requests that show a hang. If a fifth of all requests are slow, twelve slow requests in
+    /// a row occur once in 240 million times.
     requests: Unanswered<12>,
-    /// Those that were sent into a lasting hang, for paths whose times are known.
+    /// The requests that confirm a hang: they were sent after it had lasted a while, for paths with
+    /// known response times.
     pub(crate) confirming: Unanswered<3>,
     /// A bit for each path that was asked for during the hang, chosen by its hash.
     paths: AtomicU32,
     ended: SharedMoment,
-    /// When the newest request began that was answered promptly.
+    /// The start of the latest request that was answered promptly.
     newest_prompt: SharedMoment,
     late_answers: AtomicU32,
-    /// For a name or a place: the key of the target of the last request.
+    /// The key of the last request's target. Only host names and places use it.
     last_target: AtomicUsize,
 }
 
 impl<const N: u32> Unanswered<N> {
-    /// A request will be overdue at this moment.
+    /// Adds a request that becomes overdue at the given moment.
     pub(crate) fn add(&self, overdue: Moment) {
         match self.count.fetch_add(1, Relaxed) {
             0 => self.overdue.store(overdue),
@@ -51,7 +55,7 @@ impl<const N: u32> Unanswered<N> {
     }
 
     pub(crate) fn remove(&self) {
-        // Fails where a response has just reset the count.
+        // The update fails harmlessly if a response has just reset the count.
         let _ = self.count.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
     }
 
@@ -70,31 +74,34 @@ impl<const N: u32> Unanswered<N> {
 }
 
 impl Silence {
-    /// The answer to a request is prompt until this moment.
+    /// Adds a request whose response is prompt if it arrives by `due`.
     pub(crate) fn expect_answer(&self, due: Moment) {
         self.requests.add(due);
     }
 
-    /// The same for a name or a place. Requests in a row at one of its targets count once, because they
-    /// say nothing about the others.
+    /// Like `expect_answer`, for a host name or a place. Consecutive requests to the same target
+    /// are counted once, because they reveal nothing about the other targets.
     pub(crate) fn expect_answer_from(&self, target: usize, due: Moment) {
         if self.last_target.swap(target, Relaxed) != target {
             self.requests.add(due);
         }
     }
 
-    /// The request that began then has ended too early to say anything about a hang.
+    /// Removes a request that ended too early to be evidence of a hang.
     pub(crate) fn excuse(&self, begun: Moment) {
         if begun >= self.ended.load() {
             self.requests.remove();
         }
     }
 
-    /// The request that began then was answered. A late answer that newer requests have overtaken is a
-    /// report, and does not show that the target still takes on work. Any answer to a request that was sent
-    /// into the hang does.
+    /// Records the response to the request that began at `begun`, which may end the silence.
+    ///
+    /// A late response is ignored if newer requests have overtaken it: it belongs to a slow
+    /// request, and does not show that the target still accepts work. Any response to a request
+    /// that was sent during the hang ends the silence.
     pub(crate) fn answer(&self, begun: Moment, is_prompt: bool, now: Moment) {
         self.confirming.clear();
+
         if is_prompt {
             self.newest_prompt.advance(begun);
         } else if self.hangs_since(begun).is_none() {
@@ -103,6 +110,7 @@ impl Silence {
                 return;
             }
         }
+
         self.requests.clear();
         self.late_answers.store(0, Relaxed);
         self.paths.store(0, Relaxed);
@@ -113,7 +121,7 @@ impl Silence {
         self.requests.overdue_since(now)
     }
 
-    /// A path with this hash was asked for during the hang.
+    /// Records the hash of a path that was requested during the hang.
     pub(crate) fn add_path(&self, key: u32) {
         self.paths.fetch_or(1 << (key % u32::BITS), Relaxed);
     }

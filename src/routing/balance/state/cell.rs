@@ -1,8 +1,8 @@
-//! One target at one node, as the traffic threads share it.
+//! The state of one target at one node, shared by the traffic threads.
 //!
-//! A cell is what all rules know about the target (`address`). The cell of a rule that has had errors
-//! there also has a `health` for that rule (`rule_cells`). This file reads both; `attempt` updates them,
-//! and `pick` chooses between cells.
+//! A cell holds what all rules know about the target (`address`). A rule that has had errors at the
+//! target gets a cell with an additional `health` of its own (`rule_cells`). This file reads that
+//! state, `attempt` updates it, and `pick` chooses between cells.
 
 pub(crate) mod address;
 mod ages;
@@ -30,31 +30,31 @@ use crate::balance::estimate::shared::{millis, ms_between};
 use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
 
 words! {
-    /// Whether a target may be sent to.
+    /// Whether a target may receive requests.
     pub enum Standing {
-        /// Yes.
+        /// The target is in service.
         Ready = "ready",
-        /// Nothing is known of it: one request at a time.
+        /// The target has no estimate yet, and receives one request at a time.
         Unknown = "unknown",
-        /// Its ejection has ended: the next request decides whether it returns.
+        /// The pause of an ejection has ended. The next request decides whether the target returns.
         HalfOpen = "half_open",
-        /// It failed too often.
+        /// The target has failed too often, and is out of service for a pause.
         Ejected = "ejected",
-        /// It fails the rule's health check; `TargetCell::standing` never returns this.
+        /// The target fails the rule's health check. `TargetCell::standing` never returns this.
         Down = "down",
     }
 }
 
-/// The live numbers of one target.
+/// The live latency, load and health of one target.
 #[derive(Debug)]
 pub struct TargetCell {
     pub(crate) address: Arc<Address>,
-    /// Its health for one rule.
+    /// The target's health for one rule, if this cell belongs to a rule.
     own: Option<Arc<Health>>,
 }
 
 impl TargetCell {
-    /// A target of which only the hint is known, if there is one.
+    /// Creates the cell of a new target. `hint` is the expected round trip.
     pub fn new(hint: Option<Duration>) -> TargetCell {
         let cell = TargetCell { address: Arc::default(), own: None };
         if let Some(hint) = hint {
@@ -63,22 +63,23 @@ impl TargetCell {
         cell
     }
 
-    /// Another handle to the same numbers.
+    /// Returns another handle to the same state.
     pub fn share(&self) -> TargetCell {
         TargetCell { address: self.address.clone(), own: self.own.clone() }
     }
 
-    /// The cell of a rule that has its first error at this target.
+    /// Creates the cell for a rule that has had its first error at this target.
     pub(crate) fn with_own_health(&self, now: Moment) -> TargetCell {
         let (own, shared) = (Health::default(), &self.address.health);
         own.troubled.store(now);
         own.ejection.end_slow_start();
         own.restarted.store(shared.restarted.load());
         own.worked.store(shared.worked.load());
+
         TargetCell { address: self.address.clone(), own: Some(Arc::new(own)) }
     }
 
-    /// The same for all cells of a target, while any of them exists.
+    /// Identifies the target. All its cells have the same key, for as long as any of them exists.
     pub(crate) fn key(&self) -> usize {
         Arc::as_ptr(&self.address).addr()
     }
@@ -87,23 +88,23 @@ impl TargetCell {
         self.own.is_some()
     }
 
-    /// The most specific health.
+    /// The health for this cell's rule if there is one, and otherwise the health for all rules.
     pub(crate) fn health(&self) -> &Health {
         self.own.as_deref().unwrap_or(&self.address.health)
     }
 
-    /// The health for all rules, and that for one rule if there is one.
+    /// The health for all rules, followed by the health for this cell's rule if there is one.
     pub(crate) fn healths(&self) -> impl Iterator<Item = &Health> {
         std::iter::once(&self.address.health).chain(self.own.as_deref())
     }
 
-    /// A rule says, or says anew, how far away it is.
+    /// Sets the round trip that is assumed until one is measured or reported.
     pub fn hint(&self, net: Duration) {
         self.address.distance.set_hint(net);
     }
 
-    /// A rule names its region, of which this is a hash. Targets of different regions are different
-    /// places even where a load balancer next to the node hides their distances.
+    /// Sets the hash of the target's region. Targets in different regions belong to different
+    /// places, even if a load balancer next to the node hides their distances.
     pub fn set_region(&self, region: u32) {
         self.address.region.store(region, Relaxed);
     }
@@ -112,19 +113,22 @@ impl TargetCell {
         Location { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
     }
 
-    /// An active health check has passed, which replaces the trial after failures to connect. If the
-    /// check had failed before, all ejections end.
+    /// Records a passed health check, which replaces the trial after failures to connect. If the
+    /// check `had_failed` before, all ejections end.
     pub fn passed_check(&self, had_failed: bool, now: Moment) {
         self.name().inspect(|name| name.passed_check(had_failed, now));
+
         let health = &self.address.health;
         // The probe has connected. Without requests, nothing else would show that the failures have ended.
         health.ejection.failures_in_a_row.store(0, Relaxed);
+
         if had_failed {
             self.address.recovered.store(now);
             self.address.failing_rules.store(0, Relaxed);
             health.answer(now);
             health.silence.answer(now, true, now);
         }
+
         if had_failed || health.ejection.is_half_open(now) {
             health.ejection.end(now);
             health.errors.forgive(1.0);
@@ -137,7 +141,10 @@ impl TargetCell {
         self.address.recovered.load() > self.health().troubled.load()
     }
 
-    /// The estimate by the target's own mean over all rules, for people. No choice goes by it.
+    /// Estimates the target from its own mean latency over all rules.
+    ///
+    /// The mean is mainly for display. The latency policy uses the service time of the target's
+    /// place instead, except while the mean comes from peers.
     pub(crate) fn own_estimate(&self, now: Moment) -> Estimate {
         let net = self.net_ms();
         let service = (self.address.mean_ms.load() - net).max(MIN_SERVICE_MS);
@@ -146,7 +153,8 @@ impl TargetCell {
         Estimate { net, usual: service, service, hang, in_flight, ..Estimate::default() }
     }
 
-    /// Its failures and refusals.
+    /// The recent share of failures and refusals: for all rules or for this cell's rule, whichever
+    /// is higher.
     pub(crate) fn errors(&self, now: Moment) -> ErrorShare {
         let shares = self.healths().map(|health| health.errors.share(now));
         shares.max_by(|a, b| a.likely.total_cmp(&b.likely)).unwrap_or_default()
@@ -157,13 +165,15 @@ impl TargetCell {
         healths.filter_map(|health| health.hangs_since(now)).min()
     }
 
-    /// Whether it has stopped answering.
+    /// Whether the target has stopped answering.
     pub fn hangs(&self, now: Moment) -> bool {
         self.hangs_since(now).is_some()
     }
 
-    /// Whether operators should know about it although it is not ejected. Either it has hung for long and
-    /// gets only explorations, or it accepts no connection while nothing else is better.
+    /// Whether the target is shown to operators as ejected although it is not.
+    ///
+    /// Either it has hung for a long time and receives only explorations, or it accepts no
+    /// connections while no other target is better.
     pub fn is_reported_as_ejected(&self, now: Moment) -> bool {
         let explored = self.address.explored.load();
         let is_avoided =
@@ -172,23 +182,27 @@ impl TargetCell {
         is_avoided || self.is_unreached(now)
     }
 
-    /// The next request goes there to find out whether the target is better than its estimate.
+    /// Marks the next request as an exploration, which tests whether the target is better than its
+    /// estimate.
     pub(crate) fn explore(&self, estimate: &Estimate, now: Moment) {
         self.address.explored.store(now);
         self.address.explored_ms.store(estimate.cost().est);
-        // A slow start grows only by requests that were not given up, so these need their time.
+
+        // Only requests that are not written off as lost raise the slow start limit, so they get
+        // time to finish.
         let is_stuck = self.is_full() && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
         if estimate.hang.is_some() || is_stuck || self.standing(now) == Standing::HalfOpen {
             self.healths().for_each(|health| health.restart(now));
             self.address.ages.clear();
         }
+
         if estimate.hang.is_some() {
             // This limits the damage if the target only seems to have recovered.
             self.health().ejection.slow_start(4);
         }
     }
 
-    /// Whether it may be sent to, apart from an ejection of its name.
+    /// Whether the target may receive requests, ignoring any ejection of its host name.
     pub fn standing(&self, now: Moment) -> Standing {
         let own = self.own.as_ref().map_or(State::InService, |own| own.ejection.state(now));
         match own.max(self.address.health.ejection.state(now)) {
@@ -199,7 +213,7 @@ impl TargetCell {
         }
     }
 
-    /// When the last request ended badly.
+    /// When a request last ended in an error.
     pub(crate) fn last_error(&self) -> Moment {
         self.health().troubled.load().max(self.address.health.troubled.load())
     }
@@ -214,22 +228,24 @@ impl TargetCell {
         self.healths().map(|health| health.ejection.failures_in_a_row.load(Relaxed)).sum()
     }
 
-    /// Whether it was ejected at some time.
+    /// Whether the target has ever been ejected.
     pub fn was_ejected(&self) -> bool {
         self.healths().any(|health| health.ejection.has_happened())
     }
 
-    /// The last error, if only one client has met errors since the last success.
+    /// The client and path of the last error, if only one client has received errors since the last
+    /// success.
     pub fn doubted_error(&self) -> Option<Witness> {
         self.health().ejection.witnesses.doubted()
     }
 
-    /// Whether this request is like those whose errors are in doubt.
+    /// Whether `request` resembles the requests that have failed for only one client.
     pub fn would_fail(&self, request: Witness) -> bool {
         self.health().ejection.witnesses.would_fail(request)
     }
 
-    /// This request has succeeded at another target, which may show that doubted errors are this one's.
+    /// Records that a request succeeded at another target. This may confirm that the errors of a
+    /// single client are this target's fault.
     pub fn compare_errors(&self, success: Witness, stake: Stake) {
         let ejection = &self.health().ejection;
         if ejection.witnesses.are_confirmed_by(success, stake) {
@@ -242,12 +258,12 @@ impl TargetCell {
         self.health().ejection.witnesses.claim_trial(request, outlier)
     }
 
-    /// A body, or a tunnel, begins to flow.
+    /// Records that a response body or a tunnel has opened.
     pub fn body_begin(&self) {
         self.address.bodies.fetch_add(1, Relaxed);
     }
 
-    /// It has ended.
+    /// Records that a response body or a tunnel has ended.
     pub fn body_done(&self) {
         self.address.bodies.fetch_sub(1, Relaxed);
     }
@@ -257,18 +273,19 @@ impl TargetCell {
         self.address.health.in_flight()
     }
 
-    /// Whether a target that is unknown or on trial may get a request. A trial for one rule does not
-    /// wait for the requests of others.
+    /// Whether a target that is unknown or on trial may receive a request. A trial for one rule
+    /// does not wait for the requests of other rules.
     pub(crate) fn is_free(&self) -> bool {
         self.health().ejection.is_free(self.health().waiting())
     }
 
-    /// Whether it has as many requests as it may during its slow start.
+    /// Whether the target is at the request limit of its slow start.
     pub(crate) fn is_full(&self) -> bool {
         self.healths().any(Health::is_full)
     }
 
-    /// Attempts, bodies and tunnels: what least_requests, limits and drain count.
+    /// The number of open attempts, bodies and tunnels, as used by `least_requests`, limits and
+    /// draining.
     pub fn open(&self) -> u32 {
         self.in_flight().saturating_add(self.transfers())
     }
@@ -279,47 +296,52 @@ impl TargetCell {
         bodies.load(Relaxed).saturating_add(health.ejection.sending.load(Relaxed))
     }
 
-    /// A connection took this long to open: the wire alone.
+    /// Records the time that a connection took to open, as a measurement of the network round trip.
     pub fn observe_connect(&self, rtt: Duration, now: Moment) {
         self.address.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
     }
 
-    /// Whether there is an estimate or a response that is not too old, or a hint.
+    /// Whether the target has a latency hint, or a sample or response that is younger than `TTL`.
     pub fn is_known(&self, now: Moment) -> bool {
         self.is_sampled(now)
             || self.address.distance.hinted().is_some()
             || self.address.health.answered.age_ms(now) < millis(TTL)
     }
 
-    /// Whether there is an estimate that is not too old; else peers are asked for theirs.
+    /// Whether the target has a latency sample that is younger than `TTL`. If not, the node asks
+    /// its peers for their estimates.
     pub fn is_sampled(&self, now: Moment) -> bool {
         self.address.is_sampled(now)
     }
 
-    /// Whether its distance may have changed unnoticed: it has had no request for long, though it
-    /// is not forgotten yet.
+    /// Whether the target has been idle for so long that its distance may have changed unnoticed,
+    /// although its estimate has not expired yet.
     pub fn is_unvisited(&self, now: Moment) -> bool {
         let is_idle = now.since(self.address.sampled.load()) >= TTL / 2;
         self.is_sampled(now) && is_idle && self.address.distance.is_old(now)
     }
 
-    /// The network round trip in milliseconds: measured, reported or hinted, and else 0.
+    /// The network round trip in milliseconds, as measured, reported by peers or hinted. It is 0 if
+    /// unknown.
     pub fn net_ms(&self) -> f64 {
         self.address.distance.ms()
     }
 
-    /// Begins with what peers say, unless there are samples of one's own.
+    /// Initialises the estimate from the reports of peers. Returns `false` and changes nothing if
+    /// the target already has a valid sample.
     pub fn import(&self, prior: &Prior, now: Moment) -> bool {
         self.address.import(prior, now)
     }
 
-    /// Raw numbers for peers and status pages; none while nothing was measured or reported.
+    /// The raw measurements for peers and status pages, or `None` if nothing was measured or
+    /// imported yet.
     pub fn readings(&self, now: Moment) -> Option<Readings> {
         self.address.readings(now)
     }
 }
 
-/// A shorter hang may be a pause, or a few reports.
+/// A hang is reported after this time. A shorter hang may be a pause, or a few slow requests.
 const REPORTED_HANG: Duration = Duration::from_secs(5);
-/// Without requests, nothing would show that a hang has ended.
+/// How long after the last exploration a hang is still reported. Without requests, nothing would
+/// show that it has ended.
 const HANG_EVIDENCE_TTL: Duration = Duration::from_secs(60);

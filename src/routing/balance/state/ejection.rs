@@ -9,10 +9,15 @@
 //! half-open   in service  ejected, for longer            -
 //! ```
 //!
-//! A failure with `Retry-After` also ejects those again that are out. A half-open target gets one
-//! request at a time; an aborted one decides nothing. `witnesses` says which errors count, and whether
-//! they concern everybody. Bound requests stay at an ejected target until they do.
-//! Knows no latencies. Traffic threads share this without a lock: the state is one atomic word.
+//! A failure with `Retry-After` also renews the pause of a target that is already ejected. A
+//! half-open target receives one request at a time, and an aborted request does not decide its
+//! trial.
+//!
+//! `witnesses` decides which errors are the target's fault, and whether they affect all clients.
+//! Until they do, bound requests stay at an ejected target.
+//!
+//! Latency plays no part here. The state is one atomic word, which the traffic threads share
+//! without a lock.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -24,36 +29,37 @@ use tradewind_model::rule::Outlier;
 
 use super::witnesses::{Witness, Witnesses};
 
-/// Whether a target is in service, the best first.
+/// Whether a target is in service. Better states sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
     InService,
-    /// The pause has ended: the next result decides.
+    /// The pause has ended. The next result decides whether the target returns.
     HalfOpen,
-    /// A request has succeeded during the pause: it returns without a trial.
+    /// A request succeeded during the pause, so the target will return without a trial.
     Cleared,
-    /// It gets no requests for a pause, and then one on trial.
+    /// The target receives no requests during a pause, and then one request as a trial.
     Ejected,
 }
 
-/// The state of one target.
+/// The ejection and slow start state of one target.
 #[derive(Debug, Default)]
 pub(crate) struct Ejection {
-    /// When the last pause ends, in nanoseconds, times two; one more until a request succeeds.
+    /// The end of the last pause in nanoseconds, shifted left by one bit. The lowest bit is
+    /// `NEEDS_SUCCESS`.
     phase: AtomicU64,
     pub(crate) failures_in_a_row: AtomicU32,
-    /// How often the next pause is doubled, in parts of `DOUBLING`.
+    /// The exponential backoff. Every `DOUBLING` units double the next pause.
     backoff: AtomicU32,
-    /// Slow start: how many requests it may have at once besides the first.
+    /// The slow start limit: how many concurrent requests the target may have besides the first.
     pub(crate) more_at_once: AtomicU32,
-    /// Requests whose clients still send: a trial does not wait for them.
+    /// The requests whose clients are still uploading. A trial does not wait for them.
     pub(crate) sending: AtomicU32,
-    /// Those of them that are older than the ejection.
+    /// How many of the `sending` requests began before the ejection.
     sending_before: AtomicU32,
     pub(crate) witnesses: Witnesses,
 }
 
-/// The evidence on which a target has just gone out of service, for the log.
+/// The details of a new ejection, for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ejected {
     /// The last failure.
@@ -68,15 +74,16 @@ pub struct Ejected {
     pub is_of_name: bool,
 }
 
-/// A failed request.
 pub(crate) struct Failure<'a> {
     pub(crate) fault: Fault,
     pub(crate) outlier: &'a Outlier,
-    /// Uniform in [0, 1): pauses of several nodes end at different times.
+    /// A random number in [0, 1) for jitter, so that the pauses of different nodes end at different
+    /// times.
     pub(crate) unit: f64,
-    /// Who met it, if the target answered with an error.
+    /// The client that received the error, if the target sent an error response.
     pub(crate) witness: Option<Witness>,
-    /// Whether an exploration pays for this trial: the pause then grows slowly, and stays short.
+    /// Tries to charge a failed trial to the exploration budget. If that succeeds, the pause grows
+    /// slowly and stays short.
     pub(crate) pay: &'a dyn Fn() -> bool,
 }
 
@@ -97,7 +104,8 @@ impl Ejection {
         State::of_phase(self.phase.load(Relaxed), now)
     }
 
-    /// A request succeeded. Returns whether that decided a trial, or made it needless.
+    /// Records a success. Returns whether it passed the trial of an ejected target, or made the
+    /// trial unnecessary.
     pub(crate) fn succeeded(&self, now: Moment) -> bool {
         self.failures_in_a_row.store(0, Relaxed);
         if self.has_failures() {
@@ -106,6 +114,7 @@ impl Ejection {
         if self.backoff.load(Relaxed) > 0 && !self.is_recent(now) {
             self.backoff.store(0, Relaxed);
         }
+
         match self.state(now) {
             State::InService | State::Cleared => {
                 if self.more_at_once.load(Relaxed) < SLOW_START_END {
@@ -131,18 +140,19 @@ impl Ejection {
         self.state(now) == State::HalfOpen
     }
 
-    /// Whether a request has failed since the last success, even if that does not count yet.
+    /// Whether a request has failed since the last success, even if the error is not yet attributed
+    /// to the target.
     pub(crate) fn has_failures(&self) -> bool {
         !self.witnesses.is_empty()
     }
 
-    /// Whether it is ejected or on trial for more than the errors of a few clients.
+    /// Whether the target is ejected or on trial, and its errors affect more than a few clients.
     pub(crate) fn concerns_everybody(&self, now: Moment) -> bool {
         matches!(self.state(now), State::Ejected | State::HalfOpen) && self.witnesses.are_many()
     }
 
-    /// A request failed. Returns the evidence if that takes the target out of service, but not if it only
-    /// keeps it out.
+    /// Records a failure. Returns the details if this takes the target out of service, but not if
+    /// it only prolongs an ejection.
     pub(crate) fn failed(&self, failure: &Failure<'_>, now: Moment) -> Option<Ejected> {
         let counted =
             self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now), now);
@@ -173,6 +183,7 @@ impl Ejection {
         let until = (now + pause).as_nanos();
         let longer = |phase: u64| Some((phase >> 1).max(until) << 1 | NEEDS_SUCCESS);
         let (Ok(before) | Err(before)) = self.phase.fetch_update(Relaxed, Relaxed, longer);
+
         self.sending_before.store(self.sending.load(Relaxed), Relaxed);
         self.more_at_once.store(0, Relaxed);
         self.failures_in_a_row.store(0, Relaxed);
@@ -181,6 +192,7 @@ impl Ejection {
         if State::of_phase(before, now) != State::InService {
             return None;
         }
+
         let fault = failure.fault;
         Some(Ejected {
             fault,
@@ -191,7 +203,7 @@ impl Ejection {
         })
     }
 
-    /// Errors that were in doubt count, as do those that follow.
+    /// Attributes the doubted errors, and all further errors, to the target.
     pub(crate) fn confirm(&self) {
         self.failures_in_a_row.fetch_add(self.witnesses.confirm(), Relaxed);
     }
@@ -205,39 +217,40 @@ impl Ejection {
             ((backoff / DOUBLING).min(MAX_DOUBLED), backoff.saturating_add(DOUBLING))
         };
         self.backoff.store(next, Relaxed);
+
         Duration::from_secs_f64(f64::from(1u32 << doubled) * (0.75 + unit / 2.0))
     }
 
-    /// Whether a target that is on trial, or unknown, may get a request: one at a time, but a client
-    /// that is slow to send does not keep it from that.
+    /// Whether a target that is on trial or unknown may receive a request. It gets one request at a
+    /// time, but a slow upload does not block the next request.
     pub(crate) fn is_free(&self, in_flight: u32) -> bool {
         let sending = self.sending.load(Relaxed);
         let before = self.sending_before.fetch_min(sending, Relaxed).min(sending);
         in_flight == 0 && sending - before < MAX_SENDING
     }
 
-    /// What is left of the last pause.
+    /// The remaining time of the last pause.
     pub(crate) fn pause(&self, now: Moment) -> Duration {
         Moment::from_nanos(self.phase.load(Relaxed) >> 1).since(now)
     }
 
-    /// Whether it was ever out of service.
+    /// Whether the target has ever been ejected.
     pub(crate) fn has_happened(&self) -> bool {
         self.phase.load(Relaxed) != 0
     }
 
-    /// Whether it was out of service a short while ago, or is.
+    /// Whether the target is ejected, or was until recently.
     pub(crate) fn is_recent(&self, now: Moment) -> bool {
         self.has_ended_within(BACKOFF_KEPT, now)
     }
 
-    /// Whether its last pause has ended less than this time ago, or has yet to end.
+    /// Whether the last pause is still running, or ended less than `time` ago.
     pub(crate) fn has_ended_within(&self, time: Duration, now: Moment) -> bool {
         let until = Moment::from_nanos(self.phase.load(Relaxed) >> 1);
         until > Moment::START && now < until + time
     }
 
-    /// How many requests it may have at once during its slow start; none after it.
+    /// The limit of concurrent requests during the slow start, or `None` after it.
     pub(crate) fn limit(&self) -> Option<u32> {
         let more = self.more_at_once.load(Relaxed);
         (more < SLOW_START_END).then_some(more + 1)
@@ -247,23 +260,25 @@ impl Ejection {
         self.more_at_once.store(SLOW_START_END, Relaxed);
     }
 
-    /// Begins a slow start with at most so many requests at once.
+    /// Begins a slow start with at most `limit` concurrent requests.
     pub(crate) fn slow_start(&self, limit: u32) {
         self.more_at_once.fetch_min(limit - 1, Relaxed);
     }
 }
 
-/// In a phase: a request has to succeed before the target is in service.
+/// The bit of `Ejection::phase` that keeps the target out of service until a request succeeds.
 const NEEDS_SUCCESS: u64 = 1;
-/// What an ejection counts: the pause doubles with each, or with as many that were paid for.
+/// The backoff units that double the pause. An ejection adds this many, but a failed trial that the
+/// exploration budget paid for adds only one.
 const DOUBLING: u32 = 8;
 /// How often the pause of an ejection is doubled at most.
 const MAX_DOUBLED: u32 = 5;
-/// The same after a trial that an exploration paid for: the budget keeps such trials rare.
+/// Replaces `MAX_DOUBLED` after a trial that the exploration budget paid for. The budget already
+/// keeps such trials rare.
 const MAX_DOUBLED_IF_PAID: u32 = 2;
-/// Pauses are as short as the first again this long after the last one.
+/// How long after the last pause the backoff is reset.
 const BACKOFF_KEPT: Duration = Duration::from_secs(30);
-/// With so many besides the first there is no limit any more.
+/// The value of `more_at_once` at which the slow start ends.
 const SLOW_START_END: u32 = 15;
-/// Requests on their way to a target that has yet to answer one.
+/// The most concurrent uploads to a target that is unknown or on trial.
 const MAX_SENDING: u32 = 4;

@@ -1,8 +1,14 @@
-//! What peers say about targets, made into something to begin with.
+//! Derives the initial latency estimate of a target, its prior, from the measurements of peers.
 //!
-//! Service time and errors belong to the target and transfer as they are; the network part
-//! belongs to the pair and is triangulated. Peer numbers are clamped, finite, and outweighed by
-//! four samples of one's own; they never eject a target.
+//! The service time and the error rate are properties of the target, so the peers' values are
+//! averaged. A report weighs more if it has many samples, is recent, and comes from a near peer.
+//!
+//! The round trip depends on where a node is. Peers in the same zone have about the same round trip
+//! as this node, so their values are averaged. Other peers yield only a lower bound: if a peer is
+//! 80 ms from this node and 5 ms from the target, the target is at least 75 ms away.
+//!
+//! A wrong report does little harm. Its values are validated and clamped, four local samples
+//! outweigh it, and it never ejects a target.
 
 use std::time::Duration;
 
@@ -10,29 +16,30 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 
 use crate::balance::estimate::{MAX_MS, MIN_MS, TTL};
 
-/// Something to begin with.
+/// The initial estimate for a target that this node has not measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Prior {
-    /// The part of the latency that is the wire.
+    /// The network round trip.
     pub net_ms: f64,
-    /// The part of it that is the target.
+    /// The service time, which is the latency without the round trip.
     pub svc_ms: f64,
-    /// Error share, at most 0.5.
+    /// The share of requests that fail, at most 0.5.
     pub err: f64,
-    /// Age of the freshest row that went in.
+    /// The age of the newest report that was used.
     pub age: Duration,
 }
 
 /// What one peer reports about one target.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerReport<'a> {
-    /// The target's row in its answer.
+    /// The peer's measurements of the target.
     pub row: &'a LatencyInfoRow,
-    /// The round trip to that peer.
+    /// The round trip from this node to the peer.
     pub rtt: Duration,
 }
 
-/// Combines what peers report about one target; none when no report is usable.
+/// Combines the reports of peers about one target into a prior. Returns `None` if no report is
+/// usable.
 pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
     let mut total = 0.0;
     let (mut svc, mut err, mut same_zone) = (0.0, 0.0, 0.0);
@@ -70,7 +77,8 @@ pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
     })
 }
 
-/// What one peer reports, within limits; none if it makes no sense or is too old.
+/// Validates one peer's report and clamps its values. Returns `None` if it is invalid or has
+/// expired.
 fn usable(row: &LatencyInfoRow) -> Option<Prior> {
     let sane = |x: f64| x.is_finite() && (0.0..=MAX_MS).contains(&x);
     let fits = sane(row.net_ms) && sane(row.svc_ms) && row.err.is_finite() && row.samples > 0;
@@ -83,7 +91,7 @@ fn usable(row: &LatencyInfoRow) -> Option<Prior> {
     })
 }
 
-/// Peers nearer than this see the wire as this node does.
+/// A peer that is nearer than this is assumed to have the same round trips as this node.
 const SAME_ZONE_MS: f64 = 3.0;
-/// No peer makes a target look slower than this.
+/// The upper limit for the round trip and the service time of a prior.
 const MAX_PRIOR_MS: f64 = 60_000.0;

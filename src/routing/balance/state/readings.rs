@@ -1,38 +1,39 @@
-//! What a node reports about a target: numbers as they were measured, and their age.
+//! The measurements of a target that a node reports to peers and operators.
 //!
-//! Nothing is decayed here; the reader does that.
+//! The values are not decayed. They carry their age, so that the receiver can discount them.
 
 use std::time::Duration;
 
 use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 
-/// Raw numbers of one target.
+/// The raw measurements of one target.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Readings {
-    /// Long-term mean of the time to the response head.
+    /// The moving average of the time to the response head.
     pub latency_ms: f64,
-    /// The part of it that is the wire.
+    /// The network round trip.
     pub net_ms: f64,
-    /// The part of it that is the target.
+    /// The service time, which is the latency without the round trip.
     pub svc_ms: f64,
-    /// Error share as last written.
+    /// The share of failed requests when it was last updated.
     pub err: f64,
-    /// How many samples went in.
+    /// The number of samples in the average.
     pub samples: u64,
-    /// Since the last one.
+    /// The time since the last sample.
     pub age: Duration,
-    /// Where they come from.
+    /// Whether the values were measured by this node or imported from peers.
     pub source: LatencySource,
 }
 
 impl Readings {
-    /// How far they can be relied on: enough samples, and fresh ones.
+    /// How reliable the measurements are, from 0 to 1. Confidence grows with the first 16 samples,
+    /// and halves with every 10 seconds of age.
     pub fn confidence(&self) -> f64 {
         let enough = f64::from(u32::try_from(self.samples.min(16)).unwrap_or(16)) / 16.0;
         enough * (-self.age.as_secs_f64() / 10.0).exp2()
     }
 
-    /// What is said of them to others.
+    /// Converts the measurements into a row of the node's latency report.
     pub fn row(&self, target: String) -> LatencyInfoRow {
         LatencyInfoRow {
             target,

@@ -1,7 +1,8 @@
 //! The targets at which one rule has had errors lately, each with its health for that rule.
 //!
-//! Most rules have none, so many rules on a large pool need no memory per rule and target. The list is
-//! copied when a target enters or leaves it, which a target does at most once a minute.
+//! Most rules have no such targets, so many rules on a large pool need no memory per rule and
+//! target. The list is copied when a target enters or leaves it, which happens at most once a
+//! minute for each target.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use super::cell::TargetCell;
 #[derive(Debug, Default)]
 pub(crate) struct SharedRuleCells(ArcSwap<Vec<TargetCell>>);
 
-/// The cells of one rule at one moment.
+/// A snapshot of one rule's own cells.
 #[derive(Debug, Default)]
 pub struct RuleCells(Option<Guard<Arc<Vec<TargetCell>>>>);
 
@@ -24,13 +25,13 @@ impl RuleCells {
         self.0.as_ref().is_none_or(|cells| cells.is_empty())
     }
 
-    /// A target as this rule sees it.
+    /// Returns the rule's own cell for a target, or the `shared` cell if it has none.
     #[inline]
     pub fn of<'a>(&'a self, shared: &'a TargetCell) -> &'a TargetCell {
         self.own(shared).unwrap_or(shared)
     }
 
-    /// The same if that differs from how all rules see it.
+    /// Returns the rule's own cell for a target, unless it has none or the target has recovered.
     #[inline]
     pub fn own(&self, shared: &TargetCell) -> Option<&TargetCell> {
         let cells = self.0.as_ref()?;
@@ -49,7 +50,7 @@ impl SharedRuleCells {
         RuleCells(Some(self.0.load()))
     }
 
-    /// Gives a target a health for this rule, unless another thread just has.
+    /// Adds a cell with a separate health for this rule, unless another thread has just added one.
     pub(crate) fn insert(&self, shared: &TargetCell, now: Moment) {
         self.0.rcu(|cells| {
             let mut kept = needed(cells, now);
@@ -74,6 +75,6 @@ fn needed(cells: &[TargetCell], now: Moment) -> Vec<TargetCell> {
     cells.iter().filter(is_needed).map(TargetCell::share).collect()
 }
 
-/// After this time without errors even a target that never answered again is forgotten. It has
-/// probably left the rule.
+/// A cell is dropped after this time without errors, even if its target never answered again. The
+/// target has probably left the rule.
 const KEPT_MS: f64 = 3_600_000.0;

@@ -1,7 +1,7 @@
 //! What one rule has learnt about its traffic as a whole; shared by the traffic threads.
 //!
-//! Counters are exact; the means may lose a sample when two threads write at once, which moves
-//! them by less than one sample does. Per-target state is `cell`'s.
+//! Counters are exact. The means may lose a sample when two threads write at once, which changes
+//! them by less than one sample does. The state of individual targets is in `cell`.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32};
@@ -19,20 +19,25 @@ pub use crate::balance::estimate::place::SetNumber;
 use crate::balance::estimate::place::{Location, Place, RulePlaces};
 use crate::balance::estimate::shared::{Float, SharedMoment};
 
-/// What one rule has learnt about its traffic as a whole. What every request reads is first.
+/// The balancing state of one rule: its usual response times, its places and its exploration
+/// budget.
+///
+/// The fields that every request reads come first in memory.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Selector {
     profile: SharedProfile,
-    /// When the last request began that is measured.
+    /// The start of the latest request that was sampled.
     pub(crate) measured: SharedMoment,
-    /// Whether the history has had cells or places. Most requests then need not read it.
+    /// Whether `history` has ever had cells. This flag and `has_places` let most requests avoid
+    /// reading `history`.
     has_cells: AtomicBool,
     has_places: AtomicBool,
     /// Whether a request could go elsewhere, so that hangs are worth noticing.
     has_choice: AtomicBool,
     turn: AtomicU32,
-    /// Allocated with the first request: most of very many rules have none.
+    /// The rest of the state. It is allocated by the first request, because most rules of a large
+    /// table have no traffic.
     pub(crate) history: OnceLock<Box<History>>,
 }
 
@@ -44,7 +49,7 @@ pub(crate) struct History {
     asked: SharedMoment,
     /// The mean time between requests, in ms.
     request_interval: Float,
-    /// How many explorations it can pay for, beyond the two that it starts with.
+    /// The exploration budget, relative to its initial two explorations.
     saved: Float,
     /// When the distances of the targets were checked last.
     pub(crate) surveyed: SharedMoment,
@@ -58,24 +63,26 @@ pub(crate) struct History {
 #[derive(Debug, Default)]
 pub(crate) struct HedgeState {
     pub(crate) balance_us: AtomicI64,
-    /// A bit for each of the last 16 responses: whether it took longer than the median.
+    /// One bit for each of the last 16 responses, set if the response took clearly longer than the
+    /// median.
     pub(crate) slow: AtomicU16,
-    /// Counted up to `MIN_RESPONSES`.
+    /// The number of responses, capped at `MIN_RESPONSES`.
     pub(crate) responses: AtomicU16,
 }
 
 impl Selector {
-    /// What its requests usually take.
+    /// The rule's usual service times up to the response head.
     pub(crate) fn profile(&self) -> Profile {
         self.profile.load()
     }
 
-    /// Its service times to the end of the response.
+    /// The rule's service times up to the end of the response.
     pub(crate) fn whole(&self) -> &Durations {
         &self.by_latency().durations
     }
 
-    /// Their mean, or a guess before the first one.
+    /// The mean service time of whole responses. Before the first sample, the median of the profile
+    /// is used.
     pub(crate) fn mean_ms(&self) -> f64 {
         Some(self.whole().mean()).filter(|ms| *ms > 0.0).unwrap_or(self.profile().median())
     }
@@ -85,14 +92,15 @@ impl Selector {
         self.whole().profile.load().median() > 2.0 * self.profile().median() + JITTER_MS
     }
 
-    /// For how long a request is evidence about its place, in ms.
+    /// How long the samples of a place stay valid. Slow and quiet rules keep them for longer.
     pub(crate) fn memory_ms(&self) -> f64 {
         MEMORY_MS
             + MEMORY_MEANS * self.mean_ms()
             + MEMORY_EXPLORATIONS * self.exploration_pause_ms()
     }
 
-    /// A request has come. It earns a part of an exploration, and a larger one if requests are rare.
+    /// Records a request, which adds a fraction of an exploration to the budget. The fraction is
+    /// larger if requests are rare.
     pub(crate) fn earn(&self, now: Moment) {
         let History { asked, request_interval, .. } = self.history();
         let interval = asked.age_ms(now).min(EXPLORATION_MS);
@@ -100,37 +108,40 @@ impl Selector {
             request_interval.blend(interval, 1.0 / INTERVAL_SAMPLES);
         }
         asked.store(now);
+
         self.save((interval / EXPLORATION_MS).clamp(MIN_EXPLORED, MAX_EXPLORED));
     }
 
-    /// Adds so many explorations to the budget.
     pub(crate) fn save(&self, explorations: f64) {
         let saved = &self.history().saved;
         saved.store((saved.load() + explorations).min(2.0));
     }
 
-    /// Whether the budget has an exploration, and so many besides.
+    /// Whether the budget can pay for one exploration and still keep `reserve` explorations.
     pub(crate) fn can_spend(&self, reserve: f64) -> bool {
         self.history().saved.load() + 2.0 >= 1.0 + reserve
     }
 
-    /// Pays for an exploration or a failed trial, if `can_spend` says so.
+    /// Pays for an exploration or a failed trial. Returns `false` if less than `reserve` would
+    /// remain.
     pub(crate) fn spend(&self, reserve: f64) -> bool {
         self.can_spend(reserve).then(|| self.save(-1.0)).is_some()
     }
 
-    /// The least time between a target's last request and its exploration, in ms: savings must not let a
-    /// target have more than the largest share of explorations.
+    /// The minimum time between a target's last request and its exploration. It limits the target
+    /// to the share `MAX_EXPLORED` of the requests, even if budget has been saved up.
     pub(crate) fn exploration_pause_ms(&self) -> f64 {
         self.history().request_interval.load() / MAX_EXPLORED
     }
 
-    /// Whether one request a second is no more than the smallest share of explorations.
+    /// Whether the rule has so much traffic that one request a second is at most the share
+    /// `MIN_EXPLORED`.
     pub(crate) fn is_busy(&self) -> bool {
         self.history().request_interval.load() / MIN_EXPLORED <= 1e3
     }
 
-    /// Says how many targets and replicas the rule has. Hangs are noticed only if there are several.
+    /// Sets how many targets and replicas the rule has. Hangs are detected only if there are
+    /// several.
     pub fn set_target_count(&self, count: usize) {
         self.has_choice.store(count > 1, Relaxed);
     }
@@ -139,26 +150,27 @@ impl Selector {
         self.has_choice.load(Relaxed)
     }
 
-    /// The next turn of a round.
+    /// Takes the next round-robin turn.
     pub(crate) fn turn(&self) -> u64 {
         u64::from(self.turn.fetch_add(1, Relaxed))
     }
 
-    /// Begins the turns of a new rule somewhere: nodes that all began at the same one would send
-    /// their first requests to the same targets.
+    /// Sets the first round-robin turn of a new rule. If all nodes began at the same turn, they
+    /// would send their first requests to the same targets.
     pub fn start_at(&self, turn: u32) {
-        // Fails where there are turns already, and they go on.
+        // The exchange fails if turns have already been taken, and the count then continues.
         let _ = self.turn.compare_exchange(0, turn, Relaxed, Relaxed);
     }
 
-    /// A request took this service time at one of the targets.
+    /// Adds the service time of a response head to the rule's distribution.
     pub(crate) fn sample(&self, service_ms: f64, now: Moment) {
         let durations = &self.history().durations;
         durations.add(service_ms, now);
         self.profile.store(durations.profile.load());
     }
 
-    /// Begins with what peers found typical, in ms: the mean over the rule's targets.
+    /// Initialises the rule's profile, unless it is already known. `svc` is the service time in
+    /// milliseconds that peers reported, averaged over the rule's targets.
     pub fn import(&self, svc: f64) {
         if !self.profile().is_known() {
             self.profile.store(Profile::guessed(svc));
@@ -173,7 +185,7 @@ impl Selector {
         self.history().by_latency.get_or_init(Box::default)
     }
 
-    /// The targets as this rule sees them.
+    /// Returns the rule's own cells, for the targets at which it has had errors.
     #[inline]
     pub fn cells(&self) -> RuleCells {
         if self.has_cells.load(Relaxed) {
@@ -183,7 +195,7 @@ impl Selector {
         }
     }
 
-    /// The same after this target has got a health for the rule.
+    /// Like `cells`, but first ensures that the rule has its own cell for this target.
     pub(crate) fn cells_with(&self, cell: &TargetCell, now: Moment) -> RuleCells {
         if self.cells().own(cell).is_none() {
             self.history().cells.insert(cell, now);
@@ -224,7 +236,8 @@ impl Selector {
         self.places().iter().find(|place| place.location == location).cloned()
     }
 
-    /// Starts a place for a target that has none, and forgets those without targets.
+    /// Adds a place for a target that has none, and drops the places that have had no targets for
+    /// `TTL`.
     pub(crate) fn add_place(&self, location: Location, now: Moment) -> Arc<Place> {
         let new = Arc::new(Place::new(location, now));
         self.by_latency().places.rcu(|places| {
@@ -236,19 +249,23 @@ impl Selector {
             }
             places
         });
+
         self.has_places.store(true, Relaxed);
         new
     }
 }
 
-/// A rule explores once in this time, so that a target that has recovered is found soon.
+/// A rule earns one exploration in this time, so that a recovered target is found soon.
 const EXPLORATION_MS: f64 = 2_500.0;
-/// The limits of the share of its requests that this takes.
+/// The smallest share of a rule's requests that is budgeted for explorations.
 const MIN_EXPLORED: f64 = 0.005;
+/// The largest share of a rule's requests that is budgeted for explorations.
 const MAX_EXPLORED: f64 = 0.04;
-/// A request is evidence for this time, plus that of so many requests in a row and so many explorations.
+/// The base lifetime of a place's samples. It is extended by `MEMORY_MEANS` mean service times and
+/// `MEMORY_EXPLORATIONS` exploration pauses.
 const MEMORY_MS: f64 = 30_000.0;
 const MEMORY_MEANS: f64 = 15.0;
 const MEMORY_EXPLORATIONS: f64 = 6.0;
-/// The time between requests is a mean of about so many, so that one gap does not make a rule quiet.
+/// The request interval is averaged over about this many requests, so that one gap does not make a
+/// rule look quiet.
 const INTERVAL_SAMPLES: f64 = 16.0;

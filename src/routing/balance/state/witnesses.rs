@@ -1,7 +1,9 @@
-//! Who has met the errors of a target since its last success, and what follows from that.
+//! Tracks which clients have received a target's errors since its last success, to decide whether
+//! the target is at fault.
 //!
-//! A damaged account fails at every target, and at many paths. So the errors of one client are in doubt
-//! until a request of that client for a failed path works elsewhere.
+//! A client with a damaged account gets errors from every target, and for many paths. The errors of
+//! a single client are therefore **doubted** until its request for a failed path succeeds at
+//! another target.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,26 +16,31 @@ use tradewind_model::rule::Outlier;
 
 use crate::balance::estimate::shared::SharedMoment;
 
-/// Errors of so many different clients, without any success, concern everybody.
+/// If this many different clients receive errors without any success, the fault is assumed to
+/// affect all clients.
 const MANY_CLIENTS: u32 = 4;
-/// After so many errors of one client, another target is tried. A target that fails for its only client,
-/// such as a gateway, would otherwise never be ejected.
+/// After this many errors of one client, another target is tried. A target that fails for its only
+/// client, such as a gateway, would otherwise never be ejected.
 const MIN_DOUBTED: u32 = 15;
-/// The failed paths that are remembered. If so many errors come without a repeated path, any path counts.
+/// How many failed paths are remembered. After this many errors without a repeated path, every path
+/// is assumed to fail.
 const MAX_PATHS: u32 = 64;
-/// Fewer errors do that if they go on for longer than the calls of one page.
+/// If errors continue for this long, `MIN_DOUBTED` different paths suffice to assume that every
+/// path fails. The calls of a single web page end sooner.
 const LASTING: Duration = Duration::from_secs(5);
 
-/// In `last`: no answered error since the last success.
+/// The value of `Witnesses::last` if there was no error response since the last success.
 const NOBODY: u64 = 0;
-/// In `last`: several clients have met errors, or a failed path works elsewhere.
+/// The value of `Witnesses::last` if several clients have received errors, or a failed path works
+/// at another target.
 const SEVERAL: u64 = u64::MAX;
-/// In `affected`: the target does not answer at all, or there is other proof of its fault.
+/// The value of `Witnesses::affected` if the target does not answer at all, or its fault is
+/// otherwise proven.
 const EVERYBODY: u64 = u64::MAX;
-/// The bits of `affected` that clients have.
+/// The number of bits of `Witnesses::affected` to which clients are hashed.
 const CLIENT_BITS: u64 = 61;
 
-/// Who sees a response: hashes of client and path.
+/// Identifies the recipient of a response, by hashes of the client and of the request path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness(u64);
 
@@ -56,7 +63,7 @@ pub(crate) struct Witnesses {
     doubted: AtomicU32,
     first_doubted: SharedMoment,
     last_doubted: SharedMoment,
-    /// The doubted errors that do not count as failures yet.
+    /// The doubted errors that are not yet recorded as failures.
     withheld: AtomicU32,
     /// The value of `doubted` at the last trial of another target.
     compared: AtomicU32,
@@ -65,7 +72,7 @@ pub(crate) struct Witnesses {
 }
 
 impl Witness {
-    /// This client, at this path.
+    /// Combines the hashes of a client and a path.
     pub fn new(client: u64, path: u32) -> Witness {
         Witness((client << 32 | u64::from(path)).clamp(NOBODY + 1, SEVERAL - 1))
     }
@@ -85,7 +92,7 @@ impl Witnesses {
         self.affected.load(Relaxed) == 0
     }
 
-    /// Whether the failures are more than those of a few clients.
+    /// Whether the failures affect more than a few clients.
     pub(crate) fn are_many(&self) -> bool {
         self.affected.load(Relaxed).count_ones() >= MANY_CLIENTS
     }
@@ -98,8 +105,10 @@ impl Witnesses {
         self.compared.store(0, Relaxed);
     }
 
-    /// Records a failure, and returns how many failures count because of it. Errors of the application add
-    /// none while one client has met them all, and all of them with the first of another client.
+    /// Records a failure, and returns how many failures it adds towards an ejection.
+    ///
+    /// Application errors are withheld while only one client has received them. The first error of
+    /// a second client adds them all.
     pub(crate) fn add(
         &self,
         witness: Option<Witness>,
@@ -128,7 +137,7 @@ impl Witnesses {
         self.withheld.swap(0, Relaxed) + 1
     }
 
-    /// The last error, if one client has met them all.
+    /// The client and path of the last error, if all errors went to one client.
     pub(crate) fn doubted(&self) -> Option<Witness> {
         match self.last.load(Relaxed) {
             NOBODY | SEVERAL => None,
@@ -136,7 +145,8 @@ impl Witnesses {
         }
     }
 
-    /// Whether this request shall try another target. That is true once for every few doubted errors.
+    /// Whether this request should try another target. Returns `true` once for every few doubted
+    /// errors.
     pub(crate) fn claim_trial(&self, request: Witness, outlier: &Outlier) -> bool {
         let doubted = self.doubted.load(Relaxed);
         let is_due = doubted.saturating_sub(self.compared.load(Relaxed))
@@ -144,11 +154,13 @@ impl Witnesses {
         if !is_due || !self.would_fail(request) {
             return false;
         }
+
         self.compared.store(doubted, Relaxed);
         true
     }
 
-    /// Whether the success of this request at another target shows that the doubted errors are this target's.
+    /// Whether a `success` at another target proves that the doubted errors are this target's
+    /// fault.
     pub(crate) fn are_confirmed_by(&self, success: Witness, stake: Stake) -> bool {
         let Some(last) = self.doubted() else { return false };
         match stake {
@@ -160,14 +172,15 @@ impl Witnesses {
         }
     }
 
-    /// Ends the doubt, and returns the errors that count from now on.
+    /// Attributes all errors to the target, and returns how many had been withheld.
     pub(crate) fn confirm(&self) -> u32 {
         self.last.store(SEVERAL, Relaxed);
         self.affected.store(EVERYBODY, Relaxed);
         self.withheld.swap(0, Relaxed)
     }
 
-    /// Whether the request is like those that have failed.
+    /// Whether the request comes from the only affected client, for a path that is expected to
+    /// fail.
     pub(crate) fn would_fail(&self, request: Witness) -> bool {
         self.is_only_client(request)
             && (self.paths().any(|path| path == request.path()) || self.fails_at_any_path())

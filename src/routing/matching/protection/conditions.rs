@@ -1,8 +1,8 @@
 //! The conditions of protecting filters and rules, evaluated for all readings of a request.
 //!
-//! Invariant: doubt counts against the request. A condition that closes (`deny`, `when`, the match of a
-//! protected rule) holds if it possibly does, and one that opens (`allow`) only if it certainly does.
-//! `not` swaps the two.
+//! Invariant: ambiguity is resolved against the request. A restricting condition (`deny`, `when`,
+//! the match of a protected rule) applies if it possibly holds. A permitting condition (`allow`)
+//! applies only if it certainly holds. `not` swaps the two.
 
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, ClientScheme};
@@ -13,7 +13,7 @@ use crate::matching::condition::{FurtherMatcher, decoded, parameters};
 use crate::matching::matcher;
 use crate::matching::matcher::MatchInput;
 
-/// Alternatives, of which one is enough.
+/// The compiled alternatives of a protecting condition. A request has to match one of them.
 #[derive(Debug)]
 pub struct ProtectingConditions {
     alternatives: Vec<ProtectingCondition>,
@@ -24,22 +24,22 @@ pub struct ProtectingConditions {
 /// For how many readings of a request a condition has to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sense {
-    /// For one.
+    /// The condition holds for at least one reading.
     Possibly,
-    /// For all.
+    /// The condition holds for every reading.
     Certainly,
 }
 
 /// Whether the expressions of conditions are compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expressions {
-    /// Each one is evaluated.
+    /// Expressions are compiled and evaluated.
     Compiled,
-    /// There is no memory for them: each one possibly matches, and none certainly does.
+    /// There is no memory for expressions. Each is treated as matching possibly, but not certainly.
     Omitted,
 }
 
-/// One alternative: everything in it has to hold.
+/// One compiled alternative. A request has to meet all of its conditions.
 #[derive(Debug)]
 pub(crate) struct ProtectingCondition {
     sense: Sense,
@@ -62,7 +62,7 @@ enum Path {
 /// The further conditions, without `not`.
 #[derive(Debug)]
 enum Further {
-    /// The result for every request.
+    /// The conditions have this result for every request.
     Fixed(bool),
     Matcher(Box<FurtherMatcher>),
 }
@@ -76,13 +76,15 @@ impl ProtectingConditions {
         ProtectingConditions { alternatives, sense, has_paths }
     }
 
-    /// Whether the request meets one of the alternatives, in one reading or in each.
+    /// Whether the request meets one of the alternatives: in any reading for `Sense::Possibly`, and
+    /// in every reading for `Sense::Certainly`.
     pub fn hold(&self, request: &MatchInput<'_>) -> bool {
         let holds =
             |reading: Reading<'_>| self.alternatives.iter().any(|it| it.holds(request, &reading));
         if !self.has_paths {
             return holds(Reading::UNUSED);
         }
+
         let Some(readings) = Readings::of(request.path) else {
             return self.sense == Sense::Possibly;
         };
@@ -110,8 +112,10 @@ impl ProtectingCondition {
                 (path.map(|it| Path::Certain(CertainPath::new(&it, compiles))), Sense::Possibly)
             }
         };
+
         let mut further = further.map(|further| *further).unwrap_or_default();
         let not = std::mem::take(&mut further.not);
+
         ProtectingCondition {
             sense,
             path: path.unwrap_or(Path::Any),
@@ -124,13 +128,14 @@ impl ProtectingCondition {
         }
     }
 
-    /// Whether it holds for a request whose path is read in this way.
+    /// Whether the alternative matches a request under one reading of its path.
     pub(crate) fn holds(&self, request: &MatchInput<'_>, reading: &Reading<'_>) -> bool {
         let path = match &self.path {
             Path::Any => true,
             Path::Possible(path) => path.holds(reading),
             Path::Certain(path) => path.holds(reading),
         };
+
         path && self.has_method(request.method)
             && self.scheme.is_none_or(|scheme| scheme.as_str() == request.scheme)
             && self.headers.iter().all(|(name, value)| has_header(request, name, value, self.sense))
@@ -153,7 +158,8 @@ impl ProtectingCondition {
         !matches!(self.path, Path::Any) || self.not.iter().any(ProtectingCondition::has_path)
     }
 
-    /// Flask takes a method in any case, and nearly all frameworks run the handler of GET for HEAD.
+    /// Whether the method matches. A possible match is lenient, because Flask ignores the case of a
+    /// method, and nearly all frameworks run the GET handler for HEAD.
     fn has_method(&self, sent: &str) -> bool {
         let is_sent = |method: &String| match self.sense {
             Sense::Certainly => method == sent,
@@ -174,10 +180,12 @@ impl Further {
             conditions.host = None;
             conditions.headers.retain(is_plain);
             conditions.query.retain(is_plain);
+
             if sense == Sense::Certainly && conditions.count() < count {
                 return Further::Fixed(false);
             }
         }
+
         if conditions.is_empty() {
             return Further::Fixed(true);
         }
@@ -188,15 +196,16 @@ impl Further {
     }
 }
 
-/// Whether a request has the `headers` and the `query` of an alternative, whichever value of a repeated
-/// name a target takes.
+/// Whether a request matches the `headers` and the `query` of an alternative, whichever value a
+/// target uses when a name is repeated.
 pub(crate) fn has_values_certainly(alternative: &Alternative, request: &MatchInput<'_>) -> bool {
     let Alternative { headers, query, .. } = alternative;
     headers.iter().all(|(name, value)| has_header(request, name, value, Sense::Certainly))
         && query.iter().all(|(name, value)| has_parameter(request, name, value, Sense::Certainly))
 }
 
-/// Of a repeated header, some targets take the first value and some the last.
+/// Whether a header has this value. All values of a repeated header are checked, because some
+/// targets use the first and some the last.
 fn has_header(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
     let mut values = request.headers.into_iter().flat_map(|headers| headers.get_all(name));
     match sense {
@@ -207,10 +216,12 @@ fn has_header(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -
     }
 }
 
-/// The same holds for parameters, which targets also decode.
+/// Whether a query parameter has this value. All values of a repeated parameter are checked, and
+/// they are decoded as a target would decode them.
 fn has_parameter(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
     let (decoded_name, decoded_value) = (decoded(name), decoded(value));
     let mut values = parameters(request.query, &decoded_name);
+
     match sense {
         Sense::Possibly => values.any(|sent| sent == decoded_value),
         Sense::Certainly => {

@@ -1,6 +1,7 @@
 //! Which alternative and which reading of a path decide a protecting condition.
 //!
-//! This serves explanations: it compiles the conditions again, and requests never wait for it.
+//! This is used only for explanations. It compiles the conditions again, and is never on the
+//! request path.
 
 use tradewind_model::rule::Alternative;
 
@@ -13,7 +14,7 @@ use crate::matching::matcher::MatchInput;
 pub enum Evidence {
     /// An alternative holds.
     Met {
-        /// Its index.
+        /// The index of the alternative.
         alternative: usize,
         /// The reading of the path that decides.
         reading: Option<String>,
@@ -23,7 +24,8 @@ pub enum Evidence {
         /// The reading of the path that decides.
         reading: Option<String>,
     },
-    /// The path is too long to compare its readings, which counts against the request.
+    /// The path is too long to compare all its readings, so the condition is decided against the
+    /// request.
     TooManyReadings,
 }
 
@@ -31,16 +33,20 @@ pub enum Evidence {
 pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
     let conditions = compile(alternatives, Sense::Possibly);
     let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
+
     for reading in readings.iter() {
         let Some(alternative) = first_met(&conditions, request, &reading) else { continue };
+
         let as_written = compile(&alternatives[alternative..=alternative], Sense::Certainly);
-        // Otherwise it matches only because case, encoding and a trailing slash are ignored.
+        // A match that is not literal relies on ignoring case, encoding or a trailing slash.
         let is_literal = first_met(&as_written, request, &reading).is_some();
         let path =
             if is_literal || reading.folded.is_empty() { reading.path } else { &reading.folded };
+
         let differs = conditions[alternative].has_path() && path != request.path;
         return Evidence::Met { alternative, reading: differs.then(|| path.to_owned()) };
     }
+
     Evidence::Unmet { reading: None }
 }
 
@@ -48,6 +54,7 @@ pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evide
 pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
     let conditions = compile(alternatives, Sense::Certainly);
     let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
+
     let mut met = None;
     for reading in readings.iter() {
         match first_met(&conditions, request, &reading) {
@@ -56,6 +63,7 @@ pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evid
             None => return Evidence::Unmet { reading: met.map(|_| reading.path.to_owned()) },
         }
     }
+
     match met {
         Some(alternative) => Evidence::Met { alternative, reading: None },
         None => Evidence::Unmet { reading: None },

@@ -1,7 +1,8 @@
-//! A path expression whose literal text matches in any case, encoded or not.
+//! Compiles a path expression so that its literal text matches in upper or lower case, and with or
+//! without percent-encoding.
 //!
-//! Classes stay as they are written. With `(?i)`, an expression that denies capitals, `.*[A-Z].*`, would
-//! deny every path.
+//! Character classes are left unchanged. With a simple `(?i)`, an expression that denies capitals,
+//! `.*[A-Z].*`, would deny every path.
 
 use regex_automata::meta::Regex;
 use regex_syntax::hir::{Hir, HirKind, Repetition};

@@ -1,4 +1,4 @@
-//! Conditions as protection reads them: for every path that a target may take a request for.
+//! Evaluates protecting conditions for every way in which a target may interpret a request's path.
 //!
 //! Routing compares a path in one normal form. Targets go further: nginx and Flask decode `%2F` and
 //! merge slashes, Tomcat drops `;parameters`, and Express ignores case and a trailing slash. A request

@@ -7,23 +7,24 @@ use super::lenient_regex;
 use super::readings::{Reading, Steps, fold};
 use crate::matching::{expression, matcher};
 
-/// Holds if some target may take the reading for a path that matches: whatever its case, its encoding
-/// and its trailing slash.
+/// A path condition that holds if any target might treat a reading as a match. Case, encoding and a
+/// trailing slash are ignored.
 #[derive(Debug)]
 pub(super) enum PossiblePath {
-    /// The texts are folded.
+    /// An exact path, normalised by `fold` like the texts of the other variants.
     Exact(String),
     Prefix(String),
     Regex(Regex),
-    /// In place of an expression that is not compiled.
+    /// The literal start of an expression, which is used if the expression is not compiled.
     Beginning(String),
 }
 
-/// Holds if the reading matches as the condition is written.
+/// A path condition that holds only if a reading matches it as written.
 #[derive(Debug)]
 pub(super) struct CertainPath {
     condition: PathMatch,
-    /// An expression that is not compiled matches nothing.
+    /// The compiled condition, if it is an expression. An expression that is not compiled matches
+    /// nothing.
     regex: Option<Regex>,
     spelled: Steps,
 }
@@ -62,12 +63,13 @@ impl PossiblePath {
 
 /// Whether an expression matches a path once a slash is added: `/admin/.*` protects `/admin`, too.
 ///
-/// An expression such as `.*/` matches the directories at a place whatever their names, and nothing in
-/// them. It tells directories from files, so it does not apply to a file.
+/// The exception is an expression such as `.*/`, which matches directories of any name but nothing
+/// inside them. Its purpose is to distinguish directories from files, so no slash is added for it.
 fn matches_with_slash(regex: &Regex, path: &str) -> bool {
     if !regex.is_match(&[path, "/"].concat()) {
         return false;
     }
+
     let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
     let is_for_directories =
         regex.is_match(&[parent, "/~/"].concat()) && !regex.is_match(&[parent, "/~/~"].concat());

@@ -1,8 +1,9 @@
-//! The paths that targets may read in the path of one request.
+//! The readings of a request path: the different ways in which targets may interpret it.
 //!
-//! Each reading is the result of a set of steps. Targets differ in the steps that they take, so every
-//! combination of those that can change the path is made. An ordinary path has one reading, and needs
-//! no allocation. Case and a trailing slash are no steps: `path_condition` ignores them when it compares.
+//! Each reading is the result of a set of normalisation steps. Targets differ in their steps, so
+//! every combination of the steps that can change the path is computed. An ordinary path has one
+//! reading, and needs no allocation. Case and a trailing slash are not steps, because
+//! `path_condition` ignores them when it compares.
 
 use std::borrow::Cow;
 use std::ops::BitOr;
@@ -18,7 +19,7 @@ static NO_READINGS: Readings<'static> = Readings { path: "", others: Vec::new() 
 #[derive(Debug)]
 pub(crate) struct Readings<'p> {
     path: &'p str,
-    /// One for each combination of steps that is not empty.
+    /// The result of each non-empty combination of steps.
     others: Vec<Resolved>,
 }
 
@@ -32,7 +33,8 @@ pub(crate) struct Reading<'r> {
     all: &'r Readings<'r>,
 }
 
-/// A set of things that a target may do with a path, in this order.
+/// A bit set of the normalisation steps that a target may apply to a path. They are applied from
+/// the lowest bit to the highest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Steps(u8);
 
@@ -42,7 +44,7 @@ struct Resolved {
     path: String,
     /// Whether the steps have uncovered a `..` segment.
     climbs: bool,
-    /// Whether no reading before it has the same path.
+    /// Whether no earlier reading has the same path.
     is_new: bool,
 }
 
@@ -57,6 +59,7 @@ impl<'p> Readings<'p> {
         if path.len() << possible.0.count_ones() > MAX_BYTES {
             return None;
         }
+
         for steps in (1..=possible.0).map(Steps).filter(|steps| possible.contains(*steps)) {
             let (other, climbs) = resolve(path, steps);
             let is_new = other != path && readings.others.iter().all(|known| known.path != other);
@@ -80,14 +83,16 @@ impl Reading<'_> {
     pub(crate) const UNUSED: Reading<'static> =
         Reading { path: "", folded: Cow::Borrowed(""), resolved: None, all: &NO_READINGS };
 
-    /// The path to compare with a condition that these steps would change.
+    /// Returns this reading without the `spelled` steps, which would change the text of the
+    /// condition itself.
     ///
-    /// A rule for `/caf%C3%A9` is about the same page whether or not the target decodes it, so that step
-    /// is left out. A `..` leads to another page, whatever the condition says.
+    /// A rule for `/caf%C3%A9` refers to the same page whether or not the target decodes it, so
+    /// decoding is left out. A reading with `..` leads to another page, and is returned unchanged.
     pub(crate) fn path_without(&self, spelled: Steps) -> &str {
         let Some(resolved) = self.resolved.filter(|resolved| !resolved.climbs) else {
             return self.path;
         };
+
         let steps = Steps(resolved.steps.0 & !spelled.0);
         let sibling = self.all.others.iter().find(|other| other.steps == steps);
         sibling.map_or(self.all.path, |sibling| &sibling.path)
@@ -98,18 +103,18 @@ impl Steps {
     const NONE: Steps = Steps(0);
     /// Drops `;…` from each segment, as servlet containers do.
     const PARAMETERS: Steps = Steps(1);
-    /// Takes `%2F` for a slash.
+    /// Treats `%2F` as a slash.
     const SLASHES: Steps = Steps(2);
-    /// Takes `%5C` for a slash, as servers on Windows do.
+    /// Treats `%5C` as a slash, as servers on Windows do.
     const BACKSLASHES: Steps = Steps(4);
     /// Drops parameters after decoding, as a servlet container behind nginx does.
     const DECODED_PARAMETERS: Steps = Steps(8);
-    /// Takes several slashes for one.
+    /// Merges consecutive slashes.
     const MERGE: Steps = Steps(16);
     /// Decodes everything else.
     const DECODE: Steps = Steps(32);
 
-    /// The steps that would change what a condition itself says.
+    /// The steps that would change the text of a condition itself.
     pub(crate) fn spelled_by(condition: Option<&PathMatch>) -> Steps {
         let Some(PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::Regex(text)) =
             condition
@@ -124,9 +129,10 @@ impl Steps {
         let steps = Steps::found_in(path);
         let splits = steps.contains(Steps::SLASHES) || steps.contains(Steps::BACKSLASHES);
         let drops = steps.contains(Steps::PARAMETERS) || steps.contains(Steps::DECODED_PARAMETERS);
+
         let mut possible = if splits || drops { steps | Steps::MERGE } else { steps };
         if drops && !splits && !path.contains("%3B") {
-            // The result would be that of `PARAMETERS`.
+            // This step would give the same result as `PARAMETERS`.
             possible.0 &= !Steps::DECODED_PARAMETERS.0;
         }
         possible
@@ -163,20 +169,21 @@ impl BitOr for Steps {
     }
 }
 
-/// Whether some target finds a `..` segment in a path in its normal form.
+/// Whether any target might find a `..` segment in this normalised path.
 pub fn climbs(path: &str) -> bool {
     let steps = Steps::SLASHES | Steps::BACKSLASHES | Steps::DECODED_PARAMETERS;
     path.contains("..") && resolve(path, steps).1
 }
 
-/// Whether some target leaves the first `prefix` bytes of a path in its normal form, which end with a
-/// segment.
+/// Whether any target might resolve a normalised path to a location outside its prefix. `prefix` is
+/// a length in bytes that ends at a segment boundary.
 pub fn leaves_prefix(path: &str, prefix: usize) -> bool {
-    /// Stands for the prefix. No reading of a request has a control character.
+    /// A placeholder for the prefix. No reading of a request contains a control character.
     const PREFIX: &str = "/\0";
     if !climbs(path) {
         return false;
     }
+
     let marked = format!("{PREFIX}{}", &path[prefix..]);
     Readings::of(&marked).is_none_or(|all| all.others.iter().any(|it| !it.path.starts_with(PREFIX)))
 }
@@ -200,6 +207,7 @@ pub(super) fn decode(text: &str) -> String {
     while let Some(at) = rest.find('%') {
         decoded.push_str(&rest[..at]);
         rest = &rest[at..];
+
         let printable = |found: &char| !found.is_control() && !matches!(found, '%' | '/');
         let found = encoded_character(rest.as_bytes()).filter(printable);
         decoded.push(found.unwrap_or('%'));
@@ -208,7 +216,7 @@ pub(super) fn decode(text: &str) -> String {
     decoded + rest
 }
 
-/// The character whose percent-encoded UTF-8 begins the text.
+/// Decodes the percent-encoded UTF-8 character at the start of `text`.
 fn encoded_character(text: &[u8]) -> Option<char> {
     let mut bytes = [0; 4];
     for (index, escape) in text.chunks_exact(3).take(bytes.len()).enumerate() {
@@ -222,7 +230,7 @@ fn encoded_character(text: &[u8]) -> Option<char> {
     None
 }
 
-/// The path after these steps and without dot segments, and whether it had a `..`.
+/// Applies `steps` to a path and removes its dot segments. Also returns whether it had a `..`.
 fn resolve(path: &str, steps: Steps) -> (String, bool) {
     let mut path = Cow::Borrowed(path);
     if steps.contains(Steps::PARAMETERS) {
@@ -237,6 +245,8 @@ fn resolve(path: &str, steps: Steps) -> (String, bool) {
     if steps.contains(Steps::DECODED_PARAMETERS) {
         path = without_parameters(&path.replace("%3B", ";")).into();
     }
+
+    // The steps above may have uncovered dot segments and empty segments.
     let (mut kept, mut climbs) = (Vec::new(), false);
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
@@ -256,6 +266,7 @@ fn resolve(path: &str, steps: Steps) -> (String, bool) {
             kept.push("");
         }
     }
+
     let path = format!("/{}", kept.join("/"));
     (if steps.contains(Steps::DECODE) { decode(&path) } else { path }, climbs)
 }

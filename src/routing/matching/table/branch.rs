@@ -1,4 +1,4 @@
-//! What is in force for one host pattern, by path.
+//! The rules of one host pattern, indexed by path.
 
 use std::sync::Arc;
 
@@ -12,34 +12,35 @@ use super::route::{Matched, Route};
 use super::trie::{IsEmpty, Seed, Trie};
 use crate::matching::matcher::MatchInput;
 
-/// Everything for one host pattern. In this order, so that a host whose only rule asks for no path
-/// is one cache line to read.
+/// The rules of one host pattern.
+///
+/// The fields are ordered so that a look-up reads one cache line if the host's only rule has no
+/// path condition.
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Branch<T> {
     any: Bucket<T>,
     exact: Trie<Bucket<T>>,
     prefix: Trie<Bucket<T>>,
-    /// A bit for each length of a prefix; the highest stands for all from there on.
+    /// One bit for each prefix length in use. The highest bit also covers all greater lengths.
     lengths: u64,
     rest: Option<Arc<Rest<T>>>,
 }
 
-/// What is seldom looked at.
+/// The parts of a branch that look-ups rarely read.
 #[derive(Debug)]
 struct Rest<T> {
     regex: Expressions<T>,
-    /// Lengths of prefixes and how many have them, in order; at most as many as bytes in a prefix.
+    /// Each prefix length in use with its number of prefixes, sorted by length. The longest prefix
+    /// bounds the size of the list.
     lengths: Vec<(usize, usize)>,
 }
 
 impl<T> Branch<T> {
-    /// Takes in every alternative of a rule.
     pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
         self.each_bucket(seed, route, Bucket::insert, Expressions::insert);
     }
 
-    /// Gives every alternative of a rule away.
     pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
         let from_bucket = |bucket: &mut Bucket<T>, entry| bucket.remove(&entry);
         self.each_bucket(seed, route, from_bucket, |expressions, entry| expressions.remove(&entry));
@@ -55,6 +56,7 @@ impl<T> Branch<T> {
             );
             alternative.scheme != Some(ClientScheme::Http) && !is_solver
         };
+
         let serves = |bucket: &Bucket<T>| bucket.find(&|_, _| true, &is_meant, None).is_some();
         self.buckets().any(serves)
     }
@@ -63,7 +65,8 @@ impl<T> Branch<T> {
         self.buckets().find_map(Bucket::first)
     }
 
-    /// Those by path come last, because listing them takes longest.
+    /// Iterates over all buckets. The buckets of prefixes and exact paths come last, because
+    /// listing them is slowest.
     fn buckets(&self) -> impl Iterator<Item = &Bucket<T>> {
         let regex = self.rest.as_ref().map(|rest| rest.regex.all());
         let by_path = [&self.prefix, &self.exact].into_iter().flat_map(Trie::values);
@@ -81,8 +84,8 @@ impl<T> Branch<T> {
             let entry = Entry::new(route, index);
             match &alternative.path {
                 None => change(&mut self.any, entry),
-                // That is every path: it asks for none, as in Gateway API, where it is what stands
-                // for a path that is not given.
+                // The prefix `/` is treated as no path condition, as in Gateway API, where it is
+                // the default path.
                 Some(PathMatch::Prefix(path)) if path == "/" => change(&mut self.any, entry),
                 Some(PathMatch::Regex(_)) => {
                     self.change_rest(|rest| change_expressions(&mut rest.regex, entry));
@@ -100,6 +103,7 @@ impl<T> Branch<T> {
                 }
             }
         }
+
         let alone = self.exact.is_empty() && self.prefix.is_empty() && self.rest.is_none();
         self.any.note_alone(alone);
     }
@@ -113,7 +117,8 @@ impl<T> Branch<T> {
         }
     }
 
-    /// The first rule by path that takes the request and is wanted.
+    /// Finds the first `wanted` rule that matches: by exact path, then longest prefix, then
+    /// expression, then without a path.
     pub(super) fn find<'t>(
         &'t self,
         seed: Seed,
@@ -124,13 +129,16 @@ impl<T> Branch<T> {
         if self.any.is_alone() {
             return self.any.find(meets, wanted, None);
         }
+
         let exact = self.exact.find(seed, request.path);
         if let Some(found) = exact.and_then(|bucket| bucket.find(meets, wanted, None)) {
             return Some(found);
         }
+
         if let Some(longest) = self.longest() {
             for prefix in prefixes(request.path, longest) {
-                // What is not there need not be hashed: a path made of slashes is cut very often.
+                // Checking the length first saves hashing, since a path of many slashes has very
+                // many prefixes.
                 if self.has(prefix.len())
                     && let Some(bucket) = self.prefix.find(seed, prefix)
                 {
@@ -141,11 +149,12 @@ impl<T> Branch<T> {
                 }
             }
         }
+
         let by_regex = self.rest.as_ref().and_then(|it| it.regex.find(request.path, meets, wanted));
         by_regex.or_else(|| self.any.find(meets, wanted, None))
     }
 
-    /// The first rule that asks for no path.
+    /// The first rule without a path condition.
     pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
         self.any.first()
     }
@@ -163,7 +172,7 @@ impl<T> Branch<T> {
         self.lengths & bit(length) != 0 && (length < LAST || counted())
     }
 
-    /// Pairs of rules that only age and id tell apart.
+    /// The pairs of rules between which only age and id decide.
     pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
         self.buckets().flat_map(Bucket::ties).collect()
     }
@@ -183,7 +192,8 @@ impl<T> Rest<T> {
         self.lengths.binary_search_by_key(&length, |(length, _)| *length)
     }
 
-    /// Counts a prefix of this length that has come, or one that has gone.
+    /// Increments the number of prefixes of this length if `comes` is set, and otherwise decrements
+    /// it.
     fn count(&mut self, length: usize, comes: bool) {
         match (self.position(length), comes) {
             (Ok(at), true) => self.lengths[at].1 += 1,
@@ -201,18 +211,22 @@ fn bit(length: usize) -> u64 {
     1 << length.min(LAST)
 }
 
-/// The path and what is left of it as segments are cut off, longest first, without `/`; nothing
-/// over `longest` bytes, so that a path made of slashes costs no more than a usual one.
+/// Iterates over the path and its prefixes at segment boundaries, longest first, excluding `/`.
+///
+/// Prefixes over `longest` bytes are skipped, so that a path of many slashes costs no more than a
+/// usual path.
 pub(super) fn prefixes(path: &str, longest: usize) -> impl Iterator<Item = &str> {
     let trimmed = if path.len() > 1 { path.strip_suffix('/').unwrap_or(path) } else { path };
     let rooted = trimmed.starts_with('/');
     let first = if trimmed.len() <= longest {
         Some(trimmed)
     } else {
-        // A cut at `longest` or before it; the slash after the last segment may stand right there.
+        // The search includes the index `longest`, where the slash after the longest possible
+        // prefix would be.
         let end = trimmed.as_bytes()[..=longest].iter().rposition(|byte| *byte == b'/');
         end.filter(|at| *at > 0).map(|at| &trimmed[..at])
     };
+
     let mut next = first.filter(|first| rooted && *first != "/");
     std::iter::from_fn(move || {
         let now = next?;
@@ -226,8 +240,8 @@ impl_clone!(Rest { regex, lengths });
 impl_default!(Branch { any, exact, prefix, lengths, rest });
 impl_default!(Rest { regex, lengths });
 
-/// Lengths from here on share a bit.
+/// The highest bit of `Branch::lengths`, which all prefixes of at least this length share.
 const LAST: usize = 63;
 
-// With the host's text beside it, an entry is two cache lines.
+// A branch and its host name together fill two cache lines.
 const _: () = assert!(size_of::<Branch<u64>>() == 80);

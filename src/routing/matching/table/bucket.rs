@@ -1,7 +1,7 @@
 //! The alternatives of rules with the same host and path condition, in order.
 //!
-//! Nearly always there is one, which then needs no memory of its own and no look at its rule where
-//! the path alone decides.
+//! A bucket nearly always has a single entry, which needs no allocation. If the path alone decides,
+//! a look-up does not even read the rule.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) enum Bucket<T> {
     #[default]
     None,
     One(Entry<T>),
-    /// Invariant: two at least.
+    /// Invariant: the map has at least two entries.
     Many(Box<OrdMap<Rank, Entry<T>>>),
 }
 
@@ -29,14 +29,14 @@ pub(super) enum Bucket<T> {
 pub(super) struct Entry<T> {
     route: Arc<Route<T>>,
     alternative: u32,
-    /// It asks for nothing besides host and path.
+    /// Whether the alternative has no conditions besides host and path.
     open: bool,
-    /// There is nothing else for its host: a look-up need not go on to read the rest of the branch.
+    /// Whether this is the only entry of its host, so that a look-up can skip the rest of the
+    /// branch.
     alone: bool,
 }
 
 impl<T> Entry<T> {
-    /// The alternative of this number.
     pub(super) fn new(route: &Arc<Route<T>>, alternative: usize) -> Entry<T> {
         let conditions = &route.rule.alternatives[alternative];
         let open = conditions.methods.is_empty()
@@ -44,23 +44,23 @@ impl<T> Entry<T> {
             && conditions.query.is_empty()
             && conditions.scheme.is_none()
             && conditions.further.is_none();
-        // A rule has far fewer (`limits::ALTERNATIVES_PER_RULE`).
+
+        // The cast is safe because of `limits::ALTERNATIVES_PER_RULE`.
         Entry { route: route.clone(), alternative: alternative as u32, open, alone: false }
     }
 
-    /// Its place in the order of precedence.
     pub(super) fn rank(&self) -> Rank {
         let index = self.alternative as usize;
         let conditions = &self.route.rule.alternatives[index];
         Rank::of(conditions, index, self.route.created, &self.route.id)
     }
 
-    /// The texts that its path expression requires.
+    /// The texts that a path must contain to match the entry's expression.
     pub(super) fn requirements(&self) -> &[Requirement] {
         self.route.expression(self.alternative as usize).map_or(&[], |(_, required)| required)
     }
 
-    /// The match, if the request `meets` its conditions and `also` holds.
+    /// Returns the match if the request `meets` the entry's conditions and `also` accepts it.
     pub(super) fn matched<'t>(
         &'t self,
         meets: &impl Fn(&Route<T>, usize) -> bool,
@@ -74,7 +74,7 @@ impl<T> Entry<T> {
 }
 
 impl<T> Bucket<T> {
-    /// Takes one in; once more changes nothing.
+    /// Adds an entry. Adding the same entry again has no effect.
     pub(super) fn insert(&mut self, entry: Entry<T>) {
         match self {
             Bucket::None => *self = Bucket::One(entry),
@@ -91,7 +91,6 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// Gives one away that was taken in.
     pub(super) fn remove(&mut self, entry: &Entry<T>) {
         match self {
             Bucket::None => {}
@@ -117,7 +116,7 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// All of them, in order.
+    /// Iterates over the entries in the order of precedence.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry<T>> {
         let (one, many) = match self {
             Bucket::None => (None, None),
@@ -127,14 +126,14 @@ impl<T> Bucket<T> {
         one.into_iter().chain(many.into_iter().flatten())
     }
 
-    /// Notes whether the branch holds nothing besides.
+    /// Records whether this bucket is the only content of its branch.
     pub(super) fn note_alone(&mut self, alone: bool) {
         if let Bucket::One(entry) = self {
             entry.alone = alone;
         }
     }
 
-    /// Whether it is known at one look that the branch holds nothing besides.
+    /// Whether this bucket has a single entry, which is the only content of its branch.
     pub(super) fn is_alone(&self) -> bool {
         matches!(self, Bucket::One(entry) if entry.alone)
     }
@@ -154,7 +153,8 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// The rule of the first alternative. Rules of other regions do not count beside one of this region.
+    /// The rule of the first entry. Rules whose `home` is another region are skipped if the bucket
+    /// has a rule of this region.
     pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
         match self {
             Bucket::None => None,
@@ -171,10 +171,11 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// Pairs that only age and id tell apart, from different rules: what comes first in order with
-    /// each that follows.
+    /// The pairs of rules between which only age and id decide. The first rule of each pair takes
+    /// precedence.
     pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
         let Bucket::Many(many) = self else { return Vec::new() };
+
         let entries: Vec<_> = many.iter().collect();
         let mut pairs = Vec::new();
         for (at, (a, one)) in entries.iter().enumerate() {
@@ -190,7 +191,7 @@ impl<T> Bucket<T> {
     }
 }
 
-/// Whether both take the same requests; a prefix of `/` asks for no path.
+/// Whether two alternatives have the same conditions. The prefix `/` equals no path condition.
 fn ask_the_same(one: &Alternative, other: &Alternative) -> bool {
     let everything = PathMatch::Prefix("/".to_owned());
     let normal = |of: &Alternative| {
@@ -218,5 +219,5 @@ impl<T> Clone for Bucket<T> {
     }
 }
 
-// With the text beside it, an entry is a cache line.
+// A bucket and its path together fill one cache line.
 const _: () = assert!(size_of::<Bucket<u64>>() == 16);

@@ -1,8 +1,10 @@
 //! The alternatives of one host pattern whose path is an expression.
 //!
-//! Each is filed under a text that every path which it matches must contain. One pass over a path finds
-//! the texts in it, and only their expressions are tried, in the order of precedence. One automaton for
-//! all expressions would have to be built again for each changed rule, and its states have no bound.
+//! Each alternative is indexed by a text that all its matching paths must contain. One pass over a
+//! path finds these texts, and only their expressions are tried, in the order of precedence.
+//!
+//! A single automaton for all expressions would have to be rebuilt for each changed rule, and its
+//! number of states would be unbounded.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,8 @@ use super::route::{Matched, Route};
 use super::trie::IsEmpty;
 use crate::matching::required_text::{Requirement, Text};
 
-/// Alternatives with expressions, in order and by text.
+/// The alternatives with path expressions, both in order of precedence and indexed by required
+/// text.
 #[derive(Debug)]
 pub(super) struct Expressions<T> {
     all: Bucket<T>,
@@ -21,24 +24,25 @@ pub(super) struct Expressions<T> {
 }
 
 impl<T> Expressions<T> {
-    /// All of them, in order.
     pub(super) fn all(&self) -> &Bucket<T> {
         &self.all
     }
 
-    /// Takes one in, under the requirement that it shares with the fewest others; once more changes nothing.
+    /// Adds an entry under the requirement that it shares with the fewest other entries. Adding the
+    /// same entry again has no effect.
     pub(super) fn insert(&mut self, entry: Entry<T>) {
         self.remove(&entry);
+
         let sharing = |text: &Text| self.by_text.get(text).map_or(0, Bucket::len);
         let cost = |it: &&Requirement| it.texts().iter().map(sharing).sum::<usize>();
         let chosen = entry.requirements().iter().min_by_key(cost);
+
         for text in chosen.into_iter().flat_map(Requirement::texts) {
             self.by_text.entry(text.clone()).or_insert(Bucket::None).insert(entry.clone());
         }
         self.all.insert(entry);
     }
 
-    /// Gives one away that was taken in.
     pub(super) fn remove(&mut self, entry: &Entry<T>) {
         self.all.remove(entry);
         for text in entry.requirements().iter().flat_map(Requirement::texts) {
@@ -60,6 +64,8 @@ impl<T> Expressions<T> {
         let matches = |matched: &Matched<'t, T>| {
             matched.route.matches(matched.alternative, path) && wanted(matched)
         };
+
+        // The index is used only if that is cheaper than trying every expression.
         if self.all.len() > path.len().div_ceil(BYTES_PER_TRIAL) {
             let buckets = self.buckets(path);
             if buckets.iter().map(|it| it.len()).sum::<usize>() * TRIALS_PER_SORT <= self.all.len()
@@ -67,6 +73,7 @@ impl<T> Expressions<T> {
                 return in_order(buckets).find_map(|entry| entry.matched(meets, &matches, None));
             }
         }
+
         self.all.find(meets, &matches, None)
     }
 
@@ -88,9 +95,11 @@ impl<T> Expressions<T> {
         let mut next = Some(rest);
         std::iter::from_fn(move || {
             loop {
-                // Whatever begins `rest` also begins the last text that sorts before it.
+                // Every indexed prefix of `rest` is also a prefix of the last text that sorts at or
+                // before `rest`.
                 let rest = next?;
                 let (text, bucket) = self.by_text.get_prev(rest)?;
+
                 let common = text.iter().zip(rest).take_while(|(a, b)| a == b).count();
                 if common == text.len() {
                     next = rest[..common].split_last().map(|(_, shorter)| shorter);
@@ -117,9 +126,10 @@ impl<T> IsEmpty for Expressions<T> {
 impl_clone!(Expressions { all, by_text });
 impl_default!(Expressions { all, by_text });
 
-/// Trying an expression costs about as much as searching this much of a path, so a few are just tried.
+/// Trying one expression costs about as much as searching this many bytes of a path for required
+/// texts.
 const BYTES_PER_TRIAL: usize = 2;
-/// Sorting and trying a candidate costs about as much as this many trials, so all are tried if many remain.
+/// Sorting and trying one candidate costs about as much as trying this many expressions.
 const TRIALS_PER_SORT: usize = 3;
 
 #[cfg(test)]

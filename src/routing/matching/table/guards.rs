@@ -1,9 +1,9 @@
-//! An index of protecting rules and sites, which finds those whose protection a request has to satisfy
-//! although another rule takes it.
+//! An index of protecting rules and sites. It finds the protection that a request has to satisfy
+//! even though another rule handles the request.
 //!
-//! A site applies to every request of its hosts. A rule applies if it may match some reading of the
-//! request (`routing::matching::protection`), unless the rule that takes this reading has precedence over it.
-//! For a host without protection, a look-up costs what the look-up of the host does.
+//! A site applies to every request for its hosts. A rule applies if it may match any reading of the
+//! request (`routing::matching::protection`), unless the rule that handles this reading takes
+//! precedence. For a host without protection, the only cost is the look-up of the host.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::matching::protection::conditions::{
 };
 use crate::matching::protection::readings::{Reading, Readings, Steps, fold};
 
-/// Guards by host and by folded path. A copy is a few pointers.
+/// The guards, indexed by host and by folded path. Cloning copies only a few pointers.
 #[derive(Debug)]
 pub struct Guards<T> {
     by_id: OrdMap<RuleId, Arc<Guard<T>>>,
@@ -43,7 +43,7 @@ pub struct Guard<T> {
     pub payload: T,
     rule: Arc<Rule>,
     ports: Ports,
-    /// The age of a rule. `None` for a guard over which no rule has precedence.
+    /// When the rule was created, or `None` if no rule can take precedence over this guard.
     created: Option<WallTime>,
     /// One for each alternative of the rule.
     conditions: Vec<ProtectingCondition>,
@@ -53,33 +53,33 @@ pub struct Guard<T> {
 pub struct Routed<'r, R> {
     /// The request.
     pub request: &'r MatchInput<'r>,
-    /// The table in which its rule was looked up.
+    /// The table in which the request's rule was looked up.
     pub table: &'r Table<R>,
-    /// The rule that takes it, if any does.
+    /// The rule that handles the request, if any.
     pub taken: Option<&'r Matched<'r, R>>,
-    /// Whether a rule may keep requests from a guard by its precedence.
+    /// Whether the rule with this id may exempt requests from a guard by taking precedence.
     pub is_current: &'r dyn Fn(&RuleId) -> bool,
 }
 
 /// The guards of one host pattern.
 #[derive(Debug)]
 struct Paths<T> {
-    /// Alternatives with an exact path or a prefix, by its folded text.
+    /// The alternatives with an exact path or a prefix, indexed by the folded path.
     literal: Trie<Entries<T>>,
-    /// No key of `literal` is longer.
+    /// An upper bound for the length of the keys in `literal`.
     longest: usize,
     others: Entries<T>,
 }
 
-/// Guards, each with the number of an alternative.
+/// A list of guards, each with the index of one of its alternatives.
 #[derive(Debug)]
 struct Entries<T>(Option<Arc<Vec<Entry<T>>>>);
 
 type Entry<T> = (Arc<Guard<T>>, usize);
 
 impl<T> Guard<T> {
-    /// The guard for the hosts and alternatives of `rule`. Without `created` it applies whichever rule
-    /// takes a request.
+    /// Creates the guard for the hosts and alternatives of `rule`. Without `created`, the guard
+    /// applies regardless of which rule handles a request.
     pub fn new(
         id: RuleId,
         rule: Arc<Rule>,
@@ -92,16 +92,19 @@ impl<T> Guard<T> {
         Guard { id, payload, ports: Ports::of(&rule), rule, created, conditions }
     }
 
-    /// Whether a rule that matches has precedence over this alternative, in the order of `Table::find`.
+    /// Whether the matching rule `other` takes precedence over this alternative, in the order of
+    /// `Table::first_match`.
     ///
-    /// With `home` this fails closed. No rule of another region lifts the protection of this region's,
-    /// and this region's lifts that of another only if it is at least as specific.
+    /// With `home`, this fails closed. A rule of another region never lifts the protection of a
+    /// local rule. A local rule lifts the protection of another region's rule only if it is at
+    /// least as specific.
     fn yields_to<R>(&self, alternative: usize, other: &Matched<'_, R>, host: &str) -> bool {
         let Some(created) = self.created else { return false };
         let route = other.route;
         if self.rule.is_at_home() && route.rule.is_away() {
             return false;
         }
+
         let (own, theirs) =
             (&self.rule.alternatives[alternative], &route.rule.alternatives[other.alternative]);
         let own_order = (host_order(&self.rule, host), path_order(own.path.as_ref()));
@@ -116,6 +119,7 @@ impl<T> Guard<T> {
                 if !rank.ties_with(&own_rank) {
                     return rank < own_rank;
                 }
+
                 let is_replaced = self.rule.is_away() && route.rule.is_at_home();
                 !is_other_spelling && (is_replaced || rank < own_rank)
             }
@@ -124,7 +128,7 @@ impl<T> Guard<T> {
 }
 
 impl<T> Guards<T> {
-    /// No guards. The seed is as in `Table::new`.
+    /// Creates an empty index. See `Table::new` for the seed.
     pub fn new(seed: u64) -> Guards<T> {
         Guards {
             by_id: OrdMap::new(),
@@ -154,7 +158,7 @@ impl<T> Guards<T> {
         self.change(&guard.rule, |entries, _| entries.retain(|(other, _)| other.id != *id));
     }
 
-    /// The guards that apply to a request and are `wanted`, by id.
+    /// Returns the `wanted` guards that apply to a request, sorted by id.
     pub fn find<'g, R>(
         &'g self,
         routed: &Routed<'_, R>,
@@ -163,18 +167,20 @@ impl<T> Guards<T> {
         let mut found: Vec<&Guard<T>> = Vec::new();
         let mut readings = None;
         let wanted = &|guard: &Guard<T>| wanted(guard) && guard.ports.has(routed.request.port);
+
         self.visit_host(routed.request.host, |paths| {
             // Usually the only guards are the request's own rule and sites, and the path need not be read.
             if paths.literal.is_empty() && !paths.others.iter().any(|(guard, _)| wanted(guard)) {
                 return;
             }
+
             match readings.get_or_insert_with(|| Readings::of(routed.request.path)) {
                 Some(readings) => {
                     for reading in readings.iter() {
                         self.find_in(paths, routed, &reading, wanted, &mut found);
                     }
                 }
-                // Nothing is known of a path that has too many readings.
+                // A path with too many readings cannot be checked, so all guards of the host apply.
                 None => {
                     let all = paths.literal.values().into_iter().chain([&paths.others]);
                     let guards = all.flat_map(Entries::iter).map(|(guard, _)| &**guard);
@@ -182,6 +188,7 @@ impl<T> Guards<T> {
                 }
             }
         });
+
         found.sort_by(|one, other| one.id.cmp(&other.id));
         found.dedup_by(|one, other| one.id == other.id);
         found
@@ -197,11 +204,13 @@ impl<T> Guards<T> {
     ) {
         let literal = prefixes(&reading.folded, paths.longest);
         let literal = literal.filter_map(|prefix| paths.literal.find(self.seed, prefix));
+
         let mut rivals = None;
         for (guard, alternative) in literal.chain([&paths.others]).flat_map(Entries::iter) {
             if !wanted(guard) || !guard.conditions[*alternative].holds(routed.request, reading) {
                 continue;
             }
+
             let rivals = rivals.get_or_insert_with(|| routed.rules_for(reading));
             let host = routed.request.host;
             if !rivals.iter().flatten().any(|rival| guard.yields_to(*alternative, rival, host)) {
@@ -210,7 +219,7 @@ impl<T> Guards<T> {
         }
     }
 
-    /// Visits the guards of each pattern that has this host.
+    /// Visits the guards of each pattern that matches this host.
     fn visit_host<'g>(&'g self, host: &str, mut visit: impl FnMut(&'g Paths<T>)) {
         if let Some(paths) = self.exact.find(self.seed, host) {
             visit(paths);
@@ -241,6 +250,7 @@ impl<T> Guards<T> {
                 }
             }
         };
+
         if rule.hosts.is_empty() {
             change_paths(&mut self.any);
         }
@@ -254,8 +264,8 @@ impl<T> Guards<T> {
 }
 
 impl<'r, R> Routed<'r, R> {
-    /// Current rules that match the request if its path is read in this way: the one that has taken it,
-    /// and the one that the table finds for this reading.
+    /// Returns the current rules that match this reading of the request: the rule that handles the
+    /// request, and the rule that the table finds for the reading.
     fn rules_for(&self, reading: &Reading<'_>) -> [Option<Matched<'r, R>>; 2] {
         let taken = self.taken.filter(|taken| self.is_certain(taken));
         let taken = taken.and_then(|&Matched { route, alternative, prefix }| {
@@ -272,6 +282,7 @@ impl<'r, R> Routed<'r, R> {
         if taken.is_some() && reading.path == self.request.path {
             return [taken, None];
         }
+
         let request = MatchInput { path: reading.path, ..*self.request };
         // A redirect may pass the request on to the next rule.
         let found = self.table.first_wanted(&request, &|found| {
@@ -280,7 +291,8 @@ impl<'r, R> Routed<'r, R> {
         [taken, found]
     }
 
-    /// Whether a rule is current, and matches whichever value of a repeated name a target takes.
+    /// Whether a rule is current, and matches regardless of which value of a repeated header or
+    /// parameter a target uses.
     fn is_certain(&self, matched: &Matched<'_, R>) -> bool {
         let Matched { route, alternative, .. } = *matched;
         let further = route.further(alternative);
@@ -309,7 +321,8 @@ pub(super) fn host_order(rule: &Rule, host: &str) -> usize {
     rule.hosts.iter().filter_map(order).max().unwrap_or(0)
 }
 
-/// The same for a condition on the path. Prefixes compare by segments, which no spelling changes.
+/// How specific a path condition is; a greater value has precedence. Prefixes are compared by their
+/// number of segments, which does not depend on spelling.
 fn path_order(path: Option<&PathMatch>) -> (u8, usize) {
     match path {
         Some(PathMatch::Exact(_)) => (3, 0),

@@ -1,7 +1,8 @@
-//! Rules by the hosts that they match, from the most specific pattern to none.
+//! Rules indexed by host pattern. Exact hosts are searched first, then wildcards, then rules
+//! without hosts.
 //!
-//! Among the rules of one host pattern, those with the `home` of another region do not count for a request
-//! that a rule of this node's region matches. Rules without `home` always count.
+//! Within one host pattern, rules whose `home` is another region are ignored if a rule of this
+//! node's region matches the request. Rules without `home` always apply.
 
 use std::sync::Arc;
 
@@ -13,15 +14,15 @@ use super::route::{Matched, Route};
 use super::trie::{Seed, Trie};
 use crate::matching::matcher::MatchInput;
 
-/// What is in force for each host pattern.
+/// The rules of each host pattern.
 #[derive(Debug)]
 pub(super) struct Hosts<T> {
     pub(super) exact: Trie<Branch<T>>,
     pub(super) suffix: Trie<Branch<T>>,
     pub(super) any: Branch<T>,
-    /// How many rules have this node's region as their `home`. Without any, `home` costs nothing.
+    /// How many rules have this node's region as their `home`. While there are none, look-ups skip
+    /// the check of `home`.
     at_home: usize,
-    /// How many rules there are.
     count: usize,
 }
 
@@ -45,9 +46,11 @@ impl<T> Hosts<T> {
             }
             Some(first)
         };
+
         if let Some(found) = self.exact.find(seed, request.host).and_then(find) {
             return Some(found);
         }
+
         let mut rest = request.host;
         while !self.suffix.is_empty()
             && let Some((_, suffix)) = rest.split_once('.')
@@ -57,10 +60,11 @@ impl<T> Hosts<T> {
                 return Some(found);
             }
         }
+
         find(&self.any)
     }
 
-    /// The first rule of each pattern that has this host, the most specific pattern first.
+    /// The first rule of each pattern that matches this host, the most specific pattern first.
     pub(super) fn levels<'t>(&'t self, seed: Seed, host: &str) -> Vec<&'t Arc<Route<T>>> {
         let mut found: Vec<&Arc<Route<T>>> = Vec::new();
         let mut add = |branch: &'t Branch<T>| {
@@ -71,6 +75,7 @@ impl<T> Hosts<T> {
                 found.push(first);
             }
         };
+
         if let Some(branch) = self.exact.find(seed, host) {
             add(branch);
         }
@@ -78,26 +83,29 @@ impl<T> Hosts<T> {
             suffixes(host).filter_map(|suffix| self.suffix.find(seed, suffix)).for_each(&mut add);
         }
         add(&self.any);
+
         found
     }
 
-    /// Any rule of the most specific pattern that has this host.
+    /// Any rule of the most specific pattern that matches this host.
     pub(super) fn naming(&self, seed: Seed, host: &str) -> Option<&Arc<Route<T>>> {
         let of_suffix = || suffixes(host).find_map(|suffix| self.suffix.find(seed, suffix));
         self.exact.find(seed, host).or_else(of_suffix)?.any_route()
     }
 
-    /// How many bytes of the host the most specific pattern with a rule for HTTPS has; 0 if there is none.
+    /// The length of the most specific pattern that matches the host and has a rule for HTTPS, or 0
+    /// if there is none.
     pub(super) fn specificity(&self, seed: Seed, host: &str) -> usize {
         if self.exact.find(seed, host).is_some_and(Branch::serves_https) {
             return host.len();
         }
+
         suffixes(host)
             .find(|suffix| self.suffix.find(seed, suffix).is_some_and(Branch::serves_https))
             .map_or(0, str::len)
     }
 
-    /// Pairs of rules that only age and id tell apart where both match.
+    /// The pairs of rules between which only age and id decide.
     pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
         let by_host = self.exact.values().into_iter().chain(self.suffix.values());
         by_host.chain([&self.any]).flat_map(Branch::ties)
@@ -127,6 +135,7 @@ impl<T> Hosts<T> {
         if route.rule.hosts.is_empty() {
             change(&mut self.any, seed, route);
         }
+
         for host in &route.rule.hosts {
             let (map, key) = match host {
                 HostPattern::Exact(name) => (&mut self.exact, name),
@@ -137,7 +146,8 @@ impl<T> Hosts<T> {
     }
 }
 
-/// The first matching rule that is not of another region, provided that a rule of this region matches.
+/// Finds the first matching rule whose `home` is not another region. Returns `None` unless a rule
+/// of this region matches.
 #[inline(never)]
 fn find_at_home<'t, T>(
     branch: &'t Branch<T>,
@@ -150,6 +160,7 @@ fn find_at_home<'t, T>(
         let wanted = |matched: &Matched<'t, T>| counts(&matched.route.rule) && wanted(matched);
         branch.find(seed, request, meets, &wanted)
     };
+
     let first = first_that(|rule| !rule.is_away())?;
     (first.route.rule.is_at_home() || first_that(Rule::is_at_home).is_some()).then_some(first)
 }

@@ -1,4 +1,4 @@
-//! The rules of one port. A look-up sees no rule of another port, and does not pay for any.
+//! The rules of one port. The rules of other ports add no cost to a look-up.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::route::Route;
 use super::trie::Seed;
 use crate::matching::matcher::MatchInput;
 
-/// In the order of precedence. Most of these are empty, and then cost no look-up.
+/// The rules of one port by kind, in the order of precedence. Most parts are empty, and then need
+/// no look-up.
 #[derive(Debug)]
 pub(super) struct PortRules<T> {
     pub(super) ready: Hosts<T>,
@@ -21,14 +22,15 @@ pub(super) struct PortRules<T> {
     /// Rules that take all connections with TLS for their hosts.
     by_server_name: Hosts<T>,
     pub(super) hosts: Hosts<T>,
-    /// These take no request.
+    /// The sites, which handle no requests themselves.
     pub(super) sites: Hosts<T>,
     /// The rules with `startTls: postgres`, each of which is also in another part.
     pub(super) postgres: Hosts<T>,
 }
 
 impl<T> PortRules<T> {
-    /// Where a rule belongs; drains and pools match nothing.
+    /// Returns the part in which a rule belongs, or `None` for drains and pools, which match
+    /// nothing.
     pub(super) fn part_for(&mut self, rule: &Rule) -> Option<&mut Hosts<T>> {
         Some(match rule.action {
             Action::Maintenance(_) => &mut self.maintenance,
@@ -50,8 +52,8 @@ impl<T> PortRules<T> {
         ![&self.hosts, &self.ready, &self.maintenance].into_iter().all(Hosts::is_empty)
     }
 
-    /// The rule that takes the whole connection. One with hosts does so unless a rule for HTTPS has a more
-    /// specific pattern.
+    /// Finds the rule that takes the whole connection. A rule with hosts is ignored if a rule for
+    /// HTTPS has a more specific pattern.
     pub(super) fn for_connection(
         &self,
         seed: Seed,
@@ -59,6 +61,7 @@ impl<T> PortRules<T> {
     ) -> Option<&Arc<Route<T>>> {
         let host = server_name.unwrap_or_default();
         let connection = MatchInput { host, path: "/", ..MatchInput::default() };
+
         let mut rules = &self.whole_port;
         if rules.is_empty() {
             rules = &self.by_server_name;
@@ -67,6 +70,7 @@ impl<T> PortRules<T> {
                 return None;
             }
         }
+
         rules.find(seed, &connection, &|_, _| true, &|_| true).map(|found| found.route)
     }
 
@@ -75,7 +79,7 @@ impl<T> PortRules<T> {
         parts.into_iter().find_map(|rules| rules.naming(seed, host))
     }
 
-    /// Pairs of rules that only age and id tell apart where both match.
+    /// The pairs of rules between which only age and id decide.
     pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
         self.parts().into_iter().flat_map(Hosts::ties)
     }

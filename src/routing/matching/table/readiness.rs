@@ -11,7 +11,6 @@ use tradewind_model::rule::{Action, PathMatch};
 
 use super::route::Route;
 
-/// The `ready` rules and the drains of a table.
 #[derive(Debug)]
 pub(super) struct ReadinessRules<T> {
     /// One bit for the length of each path of a `ready` rule; 0 without such rules.
@@ -20,7 +19,8 @@ pub(super) struct ReadinessRules<T> {
 }
 
 impl<T> ReadinessRules<T> {
-    /// Whether a `ready` rule may match this path. It is never wrong where it says no.
+    /// Whether a `ready` rule may match this path. There are false positives, but no false
+    /// negatives.
     #[inline]
     pub(super) fn may_match(&self, path: &str) -> bool {
         self.path_lengths & length_bit(path) != 0

@@ -14,46 +14,49 @@ use crate::matching::matcher::MatchInput;
 use crate::matching::regex_sizes;
 use crate::matching::required_text::{self, Requirement};
 
-/// A rule, compiled. In this order, so that the payload begins in the cache line that is read first.
+/// A compiled rule.
+///
+/// The fields are ordered so that the payload begins in the cache line that is read first.
 #[derive(Debug)]
 #[repr(C)]
 pub struct Route<T> {
-    /// What it needs at run time.
+    /// The caller's run-time state for the rule.
     pub payload: T,
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// What it says.
+    /// The definition of the rule.
     pub rule: Arc<Rule>,
-    /// When it began to live; older rules win ties.
+    /// When the rule was created. Older rules win ties.
     pub created: WallTime,
     regexes: Option<Arc<Regexes>>,
 }
 
-/// Of the alternatives that have expressions or further conditions, in their order.
+/// The compiled expressions and further conditions of a rule, sorted by the index of their
+/// alternative.
 #[derive(Debug)]
 struct Regexes {
-    /// For the path.
+    /// The path expressions, each with the index of its alternative and its required texts.
     all: Vec<(usize, Regex, Vec<Requirement>)>,
     further: Vec<(usize, FurtherMatcher)>,
-    /// Where the rule uses captured parts.
+    /// The capturing expressions, if the rule uses captures.
     capturing: Option<Capturing>,
-    /// What they take, as `expression::compiled_bytes` estimates it.
+    /// The memory of the expressions, as estimated by `expression::compiled_bytes`.
     bytes: usize,
 }
 
-/// A rule that takes a request.
+/// A rule that matches a request.
 #[derive(Debug)]
 pub struct Matched<'t, T> {
     /// The rule.
     pub route: &'t Arc<Route<T>>,
-    /// Which of its alternatives.
+    /// The index of the alternative that matched.
     pub alternative: usize,
-    /// Bytes of the path that a prefix took.
+    /// The length in bytes of the matched prefix, if the path condition is a prefix.
     pub prefix: Option<usize>,
 }
 
 impl<T> Route<T> {
-    /// Compiles a rule's expressions; the payload is made once that has come off.
+    /// Compiles a rule's expressions. `payload` is called only if they compile.
     pub fn compile(
         id: RuleId,
         rule: Arc<Rule>,
@@ -65,39 +68,40 @@ impl<T> Route<T> {
         Ok(Route { id, rule, created, payload, regexes })
     }
 
-    /// Whether it takes precedence over all rules of its hosts that are not for maintenance.
+    /// Whether this is a maintenance rule, which takes precedence over the ordinary rules of its
+    /// hosts.
     pub fn is_maintenance(&self) -> bool {
         matches!(self.rule.action, Action::Maintenance(_))
     }
 
-    /// Whether it answers readiness checks, before all other rules.
+    /// Whether this rule answers readiness checks, which takes precedence over all other rules.
     pub fn is_ready_rule(&self) -> bool {
         matches!(self.rule.action, Action::Ready(_))
     }
 
-    /// Whether it settles what other rules have in common.
+    /// Whether this is a site, which holds settings that the rules of its hosts share.
     pub fn is_site(&self) -> bool {
         matches!(self.rule.action, Action::Site)
     }
 
-    /// The same rule with something else that it needs at run time.
+    /// Copies the route with another payload.
     pub fn with_payload(&self, payload: T) -> Route<T> {
         let Route { id, rule, created, regexes, .. } = self;
         let (id, rule, regexes) = (id.clone(), rule.clone(), regexes.clone());
         Route { id, rule, created: *created, regexes, payload }
     }
 
-    /// The same route for a rule that differs only in its targets. Nothing is compiled again.
+    /// Copies the route for a rule that differs only in its targets. Nothing is compiled again.
     pub fn with_targets_of(&self, rule: Arc<Rule>, payload: T) -> Route<T> {
         Route { rule, ..self.with_payload(payload) }
     }
 
-    /// What its expressions take, as `expression::compiled_bytes` estimates it.
+    /// The memory of the rule's expressions, as estimated by `expression::compiled_bytes`.
     pub(super) fn regex_bytes(&self) -> usize {
         self.regexes.as_ref().map_or(0, |regexes| regexes.bytes)
     }
 
-    /// Whether the expression of this alternative takes a path.
+    /// Whether the path expression of this alternative matches `path`.
     pub(in crate::matching) fn matches(&self, alternative: usize, path: &str) -> bool {
         self.expression(alternative).is_some_and(|(regex, _)| regex.is_match(path))
     }
@@ -130,9 +134,10 @@ impl<T> Route<T> {
 }
 
 impl Regexes {
-    /// Those of a rule, if it has any.
+    /// Compiles the expressions and further conditions of a rule. Returns `None` if it has none.
     fn compile(rule: &Rule) -> Result<Option<Regexes>, RegexRefused> {
         let bytes = regex_sizes::of_rule(rule)?;
+
         let (mut all, mut further) = (Vec::new(), Vec::new());
         for (index, alternative) in rule.alternatives.iter().enumerate() {
             if let Some(PathMatch::Regex(pattern)) = &alternative.path {
@@ -143,6 +148,7 @@ impl Regexes {
                 further.push((index, FurtherMatcher::compile(conditions)?));
             }
         }
+
         let capturing = rule.uses_captures().then(|| Capturing::compile(rule)).transpose()?;
         let is_needed = bytes > 0 || !all.is_empty() || !further.is_empty() || capturing.is_some();
         Ok(is_needed.then_some(Regexes { all, further, capturing, bytes }))

@@ -1,41 +1,44 @@
-//! A persistent map from texts: a copy is a pointer, a change copies the few nodes on its path.
+//! A persistent map with string keys. Cloning copies a pointer, and a change copies only the few
+//! nodes on its path.
 //!
-//! A hash trie (Bagwell, Ideal Hash Trees, 2001) of sixteen-fold nodes over small leaves, laid out
-//! for maps that no cache holds: a look-up reads one slot of each node, which is a cache line, and
-//! then the right entry of a leaf, which begins one, with its text beside its value. With 100,000
-//! entries that is three nodes, 0.3 MB in all, and one place more.
-//! Kept beside the dependency `imbl`, whose hash map takes 1.1 µs for one of 100,000 hosts where this
-//! takes 0.7.
-//! The order of entries has no meaning: it depends on the seed, which is secret.
+//! This is a hash trie (Bagwell, Ideal Hash Trees, 2001) with 16-way nodes and small leaves, laid
+//! out for maps that do not fit in the CPU cache. A look-up reads one cache line in each node, and
+//! then one aligned entry that holds the key beside the value. With 100,000 entries, it reads three
+//! nodes and the entry, and all nodes together take 0.3 MB.
+//!
+//! The hash map of the dependency `imbl` is slower: it finds one of 100,000 hosts in 1.1 µs, and
+//! this trie in 0.7 µs.
+//!
+//! The order of entries is arbitrary, because it depends on the secret seed.
 
 use std::sync::Arc;
 
-/// A persistent map from texts.
 #[derive(Debug)]
 pub(super) struct Trie<V> {
     root: Slot<V, ROOT_ENTRIES>,
 }
 
-/// What scatters texts; the same one for every use of a map.
+/// The key of the hash function. Every operation on a map must use the same seed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seed {
     start: u64,
     factor: u64,
 }
 
-/// A value that need not be kept when nothing is in it.
+/// A value that the map removes when it becomes empty.
 pub(super) trait IsEmpty {
-    /// Whether nothing is in it.
     fn is_empty(&self) -> bool;
 }
 
-/// `M` is the most entries of a leaf. Most maps are small, and so is their root; the more a leaf
-/// below holds, the smaller are the nodes that lead there.
+/// A position in the trie, whose leaf holds up to `M` entries.
+///
+/// The root has a small `M`, because most maps are small. Deeper slots have a large `M`, so that
+/// fewer nodes are needed.
 #[derive(Debug, Default)]
 enum Slot<V, const M: usize> {
     #[default]
     Empty,
-    /// Each entry with a byte of its hash, so that most other entries are not read.
+    /// The entries, and one byte of each entry's hash, so that a look-up reads few other entries.
     Leaf([u8; M], Arc<[Entry<V>]>),
     /// Invariant: there are more entries below than a leaf holds.
     Node(Arc<Node<V>>),
@@ -43,7 +46,7 @@ enum Slot<V, const M: usize> {
 
 type Node<V> = [Child<V>; CHILDREN];
 
-/// A slot that is read for itself.
+/// A slot of a node, aligned so that it occupies exactly one cache line.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Child<V>(Slot<V, LEAF_ENTRIES>);
@@ -55,14 +58,14 @@ struct Entry<V> {
     value: V,
 }
 
-/// A text; a short one needs no memory of its own.
+/// The key of an entry. Short keys are stored inline.
 #[derive(Clone, Debug)]
 enum Text {
     Short(u8, [u8; SHORT]),
     Long(Box<[u8]>),
 }
 
-/// A text and its place.
+/// A key together with its hash.
 #[derive(Clone, Copy)]
 struct Key<'k> {
     text: &'k [u8],
@@ -71,13 +74,15 @@ struct Key<'k> {
 }
 
 impl Seed {
-    /// Made from a number that is unknown to those who choose hosts and paths.
+    /// Derives a seed from a number, which must be secret from anyone who chooses hosts and paths.
     pub(super) fn new(number: u64) -> Seed {
         Seed { start: number, factor: fold(number ^ PI, GOLDEN) | 1 }
     }
 
-    /// Multiplies and folds, eight bytes at a time (as in wyhash). Whoever guesses what collides
-    /// makes a look-up compare two texts, no more: nodes part whatever differs.
+    /// Hashes a key by multiplying and folding, eight bytes at a time (as in wyhash).
+    ///
+    /// A guessed collision only makes a look-up compare two keys, because deeper nodes separate all
+    /// keys that differ.
     fn key(self, text: &[u8]) -> Key<'_> {
         let mut hash = self.start ^ text.len() as u64;
         let mut rest = text;
@@ -85,6 +90,7 @@ impl Seed {
             hash = fold(hash ^ u64::from_le_bytes(*eight), self.factor);
             rest = more;
         }
+
         let last = rest.iter().fold(0, |last, byte| last << 8 | u64::from(*byte));
         let hash = fold(fold(hash ^ last, self.factor) ^ self.start, self.factor);
         Key { text, hash, seed: self }
@@ -92,8 +98,8 @@ impl Seed {
 }
 
 impl Key<'_> {
-    /// Which child of a node: by hash, then by length, then by the text itself. Different texts
-    /// differ somewhere, however unlucky the seed.
+    /// The index of this key's child in a node at `level`. Levels use the hash first, then the
+    /// length, then the text itself, so different keys separate even if their hashes collide.
     fn child(&self, level: usize) -> usize {
         let nibble = |of: u64, at: usize| (of >> (4 * at)) as usize % CHILDREN;
         match level {
@@ -106,28 +112,28 @@ impl Key<'_> {
         }
     }
 
-    /// Bits that choose no child of the upper levels.
+    /// The top byte of the hash, which the upper levels do not use to choose a child.
     fn tag(&self) -> u8 {
         (self.hash >> 56) as u8
     }
 }
 
 impl<V> Trie<V> {
-    /// Whether nothing is in it.
     pub(super) fn is_empty(&self) -> bool {
         matches!(self.root, Slot::Empty)
     }
 
-    /// What is held for a text.
     pub(super) fn find(&self, seed: Seed, text: &str) -> Option<&V> {
         if self.is_empty() {
             return None;
         }
+
         let key = seed.key(text.as_bytes());
         let mut node = match &self.root {
             Slot::Node(node) => node,
             other => return other.look(key),
         };
+
         let mut level = 0;
         loop {
             match &node[key.child(level)].0 {
@@ -138,7 +144,7 @@ impl<V> Trie<V> {
         }
     }
 
-    /// All values, in no order.
+    /// All values, in arbitrary order.
     pub(super) fn values(&self) -> Vec<&V> {
         let mut values = Vec::new();
         self.root.each(&mut |entry| values.push(&entry.value));
@@ -147,8 +153,8 @@ impl<V> Trie<V> {
 }
 
 impl<V: Clone + Default + IsEmpty> Trie<V> {
-    /// Changes what is held for a text, beginning with nothing in it; drops it when nothing is
-    /// left. What other copies of the map hold stays as it is.
+    /// Changes the value for a key. A missing value starts as the default, and a value that ends up
+    /// empty is removed. Clones of the map are not affected.
     pub(super) fn change(&mut self, seed: Seed, text: &str, change: impl FnOnce(&mut V)) {
         self.root.change(seed.key(text.as_bytes()), 0, change);
     }
@@ -164,6 +170,7 @@ impl<V: Clone + Default + IsEmpty, const M: usize> Slot<V, M> {
             }
             return;
         }
+
         let at = self.entries().iter().position(|entry| entry.text.is(key.text));
         if let (Some(at), Slot::Leaf(_, entries)) = (at, &mut *self) {
             let value = &mut Arc::make_mut(entries)[at].value;
@@ -175,6 +182,7 @@ impl<V: Clone + Default + IsEmpty, const M: usize> Slot<V, M> {
             }
             return;
         }
+
         let mut value = V::default();
         change(&mut value);
         if !value.is_empty() {
@@ -184,11 +192,12 @@ impl<V: Clone + Default + IsEmpty, const M: usize> Slot<V, M> {
         }
     }
 
-    /// What holds these entries from this level on.
+    /// Builds the slot for these entries at `level`: a leaf if they fit, and otherwise a node.
     fn of(seed: Seed, level: usize, entries: Vec<Entry<V>>) -> Slot<V, M> {
         if entries.len() <= M {
             return Slot::leaf(seed, entries);
         }
+
         let mut children: [Vec<Entry<V>>; CHILDREN] = Default::default();
         for entry in entries {
             children[seed.key(entry.text.as_bytes()).child(level)].push(entry);
@@ -213,7 +222,7 @@ impl<V, const M: usize> Slot<V, M> {
         }
     }
 
-    /// What a leaf holds for a text.
+    /// Looks up a key in this slot, if it is a leaf.
     fn look(&self, key: Key<'_>) -> Option<&V> {
         let Slot::Leaf(tags, entries) = self else { return None };
         let mut tagged = entries.iter().zip(tags).filter(|(_, tag)| **tag == key.tag());
@@ -229,7 +238,7 @@ impl<V, const M: usize> Slot<V, M> {
     }
 }
 
-/// The entries below a node, where a leaf of so many holds them all.
+/// Returns the entries below a node, if they fit into one leaf of `most` entries.
 fn few_left<V: Clone>(node: &Node<V>, most: usize) -> Option<Vec<Entry<V>>> {
     let slots = || node.iter().map(|child| &child.0);
     let small = slots().all(|slot| !matches!(slot, Slot::Node(_)));
@@ -261,13 +270,12 @@ impl Text {
     }
 }
 
-/// Both halves of a product, over each other.
+/// Multiplies two numbers, and combines the halves of the 128-bit product with XOR.
 fn fold(one: u64, other: u64) -> u64 {
     let product = u128::from(one) * u128::from(other);
     (product >> 64) as u64 ^ product as u64
 }
 
-// Derived implementations would ask the same of `V`.
 impl_clone!(Trie { root });
 
 impl<V, const M: usize> Clone for Slot<V, M> {
@@ -288,16 +296,15 @@ impl<V> Clone for Child<V> {
 
 impl_default!(Trie { root });
 
-/// Children of a node: what four bits of a hash tell apart.
+/// The number of children of a node. Four bits of the hash select one.
 const CHILDREN: usize = 16;
-/// The most entries of a root that is a leaf: as many tags as fit beside what says which kind of
-/// slot it is.
+/// The capacity of a leaf at the root: as many tags as fit beside the enum's discriminant.
 const ROOT_ENTRIES: usize = 7;
-/// The most entries of a leaf below a node: as many tags as leave a slot one cache line. A change
-/// copies them, at two cache lines each.
+/// The capacity of a leaf below a node: as many tags as keep a slot within one cache line. A change
+/// copies all entries of a leaf, at two cache lines each.
 const LEAF_ENTRIES: usize = 47;
-/// Bytes of a text that stands in its entry: most hosts, and most prefixes. What it leaves of a
-/// cache line is what most look-ups want of the value.
+/// The longest key that is stored inline, which covers most hosts and prefixes. The rest of the
+/// cache line holds the part of the value that most look-ups need.
 const SHORT: usize = 46;
 /// Digits of pi and of the golden ratio: bits without a pattern.
 const PI: u64 = 0x243f_6a88_85a3_08d3;

@@ -1,6 +1,9 @@
 //! What all rules of a node know about one target: its distance, its mean latency, its load, and
 //! whether it accepts connections.
 //!
+//! The mean latency is a moving average that decays with both samples and time (`mean_weight`). Its
+//! initial value may come from peers (`Address::import`).
+//!
 //! Counters are exact under every interleaving. The estimates may lose a sample when two threads
 //! finish at once.
 
@@ -25,49 +28,55 @@ use crate::balance::state::readings::Readings;
 #[derive(Debug, Default)]
 pub(crate) struct Address {
     pub(crate) distance: Distance,
-    /// A hash of the name of its region; 0 without one.
+    /// A hash of the region's name, or 0 if the target has no region.
     pub(crate) region: AtomicU32,
     pub(crate) health: Health,
-    /// The cell of its name, if it is a replica.
+    /// The cell of the host name, if the target is a replica.
     pub(super) name: Option<TargetCell>,
-    /// Counts the turns of its replicas, if it is a name.
+    /// The round-robin counter for the replicas, if the target is a host name.
     pub(super) turn: AtomicU32,
-    /// How many rules have begun to fail since the last response that was no failure.
+    /// How many rules have begun to fail since the last response that was not a failure.
     pub(crate) failing_rules: AtomicU32,
     /// When a health check that had failed passed again.
     pub(crate) recovered: SharedMoment,
-    /// When a connection was first late after the last answer, and when one last was.
+    /// When the first connection since the last response was late.
     pub(crate) unreached_since: SharedMoment,
+    /// When a connection was last late.
     pub(crate) last_unreached: SharedMoment,
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,
-    /// Those of all rules that choose by latency.
+    /// The recent requests of all rules that choose by latency.
     pub(crate) requests: Tally,
-    /// The mean time to the response head and the failures of all rules, for people and peers.
+    /// The moving average of the time to the response head, over all rules. It is shown to
+    /// operators and reported to peers.
     pub(crate) mean_ms: Float,
     pub(crate) failures: Errors,
     samples: AtomicU64,
+    /// When the latest sample was taken, by this node or by the peer that reported it.
     pub(crate) sampled: SharedMoment,
-    /// The mean was reported by peers, not measured.
+    /// Whether `mean_ms` comes from peers and includes no local sample yet.
     pub(crate) imported: AtomicBool,
-    /// The mean logarithm of its last service times, each divided by the median of its rule.
+    /// The moving average of ln(service time / median of the rule). It is positive for a slow
+    /// target.
     pub(crate) slowness: Float,
-    /// When a choice by latency, or among replicas, first included it.
+    /// When the target was first a candidate in a choice by latency or among replicas.
     pub(crate) joined: SharedMoment,
-    /// When the last exploration began, and how long its response was expected to take.
+    /// When the last exploration began.
     pub(crate) explored: SharedMoment,
+    /// The latency that was expected of the last exploration.
     pub(crate) explored_ms: Float,
 }
 
 impl Address {
-    /// Whether it has joined an existing place lately, and may still be warming up.
+    /// Whether the target recently joined an existing place, and may still be warming up.
     pub(crate) fn is_cold(&self, place: &Place, now: Moment) -> bool {
         self.joined.load() > place.created.load()
             && (self.joined.age_ms(now) < COLD_MS || self.samples.load(Relaxed) < COLD_RESPONSES)
     }
 
-    /// A response took this time, where its rule has this median.
+    /// Updates the slowness of the target and its place, from a response's service time and the
+    /// median of its rule.
     pub(crate) fn compare(&self, service_ms: f64, median_ms: f64, place: &Place) {
         let ratio = if median_ms > 0.0 { service_ms / median_ms } else { 1.0 };
         for slowness in [&self.slowness, &place.slowness] {
@@ -75,7 +84,7 @@ impl Address {
         }
     }
 
-    /// Whether the request that begins at this moment is an exploration.
+    /// Whether the request that began at `begun` is an exploration.
     pub(crate) fn is_exploration(&self, begun: Moment) -> bool {
         self.explored.load() == begun && begun != Moment::START
     }
@@ -84,38 +93,50 @@ impl Address {
         self.samples.load(Relaxed) > 0 && now < self.sampled.load() + TTL
     }
 
+    /// Adds a latency of `took` milliseconds to the moving average.
     pub(crate) fn add_to_mean(&self, took: f64, now: Moment) {
         if !self.is_sampled(now) {
-            // What was known too long ago counts no more.
+            // An expired mean is discarded, so this sample replaces it.
             self.samples.store(0, Relaxed);
             self.health.ejection.slow_start(2);
         }
+
         let idle = ms_between(self.sampled.load(), now) / 1e3;
         self.mean_ms.blend(took, mean_weight(idle, self.samples.fetch_add(1, Relaxed)));
         self.sampled.store(now);
         self.imported.store(false, Relaxed);
     }
 
-    /// A connection took this long to open. An imported mean follows the distance, because a peer's slow
-    /// connection would otherwise turn into a slow service.
+    /// Records the time that a connection took to open.
+    ///
+    /// A mean from peers is shifted by the change of the round trip. Otherwise a peer's slow
+    /// connection would be mistaken for a slow service.
     pub(crate) fn connected(&self, ms: f64, now: Moment) {
         let service_ms = self.mean_ms.load() - self.distance.ms();
         self.distance.connected(ms, now);
+
         if self.imported.load(Relaxed) {
             self.mean_ms.store(self.distance.ms() + service_ms);
         }
     }
 
+    /// Initialises the estimate from a prior, unless the target has a valid sample. Returns whether
+    /// the prior was used.
     pub(crate) fn import(&self, prior: &Prior, now: Moment) -> bool {
         if self.is_sampled(now) {
             return false;
         }
+
+        // The prior keeps its age, so it expires when the peer's measurement does.
         let reported = now - prior.age.min(TTL);
         self.distance.import(prior.net_ms, now);
         self.mean_ms.store(self.distance.ms() + prior.svc_ms);
         self.failures.set(prior.err.min(0.5), reported);
         self.sampled.store(reported);
+
+        // The slow start of a target that peers know begins with four requests at once.
         self.health.ejection.more_at_once.store(3, Relaxed);
+
         self.imported.store(true, Relaxed);
         self.samples.store(IMPORTED_SAMPLES, Relaxed);
         true
@@ -126,6 +147,7 @@ impl Address {
         if samples == 0 {
             return None;
         }
+
         let net_ms = self.distance.measured().unwrap_or(0.0);
         let latency_ms = self.mean_ms.load();
         Some(Readings {
@@ -143,20 +165,26 @@ impl Address {
     }
 }
 
-/// The weight of a new sample in the mean, so many seconds after the last of so many samples.
+/// Returns the weight of a new sample in the moving average, from 0 to 1.
+///
+/// `idle` is the time in seconds since the previous sample: the older the mean is, the more of it
+/// is replaced. `samples` is the number of earlier samples.
 pub(crate) fn mean_weight(idle: f64, samples: u64) -> f64 {
     (1.0 / MEAN_SAMPLES + idle / (idle + MEAN_SECONDS)).clamp(1.0 / (samples as f64 + 1.0), 1.0)
 }
 
-/// The mean is of about so many samples, or so many seconds.
+/// Under heavy traffic, the moving average covers about this many samples.
 const MEAN_SAMPLES: f64 = 92.0;
+/// Under light traffic, the moving average covers about this many seconds.
 const MEAN_SECONDS: f64 = 14.0;
-/// A new target warms up for this time, and until it has sent so many good responses.
+/// A new target is considered cold for this time, and until it has sent `COLD_RESPONSES` good
+/// responses.
 const COLD_MS: f64 = 60_000.0;
 const COLD_RESPONSES: u64 = 64;
-/// A response counts as at most twelve times as slow or as fast as the median of its rule.
+/// The limit of one slowness sample: about twelve times as slow, or as fast, as the rule's median.
 const MAX_SLOWNESS: f64 = 2.5;
 const SLOWNESS_WEIGHT: f64 = 0.125;
-/// What a prior counts as: after four samples of one's own it weighs a fifth of the mean
-/// (1/2 * 2/3 * 3/4 * 4/5). Counted as two it would still weigh a third.
+/// The number of samples that a prior is worth. After four local samples, the prior makes up at
+/// most a fifth of the mean (1/2 * 2/3 * 3/4 * 4/5). With a value of 2 it would still make up a
+/// third.
 const IMPORTED_SAMPLES: u64 = 1;

@@ -1,16 +1,16 @@
 //! The ages of a few requests that wait at a target. An old request probably occupies its worker for
 //! much longer, so it counts as more load than a new one.
 //!
-//! That matters only where a target has few workers, so requests beyond the first few are not held.
+//! Age matters only if a target has few workers, so only the first few requests are tracked.
 
 use tradewind_model::moment::Moment;
 
 use crate::balance::estimate::shared::{Float, SharedMoment, ms_between};
 
-/// When some requests began, and the median service times of their rules.
+/// The start times of a few waiting requests, and the median service times of their rules.
 #[derive(Debug, Default)]
 pub(crate) struct Ages {
-    /// `Moment::START` in a free slot.
+    /// When each request began, or `Moment::START` in a free slot.
     begun: [SharedMoment; SLOTS],
     median_ms: [Float; SLOTS],
 }
@@ -31,12 +31,15 @@ impl Ages {
         self.begun.iter().for_each(|slot| slot.store(Moment::START));
     }
 
-    /// What the requests count together, beyond 1 each. It is a mean: when all targets have become slow, a
-    /// sum would make two old requests outweigh the four new ones that leave another target no worker.
+    /// The load that the ages of the waiting requests add to their number.
+    ///
+    /// This is a mean, not a sum. When all targets have become slow, a sum would make two old
+    /// requests outweigh four new requests that occupy all workers of another target.
     pub(crate) fn extra_load(&self, net_ms: f64, now: Moment) -> f64 {
         let extra = |(age_ms, median_ms): (f64, f64)| {
             ((age_ms - net_ms) / median_ms.max(f64::MIN_POSITIVE)).clamp(1.0, MAX_LOAD) - 1.0
         };
+
         let add = |(sum, count): (f64, f64), extra| (sum + extra, count + 1.0);
         let (sum, count) = self.held(now).map(extra).fold((0.0, 0.0), add);
         sum / count.max(1.0)
@@ -51,7 +54,8 @@ impl Ages {
 }
 
 const SLOTS: usize = 4;
-/// What one request counts at the most. A long poll must not keep all traffic from its target.
+/// The highest load of a single request. A long poll must not keep all traffic away from its
+/// target.
 const MAX_LOAD: f64 = 4.0;
 
 #[cfg(test)]

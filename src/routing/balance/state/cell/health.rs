@@ -1,8 +1,10 @@
 //! Whether a target works: for all rules, or for one rule that has had errors there.
 //!
-//! A target hangs when three requests are overdue, and it has answered none since they began, or
-//! when its `Silence` says so. Requests that were in progress when a stuck target was explored count as
-//! lost: they are no load, and once the target has recovered their results are ignored.
+//! A target hangs when three requests are overdue and it has answered nothing since they began, or
+//! when its `Silence` shows a hang.
+//!
+//! When a stuck target is explored, its requests in progress are considered **lost**. They add no
+//! load, and their results are ignored once the target has recovered.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
@@ -14,54 +16,56 @@ use crate::balance::estimate::shared::SharedMoment;
 use crate::balance::estimate::silence::{Silence, Unanswered};
 use crate::balance::state::ejection::{Ejection, State};
 
-/// The health of one target.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) ejection: Ejection,
     /// Failures and refusals.
     pub(crate) errors: Errors,
-    /// When the last request ended badly.
+    /// When a request last ended in an error.
     pub(crate) troubled: SharedMoment,
     /// Whether the last failure came after a good head, so that a good head proves nothing.
     pub(crate) fails_late: AtomicBool,
-    /// Requests that wait for a response head, and those of them that are lost.
+    /// The requests that wait for a response head.
     in_flight: AtomicU32,
+    /// How many of the requests in flight began before `restarted`.
     lost: AtomicU32,
     /// When the last request began.
     pub(crate) asked: SharedMoment,
     /// When the last exploration of the stuck target began.
     pub(crate) restarted: SharedMoment,
-    /// When the last request began that was answered in a usual time.
+    /// The start of the latest request that was answered within the usual time.
     pub(crate) worked: SharedMoment,
     /// When the last response head came, whatever its status.
     pub(crate) answered: SharedMoment,
-    /// The requests since then.
+    /// The requests that began since the last response head.
     unanswered: Unanswered<HANG_REQUESTS>,
     pub(crate) silence: Silence,
-    /// Until when it probably works on a late request that was given up. Any response ends that.
+    /// Until when the target is probably still working on an abandoned late request. Any response
+    /// resets this.
     pub(crate) occupied: SharedMoment,
-    /// When its last comparison began, and when it last lost one.
+    /// When the target's last comparison with other targets began.
     pub(crate) compared: SharedMoment,
     pub(crate) lost_comparison: SharedMoment,
-    /// For a name: when its failures in a row began, and how many replicas have had one of them.
+    /// For a host name: when the current run of failures began.
     pub(super) failing_since: SharedMoment,
+    /// For a host name: how many replicas have failed in the current run of failures.
     pub(super) failed_replicas: AtomicU32,
 }
 
 impl Health {
-    /// A request begins to wait for its response head.
+    /// Records that a request begins to wait for its response head.
     pub(crate) fn begin(&self, now: Moment) {
         self.asked.store(now);
         self.in_flight.fetch_add(1, Relaxed);
     }
 
-    /// The request that began then waits no more.
+    /// Records that the request that began at `begun` has stopped waiting.
     pub(crate) fn settle(&self, begun: Moment) {
         let left = self.in_flight.fetch_sub(1, Relaxed).wrapping_sub(1);
         if self.lost.load(Relaxed) > 0 {
             let was_lost = u32::from(self.is_lost(begun));
             let fewer = |lost: u32| Some(lost.saturating_sub(was_lost).min(left));
-            // Never fails: there always is a next value.
+            // The update cannot fail, because the closure always returns a value.
             let _ = self.lost.fetch_update(Relaxed, Relaxed, fewer);
         }
     }
@@ -75,12 +79,12 @@ impl Health {
         self.in_flight().saturating_sub(self.lost.load(Relaxed))
     }
 
-    /// A request will be overdue at this moment.
+    /// Adds an unanswered request that becomes overdue at the given moment.
     pub(crate) fn expect_answer(&self, overdue: Moment) {
         self.unanswered.add(overdue);
     }
 
-    /// The request that began then has ended too early to say anything about a hang.
+    /// Removes an unanswered request that ended too early to be evidence of a hang.
     pub(crate) fn excuse(&self, begun: Moment) {
         if begun >= self.answered.load() {
             self.unanswered.remove();
@@ -98,7 +102,7 @@ impl Health {
         self.unanswered.overdue_since(now).into_iter().chain(self.silence.hangs_since(now)).min()
     }
 
-    /// The requests in progress count as lost from now on.
+    /// Marks all requests in progress as lost.
     pub(crate) fn restart(&self, now: Moment) {
         self.restarted.store(now);
         self.lost.store(self.in_flight(), Relaxed);
@@ -108,17 +112,18 @@ impl Health {
         begun < self.restarted.load()
     }
 
-    /// Whether the request that began then belongs to a fault that is over.
+    /// Whether the request that began at `begun` was lost in a fault from which the target has
+    /// since recovered.
     pub(crate) fn is_outdated(&self, begun: Moment) -> bool {
         self.is_lost(begun) && self.restarted.load() <= self.worked.load()
     }
 
-    /// Whether it has as many requests as it may during its slow start.
+    /// Whether the target is at the request limit of its slow start.
     pub(crate) fn is_full(&self) -> bool {
         self.ejection.limit().is_some_and(|limit| self.waiting() >= limit)
     }
 
-    /// Whether its troubles are over, so that a rule can forget them.
+    /// Whether the target has been healthy for long enough that a rule can forget its errors.
     pub(crate) fn is_at_rest(&self, now: Moment) -> bool {
         let is_well = || {
             self.ejection.state(now) == State::InService
@@ -126,12 +131,13 @@ impl Health {
                 && !self.ejection.has_failures()
                 && self.unanswered.is_empty()
         };
+
         let quiet_ms = self.troubled.age_ms(now);
         quiet_ms > REST_MS && is_well()
     }
 }
 
-/// So many overdue requests without any response are a hang.
+/// A target hangs once this many requests are overdue without any response.
 const HANG_REQUESTS: u32 = 3;
-/// The time without errors after which a target that works is at rest.
+/// How long a target must work without errors before a rule forgets them.
 const REST_MS: f64 = 60_000.0;

@@ -1,8 +1,11 @@
-//! What the replicas of a host name have in common. The name has a cell of its own, which counts the
-//! failures of all of them, so it is ejected like a single address, and stays so when they are replaced.
+//! The state that the replicas of a host name share.
 //!
-//! Failures in a row may all be those of one replica. The ejection therefore spares those that were there
-//! when the failures began and have not failed themselves, until many others have.
+//! The name has its own cell, which records the failures of all replicas. A name is therefore
+//! ejected like a single address, and stays ejected when its replicas are replaced.
+//!
+//! Consecutive failures may all come from one replica. The ejection of a name therefore spares
+//! replicas that existed when the failures began and have not failed themselves, until many other
+//! replicas have failed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,19 +16,19 @@ use super::address::Address;
 use super::{Health, Standing, TargetCell};
 use crate::balance::state::ejection::{Ejected, Ejection, Failure, State};
 
-/// After so many replicas have failed without any success, the others are not tried. If half of them
-/// work, that happens by chance once in 65,000 times.
+/// Once this many replicas have failed without any success, the remaining replicas are not tried.
+/// If half of all replicas work, this happens by chance once in 65,000 times.
 const MAX_FAILED_REPLICAS: u32 = 16;
 
 impl TargetCell {
-    /// A new replica of the name that this cell stands for.
+    /// Creates the cell for a new replica of this host name.
     pub fn new_replica(&self) -> TargetCell {
         let mut address = Address::default();
         address.name = Some(self.share());
         TargetCell { address: Arc::new(address), own: None }
     }
 
-    /// The cell of its name as all rules see it, if it is a replica.
+    /// The shared cell of the host name, if this target is a replica.
     #[inline]
     pub fn name(&self) -> Option<&TargetCell> {
         self.address.name.as_ref()
@@ -36,13 +39,14 @@ impl TargetCell {
         self.address.turn.fetch_add(1, Relaxed) as usize
     }
 
-    /// Whether it may be sent to, as a replica of this name.
+    /// Whether the target may receive requests, taking an ejection of its host `name` into account.
     #[inline]
     pub(crate) fn standing_in(&self, name: Option<&TargetCell>, now: Moment) -> Standing {
         let has_failed = |name: &TargetCell| name.healths().any(|it| it.ejection.has_failures());
         if !name.is_some_and(has_failed) {
             return self.standing(now);
         }
+
         match self.ejections_in(name, now).map(|ejection| ejection.state(now)).max() {
             Some(State::Ejected) => Standing::Ejected,
             Some(State::HalfOpen) => Standing::HalfOpen,
@@ -50,7 +54,7 @@ impl TargetCell {
         }
     }
 
-    /// Its own ejections, and those of its name that apply to it.
+    /// The target's own ejections, and the ejections of its host name that apply to it.
     pub(crate) fn ejections_in<'a>(
         &'a self,
         name: Option<&'a TargetCell>,
@@ -60,6 +64,7 @@ impl TargetCell {
             matches!(name.ejection.state(now), State::Ejected | State::HalfOpen)
                 && !self.is_spared_by(name)
         };
+
         let of_name = name.into_iter().flat_map(TargetCell::healths).filter(applies);
         self.healths().chain(of_name).map(|health| &health.ejection)
     }
@@ -75,7 +80,8 @@ impl TargetCell {
 }
 
 impl Health {
-    /// A request to this name has failed at a replica, which `had_worked` until now or had failed before.
+    /// Records the failure of a replica in the health of its host name. `had_worked` is `false` if
+    /// the replica was already failing.
     pub(crate) fn replica_failed(
         &self,
         had_worked: bool,
@@ -86,8 +92,10 @@ impl Health {
             self.failing_since.store(now);
             self.failed_replicas.store(0, Relaxed);
         }
+
         self.failed_replicas.fetch_add(had_worked.into(), Relaxed);
         self.troubled.store(now);
+
         let ejected = self.ejection.failed(failure, now)?;
         Some(Ejected { is_of_name: true, ..ejected })
     }
