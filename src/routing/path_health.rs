@@ -167,14 +167,9 @@ impl PathHealth {
             Some(entry) => *entry = Entry { avoided_until, is_confirmed: true, ..*entry },
             None => {
                 self.make_room();
-                self.failed.insert(
-                    (subject, path),
-                    Entry {
-                        avoided_until,
-                        is_logged: false,
-                        is_confirmed: evidence != Evidence::NoAnswer,
-                    },
-                );
+                let is_confirmed = evidence != Evidence::NoAnswer;
+                let entry = Entry { avoided_until, is_logged: false, is_confirmed };
+                self.failed.insert((subject, path), entry);
             }
         }
     }

@@ -162,8 +162,8 @@ impl TargetCell {
         if let Some(place) = &place {
             place.requests.add(now);
             self.address.requests.add(now);
-            (attempt.place, attempt.entry) =
-                (Some(place.location), self.enter(place, selector, now));
+            attempt.place = Some(place.location);
+            attempt.entry = self.enter(place, selector, now);
         }
 
         self.start_waiting(&attempt, place.as_deref());
@@ -179,7 +179,9 @@ impl TargetCell {
             self.excuse(attempt, place.as_deref());
 
             attempt.stage = Stage::Sending;
-            self.healths().for_each(|health| _ = health.ejection.sending.fetch_add(1, Relaxed));
+            for health in self.healths() {
+                health.ejection.sending.fetch_add(1, Relaxed);
+            }
         }
     }
 
@@ -191,7 +193,8 @@ impl TargetCell {
         }
 
         self.stop_waiting(attempt, None, Time::Unknown);
-        (attempt.stage, attempt.begun) = (Stage::Waiting, since.max(attempt.begun));
+        attempt.stage = Stage::Waiting;
+        attempt.begun = since.max(attempt.begun);
 
         let place = selector.place_at(attempt.place);
         attempt.entry = place.as_ref().and_then(|place| self.enter(place, selector, attempt.begun));
@@ -199,7 +202,10 @@ impl TargetCell {
     }
 
     fn start_waiting(&self, attempt: &Attempt, place: Option<&Place>) {
-        self.healths().for_each(|health| health.begin(attempt.begun));
+        for health in self.healths() {
+            health.begin(attempt.begun);
+        }
+
         if attempt.is_watched() {
             self.address.ages.add(attempt.begun, attempt.profile.median());
             self.expect_answer(attempt, place);
@@ -208,14 +214,22 @@ impl TargetCell {
 
     fn stop_waiting(&self, attempt: &Attempt, place: Option<&Place>, time: Time) {
         if attempt.stage == Stage::Sending {
-            return self.healths().for_each(|it| _ = it.ejection.sending.fetch_sub(1, Relaxed));
+            for health in self.healths() {
+                health.ejection.sending.fetch_sub(1, Relaxed);
+            }
+            return;
         }
 
-        self.healths().for_each(|health| health.settle(attempt.begun));
+        for health in self.healths() {
+            health.settle(attempt.begun);
+        }
+
         if attempt.is_watched() {
             self.address.ages.remove(attempt.begun);
             if matches!(time, Time::Unknown) {
-                self.healths().for_each(|health| health.excuse(attempt.begun));
+                for health in self.healths() {
+                    health.excuse(attempt.begun);
+                }
             }
         }
 
@@ -234,7 +248,8 @@ impl TargetCell {
         let streams = attempt.entry.is_some() && selector.streams();
         let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
         self.stop_waiting(attempt, place.as_deref(), time);
-        (attempt.stage, attempt.service_ms) = (Stage::Responding, service_ms as f32);
+        attempt.stage = Stage::Responding;
+        attempt.service_ms = service_ms as f32;
 
         let cells = selector.cells();
         let cell = cells.of(self);
@@ -252,9 +267,15 @@ impl TargetCell {
 
         for health in cell.healths() {
             // A stream may last for hours, so its head has to end a trial.
-            let counts = !health.fails_late.load(Relaxed) || health.ejection.is_half_open(now);
+            let head_is_success =
+                !health.fails_late.load(Relaxed) || health.ejection.is_half_open(now);
             // The response to a lost request does not show that the target works again.
-            if counts && !health.is_lost(attempt.begun) && health.ejection.succeeded(now) {
+            if !head_is_success || health.is_lost(attempt.begun) {
+                continue;
+            }
+
+            let has_recovered = health.ejection.succeeded(now);
+            if has_recovered {
                 health.errors.forgive(1.0);
                 self.address.failures.forgive(1.0);
             }
@@ -301,7 +322,9 @@ impl TargetCell {
             _ => self.end_without_good_head(&attempt, &ending),
         }
 
-        if let Some(place) = ending.place.filter(|_| attempt.stage == Stage::Responding) {
+        if let Some(place) = ending.place
+            && attempt.stage == Stage::Responding
+        {
             self.learn_from_body(&attempt, place, &ending);
         }
 

@@ -68,7 +68,8 @@ impl Budget {
         }
 
         self.slot(terms, now);
-        let ((successes, repeats), timeouts) = (self.sums(), sum(&self.timeouts));
+        let (successes, repeats) = self.sums();
+        let timeouts = sum(&self.timeouts);
         let is_overloaded =
             timeouts >= MIN_TIMEOUTS && timeouts.saturating_add(repeats) > successes;
 
@@ -94,7 +95,8 @@ impl Budget {
     fn slot(&self, terms: &RetryBudget, now: Moment) -> usize {
         let number = number(terms, now);
         let found = self.number.load(Relaxed);
-        let (before, repeated) = (found >> 1, found & REPEATED);
+        let before = found >> 1;
+        let repeated = found & REPEATED;
 
         // A thread's time may lag a little behind that of another thread. A lag of more than a
         // window means that the length of the window has changed.

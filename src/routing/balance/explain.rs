@@ -71,7 +71,8 @@ pub fn explain(
     now: Moment,
 ) -> Explanation {
     let explained = |candidate @ Candidate { cell, .. }: &Candidate<'_>| {
-        let (standing, net_ms) = (candidate.standing(now), cell.net_ms());
+        let standing = candidate.standing(now);
+        let net_ms = cell.net_ms();
         let cost = cell.own_estimate(now).cost();
         Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
@@ -96,7 +97,9 @@ pub fn explain(
         let used = answering(if is_first { eligible.first_name() } else { &eligible.targets });
         let used = used.iter().map(|(index, _)| *index);
         let total: f64 = used.clone().map(|index| eligible.weight(index)).sum();
-        used.for_each(|at| explanation.targets[at].share = share * eligible.weight(at) / total);
+        for index in used {
+            explanation.targets[index].share = share * eligible.weight(index) / total;
+        }
     }
 
     explanation
@@ -108,7 +111,8 @@ impl Explanation {
     /// The share of each target blends its recent requests with its expected share, which weighs as
     /// much as one request.
     fn add_places(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
-        let (cell, now) = (|index: usize| eligible.candidates[index].cell, eligible.now);
+        let now = eligible.now;
+        let cell = |index: usize| eligible.candidates[index].cell;
         let load = |index: &usize| (cell(*index).errors(now).certain > 0.0, cell(*index).open());
         let places = Places::survey(eligible, selector, |all| all.iter().copied().min_by_key(load));
 
@@ -120,7 +124,9 @@ impl Explanation {
 
         let total: f64 = in_use.iter().map(|index| eligible.weight(*index)).sum();
         let mut expected = vec![0.0; self.targets.len()];
-        in_use.iter().for_each(|index| expected[*index] = eligible.weight(*index) / total);
+        for index in &in_use {
+            expected[*index] = eligible.weight(*index) / total;
+        }
 
         let requests: f64 = places.offers.iter().map(|it| it.place.requests.count(now)).sum();
         for (at, offer) in places.offers.iter().enumerate() {

@@ -84,21 +84,28 @@ impl Handicap {
                     && is_rival(index, at)
             };
 
-            let cell = candidates[index].cell;
             if own.standing != Standing::Ready || !(0..all.len()).any(is_preferred) {
-                None
-            } else if cell.hangs(now) {
-                Some(Handicap::Stalled(own.cost.stall))
-            } else if cell.errors(now).certain > 0.0 {
-                let fails = cell.address.failures.share(now).certain > 0.0;
-                Some(if fails { Handicap::Failing } else { Handicap::Refusing })
-            } else {
-                let factor = cell.address.slowness.load().exp();
-                (factor * REDUCED_SHARE > 1.0).then_some(Handicap::Slower(factor))
+                return None;
             }
+            Handicap::of_avoided(candidates[index].cell, &own.cost, now)
         };
 
         all.iter().enumerate().map(handicap).collect()
+    }
+
+    /// Finds the reason why a target that is in service is avoided within its place.
+    fn of_avoided(cell: &TargetCell, cost: &Cost, now: Moment) -> Option<Handicap> {
+        if cell.hangs(now) {
+            return Some(Handicap::Stalled(cost.stall));
+        }
+
+        if cell.errors(now).certain > 0.0 {
+            let fails = cell.address.failures.share(now).certain > 0.0;
+            return Some(if fails { Handicap::Failing } else { Handicap::Refusing });
+        }
+
+        let factor = cell.address.slowness.load().exp();
+        (factor * REDUCED_SHARE > 1.0).then_some(Handicap::Slower(factor))
     }
 
     /// Derives the handicap from a target's standing, or else from the largest surcharge in its

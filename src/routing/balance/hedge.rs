@@ -45,7 +45,8 @@ impl Hedging<'_> {
     /// arrived.
     pub fn earn(self, target: &TargetCell, took: Duration) {
         let HedgeState { balance_us, slow, responses } = &self.0.history().hedge;
-        let (service, median) = (service_ms(target, took), self.0.profile().median());
+        let service = service_ms(target, took);
+        let median = self.0.profile().median();
 
         let is_slow = service > median * TOLERANCE + JITTER_MS;
         slow.store(slow.load(Relaxed) << 1 | u16::from(is_slow), Relaxed);

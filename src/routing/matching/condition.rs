@@ -226,9 +226,8 @@ impl TextMatcher {
     }
 
     fn is_met_by(&self, value: &[u8]) -> bool {
-        let same = |one: &[u8], other: &[u8]| match self.condition.ignore_case {
-            true => one.eq_ignore_ascii_case(other),
-            false => one == other,
+        let same = |one: &[u8], other: &[u8]| {
+            if self.condition.ignore_case { one.eq_ignore_ascii_case(other) } else { one == other }
         };
 
         match &self.condition.text {

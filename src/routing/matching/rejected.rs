@@ -60,31 +60,41 @@ pub fn rejected<'t, 'h, T: 't>(
 
     let mut rejected: Vec<Rejected> = others
         .filter_map(|route| {
-            let ports = Ports::of(&route.rule);
-            if !ports.has(request.port) {
-                let why = format!(
-                    "it applies only at other ports: {}",
-                    Vec::from_iter(ports.names()).join(", ")
-                );
-                // A TCP rule without hosts would be named for every request.
-                let is_near =
-                    !Passthrough::takes_whole_ports(&route.rule) && !request.host.is_empty();
-                return is_near
-                    .then(|| Rejected { rule: route.id.clone(), why: Mismatch::Further(why) });
-            }
-            let alternatives = route.rule.alternatives.iter().enumerate();
-            let why = alternatives.map(|(index, alternative)| {
-                let is_path = takes_path(route, index, alternative, request.path);
-                let further = || described(route.further(index)?, request);
-                mismatch(alternative, is_path, request, header, further)
-            });
-            Some(Rejected { rule: route.id.clone(), why: why.min()? })
+            let why = nearest_mismatch(route, request, header)?;
+            Some(Rejected { rule: route.id.clone(), why })
         })
         .collect();
 
     rejected.sort_by(|a, b| a.why.cmp(&b.why).then_with(|| a.rule.cmp(&b.rule)));
     rejected.truncate(most);
     rejected
+}
+
+/// Returns the nearest miss among a rule's alternatives, or `None` if it is not worth listing.
+fn nearest_mismatch<'h, T>(
+    route: &Route<T>,
+    request: &MatchInput<'_>,
+    header: &impl Fn(&str) -> Option<&'h str>,
+) -> Option<Mismatch> {
+    let ports = Ports::of(&route.rule);
+    if !ports.has(request.port) {
+        // A TCP rule without hosts would be listed for every request.
+        if Passthrough::takes_whole_ports(&route.rule) || request.host.is_empty() {
+            return None;
+        }
+
+        let why =
+            format!("it applies only at other ports: {}", Vec::from_iter(ports.names()).join(", "));
+        return Some(Mismatch::Further(why));
+    }
+
+    let alternatives = route.rule.alternatives.iter().enumerate();
+    let mismatches = alternatives.map(|(index, alternative)| {
+        let is_path = takes_path(route, index, alternative, request.path);
+        let further = || described(route.further(index)?, request);
+        mismatch(alternative, is_path, request, header, further)
+    });
+    mismatches.min()
 }
 
 /// Whether a rule applies to a host.

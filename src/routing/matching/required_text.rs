@@ -62,7 +62,11 @@ impl Reading {
                 None => self.end_text(),
             },
             HirKind::Capture(group) => self.add(&group.sub),
-            HirKind::Concat(parts) => parts.iter().for_each(|part| self.add(part)),
+            HirKind::Concat(parts) => {
+                for part in parts {
+                    self.add(part);
+                }
+            }
             HirKind::Repetition(repeated) => {
                 self.end_text();
                 if repeated.min > 0 {
@@ -75,7 +79,9 @@ impl Reading {
 
                 let best = branches.iter().flat_map(|branch| of(branch).into_iter().take(1));
                 let either = Requirement(best.flat_map(|requirement| requirement.0).collect());
-                self.found.extend((either.shortest() > 0).then_some(either));
+                if either.shortest() > 0 {
+                    self.found.push(either);
+                }
             }
         }
     }

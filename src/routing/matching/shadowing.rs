@@ -202,7 +202,10 @@ impl ConditionHash {
 
         let mut methods: Vec<&String> = further.methods.iter().collect();
         methods.sort();
-        methods.into_iter().for_each(|method| part(6, method));
+        for method in methods {
+            part(6, method);
+        }
+
         for (kind, pairs) in [(7, &further.headers), (8, &further.query)] {
             let mut pairs: Vec<&(String, String)> = pairs.iter().collect();
             pairs.sort();
@@ -232,7 +235,9 @@ fn covering(pattern: &str) -> Vec<PathMatch> {
     if is_all {
         covering.push(PathMatch::Exact(beginning.clone()));
         // The prefix `/` matches every path, but has lower precedence than expressions.
-        covering.extend((beginning != "/").then(|| PathMatch::Prefix(beginning.clone())));
+        if beginning != "/" {
+            covering.push(PathMatch::Prefix(beginning.clone()));
+        }
     }
 
     let ends = beginning.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);
@@ -258,9 +263,9 @@ fn beginning(pattern: &str) -> (String, bool) {
         };
 
         let is_repeated = matches!(rest.peek(), Some('*' | '+' | '?' | '{'));
-        match literal.filter(|_| !is_repeated) {
-            Some(literal) => text.push(literal),
-            None => return (text, false),
+        match literal {
+            Some(literal) if !is_repeated => text.push(literal),
+            _ => return (text, false),
         }
     }
 

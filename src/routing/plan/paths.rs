@@ -77,8 +77,11 @@ impl AttemptPaths {
         let Some(path) = self.path else { return PathStep::Failed(failure) };
 
         if failure.blame == Blame::Connection {
-            if retries.allows_free_send(&failure) && self.replace_connection(path, &failure) {
-                return PathStep::SamePath;
+            if retries.allows_free_send(&failure) {
+                let is_replaced = self.replace_connection(path, &failure);
+                if is_replaced {
+                    return PathStep::SamePath;
+                }
             }
             failure = blame_beyond_connection(path, failure, retries);
         }

@@ -208,10 +208,9 @@ impl<'r> Retries<'r> {
         if failure.is_timeout_under_load() && !budget.allows_timeout(&retry.budget, now) {
             return Err(StopReason::NoBudgetLeft);
         }
-        if !budget.spend(&retry.budget, now) {
-            return Err(StopReason::NoBudgetLeft);
-        }
-        Ok(())
+
+        let is_granted = budget.spend(&retry.budget, now);
+        if is_granted { Ok(()) } else { Err(StopReason::NoBudgetLeft) }
     }
 
     /// Uses up one of `retry.attempts`.

@@ -123,7 +123,10 @@ impl TargetCell {
 
     fn failed(&self, attempt: &Attempt, fault: Fault, at: &Ending<'_>) -> Option<Ejected> {
         let Ending { selector, outlier, unit, now, .. } = *at;
-        let (address, is_late) = (&self.address, attempt.stage == Stage::Responding);
+        let address = &self.address;
+        let is_late = attempt.stage == Stage::Responding;
+
+        // A fault that many rules share is treated as a fault of the whole target.
         let is_of_rule = self.has_own_health() && fault != Fault::Unreachable;
         let is_first = is_of_rule && !self.health().ejection.has_failures();
         address.failing_rules.fetch_add(is_first.into(), Relaxed);

@@ -62,14 +62,17 @@ impl TargetCell {
         }
 
         let (since, path) = hang.zip(attempt.path)?;
-        self.silences(place).for_each(|silence| silence.add_path(path.whole));
+        for silence in self.silences(place) {
+            silence.add_path(path.whole);
+        }
         if now.since(since) < LASTING_HANG || self.address.is_exploration(now) {
             return None;
         }
 
         let expected = self.expected_by(attempt, place, selector)?;
-        self.silences(place)
-            .for_each(|silence| silence.confirming.add(expected.max(self.due_at(attempt))));
+        for silence in self.silences(place) {
+            silence.confirming.add(expected.max(self.due_at(attempt)));
+        }
 
         let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
@@ -163,10 +166,18 @@ impl TargetCell {
         now: Moment,
     ) {
         let is_prompt = now <= self.due_at(attempt);
-        self.healths().for_each(|health| health.answer(now));
-        self.silences(place).for_each(|silence| silence.answer(attempt.begun, is_prompt, now));
-        if let Some(path) = attempt.path.filter(|_| attempt.stage == Stage::Responding) {
-            rule.history().path_times.record(path, (!is_prompt).then(|| attempt.took_ms(now)), now);
+        for health in self.healths() {
+            health.answer(now);
+        }
+        for silence in self.silences(place) {
+            silence.answer(attempt.begun, is_prompt, now);
+        }
+
+        if let Some(path) = attempt.path
+            && attempt.stage == Stage::Responding
+        {
+            let late_ms = (!is_prompt).then(|| attempt.took_ms(now));
+            rule.history().path_times.record(path, late_ms, now);
         }
     }
 
@@ -174,7 +185,9 @@ impl TargetCell {
     /// other than a hang.
     pub(super) fn excuse(&self, attempt: &Attempt, place: Option<&Place>) {
         if attempt.is_watched() && attempt.is_due() {
-            self.silences(place).for_each(|silence| silence.excuse(attempt.begun));
+            for silence in self.silences(place) {
+                silence.excuse(attempt.begun);
+            }
         }
     }
 
@@ -214,9 +227,15 @@ impl TargetCell {
         let path = attempt.path?;
         let longest_ms = |key| rule.history().path_times.longest_ms(key, attempt.begun);
         let of_directory = || {
-            self.silences(place).any(Silence::has_many_paths).then(|| longest_ms(path.directory))?
+            if self.silences(place).any(Silence::has_many_paths) {
+                longest_ms(path.directory)
+            } else {
+                None
+            }
         };
-        Some(attempt.after(LONGEST_MARGIN * longest_ms(path.whole).or_else(of_directory)?))
+
+        let slowest_ms = longest_ms(path.whole).or_else(of_directory)?;
+        Some(attempt.after(LONGEST_MARGIN * slowest_ms))
     }
 
     /// When the attempt becomes overdue. Few requests of its rule take that long.

@@ -18,9 +18,17 @@ impl TargetCell {
         // by load already avoids a single slow target.
         let is_typical = !self.address.is_cold(place, now)
             && self.address.slowness.load() < place.slowness.load() + 1.0;
-        let is_due = || place.history.newest.claim(rule.by_latency().interval_ms(), now);
-        (rule.places().len() > 1 && is_due() && is_typical)
-            .then(|| place.history.add(self.concurrency(rule), now))
+
+        if rule.places().len() <= 1 {
+            return None;
+        }
+
+        let is_due = place.history.newest.claim(rule.by_latency().interval_ms(), now);
+        if !is_due || !is_typical {
+            return None;
+        }
+
+        Some(place.history.add(self.concurrency(rule), now))
     }
 
     /// Records that the target and its place work, if a good response head arrived within the usual
@@ -39,17 +47,17 @@ impl TargetCell {
         let hang = self.hang_in(place, now);
         let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
         if let Some(place) = place {
-            if hang
-                .or(ejected.map(|it| it.troubled.load()))
-                .is_some_and(|at| place.worked.load() < at)
-            {
+            let out_since = hang.or(ejected.map(|health| health.troubled.load()));
+            if out_since.is_some_and(|since| place.worked.load() < since) {
                 // The whole place has recovered from an outage, so its samples are obsolete.
                 place.forget(of.begun);
             }
             place.worked.advance(of.begun);
         }
 
-        self.healths().for_each(|health| health.worked.advance(of.begun));
+        for health in self.healths() {
+            health.worked.advance(of.begun);
+        }
 
         if hang.is_some() && self.address.is_exploration(of.begun) {
             // Other targets may have recovered too, and each needs an exploration to show it.

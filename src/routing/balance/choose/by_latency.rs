@@ -113,7 +113,8 @@ impl Places<'_> {
     fn first_request_or_trial(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let Eligible { candidates, now, stays_near, .. } = *self.eligible;
         let is_due = |(index, fitness): &&(usize, Fitness)| {
-            let (cell, net) = (candidates[*index].cell, candidates[*index].cell.net_ms());
+            let cell = candidates[*index].cell;
+            let net = cell.net_ms();
             match fitness {
                 Fitness::Open => !(cell.is_known(now) || stays_near && net > 0.0),
                 Fitness::DueForTrial => {
@@ -130,7 +131,8 @@ impl Places<'_> {
     /// Chooses an unused target that may be better than its estimate, if the rule's exploration
     /// budget allows it.
     fn explore(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
-        let (Eligible { candidates, now, .. }, rule) = (self.eligible, self.selector);
+        let Eligible { candidates, now, .. } = self.eligible;
+        let rule = self.selector;
 
         // Most faults are brief, so the pause between explorations starts short and grows.
         let is_due = |asked: &SharedMoment, worked: &SharedMoment, longest_ms| {
@@ -150,7 +152,13 @@ impl Places<'_> {
 
         let promising = unused.clone().filter(|offer| cheapest.would_use(&offer.estimate, 1.0));
         let index = match draw(promising.map(|offer| offer.target).chain(stuck), |_| 1.0, rng) {
-            Some(index) => rule.spend(1.0).then_some(index)?,
+            Some(index) => {
+                let is_paid = rule.spend(1.0);
+                if !is_paid {
+                    return None;
+                }
+                index
+            }
             None => {
                 // Only requests show whether a farther place is faster by more than its distance.
                 let Offer { place, target, .. } = unused.into_iter().find(|it| {
@@ -159,7 +167,11 @@ impl Places<'_> {
                 })?;
 
                 let longer = (place.backoff_ms.load() * 3.0).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS);
-                rule.spend(3.0).then(|| place.backoff_ms.store(longer))?;
+                let is_paid = rule.spend(3.0);
+                if !is_paid {
+                    return None;
+                }
+                place.backoff_ms.store(longer);
                 *target
             }
         };
@@ -177,9 +189,11 @@ impl Places<'_> {
         let hanging = self.members().filter(|(_, fitness, at)| {
             *fitness == Fitness::Hanging && self.offers[*at].fitness < Fitness::Hanging
         });
-        let on_trial = on_trial.iter().copied().filter(move |_| !stays_near);
-        hanging.map(|(index, ..)| index).chain(on_trial).filter(move |index| {
-            let (net, usual) = (candidates[*index].cell.net_ms(), self.selector.mean_ms());
+        let on_trial: &[usize] = if *stays_near { &[] } else { on_trial };
+
+        hanging.map(|(index, ..)| index).chain(on_trial.iter().copied()).filter(move |index| {
+            let net = candidates[*index].cell.net_ms();
+            let usual = self.selector.mean_ms();
             cheapest.would_use(&Estimate { net, usual, ..Estimate::default() }, 1.0)
                 || is_nearby(net, cheapest.net)
         })

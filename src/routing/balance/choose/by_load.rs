@@ -78,7 +78,8 @@ impl Eligible<'_> {
     }
 
     fn loaded(&self, index: usize, streams: bool) -> Loaded {
-        let (cell, weight) = (self.candidates[index].cell, self.weight(index));
+        let cell = self.candidates[index].cell;
+        let weight = self.weight(index);
         let mut load = f64::from(cell.address.health.waiting());
         let mut transfers = f64::from(cell.transfers());
 

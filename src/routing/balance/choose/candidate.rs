@@ -131,7 +131,7 @@ impl Criteria<'_> {
 
     /// The request's key, if the rule uses the hash policy.
     pub(super) fn hash_key(&self) -> Option<u64> {
-        self.key.filter(|_| matches!(self.balance, Balance::Hash(_)))
+        if matches!(self.balance, Balance::Hash(_)) { self.key } else { None }
     }
 }
 

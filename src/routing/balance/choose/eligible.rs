@@ -109,7 +109,10 @@ impl Eligible<'_> {
 
         // Another target takes over while the chosen target is at its slow start limit.
         let is_full = |index: usize| self.candidates[index].cell.is_full();
-        is_full(chosen).then(|| self.draw(among, |at| !is_full(at), rng)).flatten().or(Some(chosen))
+        if is_full(chosen) {
+            return self.draw(among, |at| !is_full(at), rng).or(Some(chosen));
+        }
+        Some(chosen)
     }
 
     /// Chooses a hanging target for this request, to find out whether it has recovered. The pause
@@ -125,7 +128,12 @@ impl Eligible<'_> {
         let cell = self.candidates[*index].cell;
         let estimate = cell.own_estimate(now);
         let pause_ms = (estimate.hang? / 2.0).clamp(MIN_HANG_PAUSE_MS, MAX_HANG_PAUSE_MS);
-        if cell.health().asked.age_ms(now) < pause_ms || !rule.spend(0.0) {
+        if cell.health().asked.age_ms(now) < pause_ms {
+            return None;
+        }
+
+        let is_paid = rule.spend(0.0);
+        if !is_paid {
             return None;
         }
 

@@ -70,11 +70,16 @@ impl Fitness {
     /// Rates a target that is not ejected, or whose ejection is ignored.
     pub(crate) fn in_service(cell: &TargetCell, now: Moment) -> Fitness {
         let is_returning = || cell.healths().any(|it| it.ejection.has_ended_within(RETURN, now));
-        match cell.is_full() {
-            true if is_returning() => Fitness::Returning,
-            _ if cell.hangs(now) => Fitness::Hanging,
-            true => Fitness::Full,
-            false => Fitness::Open,
+        let is_full = cell.is_full();
+
+        if is_full && is_returning() {
+            Fitness::Returning
+        } else if cell.hangs(now) {
+            Fitness::Hanging
+        } else if is_full {
+            Fitness::Full
+        } else {
+            Fitness::Open
         }
     }
 }

@@ -63,20 +63,25 @@ impl Level {
             let step = match entry {
                 None if entries.is_empty() => 0,
                 None => return Err(LeftOut::NoEntry),
-                Some(entry) => match entry.step(node_region, &target.region) {
-                    Some(step) => u8::try_from(step).unwrap_or(u8::MAX),
-                    None if target.region.is_empty() => return Err(LeftOut::NoRegion),
-                    None => return Err(LeftOut::NoStep),
-                },
+                Some(entry) => step_of(target, entry, node_region)?,
             };
             Ok(Level { leaving: target.leaving, priority: target.priority.min(MAX_PRIORITY), step })
         };
+
         rule.targets().iter().map(level).collect()
     }
 
     /// A sort key that orders levels by priority, with leaving targets after all others.
     pub(crate) fn rank(self) -> usize {
         usize::from(self.priority) + if self.leaving { PRIORITIES } else { 0 }
+    }
+}
+
+fn step_of(target: &Target, entry: &RegionPreference, node_region: &str) -> Result<u8, LeftOut> {
+    match entry.step(node_region, &target.region) {
+        Some(step) => Ok(u8::try_from(step).unwrap_or(u8::MAX)),
+        None if target.region.is_empty() => Err(LeftOut::NoRegion),
+        None => Err(LeftOut::NoStep),
     }
 }
 

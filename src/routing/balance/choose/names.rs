@@ -57,7 +57,9 @@ fn mark_tried(replicas: &[Candidate<'_>], fitness: &mut [Fitness], now: Moment) 
     };
 
     if replicas.iter().zip(fitness.iter()).any(is_unexplained) {
-        fitness.iter_mut().for_each(|it| *it = Fitness::SiblingTried.max(*it));
+        for fitness in fitness {
+            *fitness = Fitness::SiblingTried.max(*fitness);
+        }
     }
 }
 

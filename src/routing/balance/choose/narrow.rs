@@ -83,11 +83,8 @@ impl<'a> Choice<'a> {
         }
 
         let spills = choice.keep_first(&mut in_use, best, Level::rank);
-        choice.skip_last_resorts(
-            &mut in_use,
-            best,
-            if is_one_name { Scope::Name } else { Scope::Priority },
-        );
+        let scope = if is_one_name { Scope::Name } else { Scope::Priority };
+        choice.skip_last_resorts(&mut in_use, best, scope);
         Ok(Choice { in_use, spills, ..choice })
     }
 
@@ -116,8 +113,11 @@ impl<'a> Choice<'a> {
         // While a later level is in use, the policy might never choose a target that is due for a
         // trial, so the trial is forced.
         let is_alone = || members.iter().all(|index| self.fitness[*index] >= Fitness::DueForTrial);
-        let needs_trial = |_: &usize| spills && self.criteria.hash_key().is_none() || is_alone();
-        let trial = with(Fitness::DueForTrial).next().filter(needs_trial);
+        let needs_trial = || spills && self.criteria.hash_key().is_none() || is_alone();
+        let trial = match with(Fitness::DueForTrial).next() {
+            Some(due) if needs_trial() => Some(due),
+            _ => None,
+        };
 
         let is_retry = !self.tried.is_empty();
         let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
@@ -259,7 +259,8 @@ impl<'a> Choice<'a> {
     /// allows. The targets with the longest pauses stay out, unless the others could not bear the
     /// load.
     fn readmitted(&self, set: Option<SetNumber>) -> Targets {
-        let (members, outlier) = (self.members(set), self.criteria.outlier);
+        let members = self.members(set);
+        let outlier = self.criteria.outlier;
         let with = |wanted: fn(Fitness) -> bool| {
             members.clone().filter(move |index| wanted(self.fitness[*index]))
         };

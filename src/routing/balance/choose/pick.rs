@@ -87,8 +87,13 @@ pub fn choose_set(
     rng: &mut impl Rng,
 ) -> Option<ChosenSet> {
     let choice = Choice::new(criteria, levels, candidates, &[], now).ok()?;
-    let turn = choice.has_sets().then(|| selector.turn())?;
-    Some(ChosenSet { number: choice.set(Some(turn), selector, rng).0?, turn })
+    if !choice.has_sets() {
+        return None;
+    }
+
+    let turn = selector.turn();
+    let (set, _) = choice.set(Some(turn), selector, rng);
+    Some(ChosenSet { number: set?, turn })
 }
 
 /// Whether a request would now go to an earlier priority than that of the target at `index`, even
@@ -120,7 +125,8 @@ pub fn unmeasured<'c>(
     selector: &Selector,
     now: Moment,
 ) -> Vec<usize> {
-    if !selector.history().surveyed.claim(SURVEY_INTERVAL_MS, now) {
+    let is_survey_due = selector.history().surveyed.claim(SURVEY_INTERVAL_MS, now);
+    if !is_survey_due {
         return Vec::new();
     }
 

@@ -73,7 +73,9 @@ impl<'a> Places<'a> {
             let estimate = places.estimate(target, at);
 
             let offer = &mut places.offers[at];
-            (offer.target, offer.estimate, offer.cost) = (target, estimate, estimate.cost().total);
+            offer.target = target;
+            offer.estimate = estimate;
+            offer.cost = estimate.cost().total;
         }
 
         places
@@ -83,7 +85,8 @@ impl<'a> Places<'a> {
         let found = self.offers.iter().position(|offer| Arc::ptr_eq(&offer.place, place));
         let at = found.unwrap_or_else(|| {
             place.seen.store(self.eligible.now);
-            let (place, estimate) = (place.clone(), Estimate::default());
+            let place = place.clone();
+            let estimate = Estimate::default();
             self.offers.push(Offer { place, fitness, target: index, estimate, cost: 0.0 });
             self.offers.len() - 1
         });
@@ -107,7 +110,8 @@ impl<'a> Places<'a> {
 
     /// Estimates the target at `index`, which belongs to the offer at `offer`.
     pub(crate) fn estimate(&self, index: usize, offer: usize) -> Estimate {
-        let (cell, now) = (self.eligible.candidates[index].cell, self.eligible.now);
+        let cell = self.eligible.candidates[index].cell;
+        let now = self.eligible.now;
         let place = &self.offers[offer].place;
         let mut estimate = cell.estimate(place, self.selector, now);
 
@@ -126,7 +130,10 @@ impl<'a> Places<'a> {
     /// can cause refusals, so refusals never send traffic farther away.
     fn excess_errors(&self, place: &Place) -> f64 {
         let now = self.eligible.now;
-        let (mut failures, mut refusals) = (1.0f64, 1.0f64);
+
+        // The place with the fewest errors determines how many are tolerated.
+        let mut failures = 1.0f64;
+        let mut refusals = 1.0f64;
         for other in self.offers.iter().map(|offer| &offer.place) {
             failures = failures.min(2.0 * other.failures.share(now).likely + TOLERATED_FAILURES);
             if is_nearby(other.location.net.into(), place.location.net.into()) {
@@ -142,11 +149,9 @@ impl<'a> Places<'a> {
 impl TargetCell {
     /// Estimates how long a request of `rule` would take at this target. Errors are not included.
     pub(crate) fn estimate(&self, place: &Place, rule: &Selector, now: Moment) -> Estimate {
-        let (usual, in_flight, fit) = (
-            rule.mean_ms(),
-            self.concurrency(rule),
-            place.fit(rule.by_latency(), rule.memory_ms(), now),
-        );
+        let usual = rule.mean_ms();
+        let in_flight = self.concurrency(rule);
+        let fit = place.fit(rule.by_latency(), rule.memory_ms(), now);
         let own = self.own_estimate(now);
 
         let (service, queue) = if self.address.imported.load(Relaxed) {

@@ -147,7 +147,8 @@ impl Choice<'_> {
             return (self.candidates[0].set, None);
         }
 
-        let (takes, in_use) = (self.takers(), self.in_use.iter().copied());
+        let takes = self.takers();
+        let in_use = self.in_use.iter().copied();
         let position = match (self.criteria.hash_key(), self.tried.last()) {
             (_, Some(last)) if takes(last) => return (self.candidates[*last].set, None),
             (Some(key), _) => Position::Key(key),
@@ -170,10 +171,12 @@ impl Choice<'_> {
 
     /// The available sets, each with its current share of the requests.
     pub(crate) fn shares(&self) -> BTreeMap<Option<SetNumber>, f64> {
-        let (takes, mut shares) = (self.takers(), BTreeMap::new());
+        let takes = self.takers();
+        let mut shares = BTreeMap::new();
         let taking = self.in_use.iter().filter(|at| takes(at)).map(|at| &self.candidates[*at]);
         for Candidate { set, weight, .. } in taking {
-            *shares.entry(set.filter(|_| self.has_sets())).or_default() += f64::from(*weight);
+            let set = if self.has_sets() { *set } else { None };
+            *shares.entry(set).or_default() += f64::from(*weight);
         }
 
         let total: f64 = shares.values().sum();

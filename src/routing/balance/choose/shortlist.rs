@@ -117,7 +117,8 @@ impl Listed {
             && !choice.candidates.iter().any(|candidate| candidate.last_resort.is_some());
         let until = now + if is_calm { KEPT } else { KEPT_WHILE_CHANGING };
 
-        let (mut listed, mut passed) = (Listed { until, targets: vec![], places: vec![] }, 0.0);
+        let mut listed = Listed { until, targets: vec![], places: vec![] };
+        let mut passed = 0.0;
         for (set, share) in choice.shares() {
             let eligible = choice.narrow(set, false);
             if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {

@@ -46,13 +46,17 @@ pub(crate) struct Estimate {
 impl Estimate {
     /// The cost of sending one more request to the target.
     pub(crate) fn cost(&self) -> Cost {
-        let relative = |ms: f64| if self.usual > 0.0 { ms / self.usual } else { 1.0 };
         let stalled = self.hang.map(|hang| 2.0 * self.usual + hang);
         let svc = self.service.max(stalled.unwrap_or(0.0));
-        let q = f64::from(self.in_flight) * svc / (svc + self.net).max(f64::MIN_POSITIVE);
         let err = (ERROR_MS + ERROR_MEANS * self.usual) * self.errors;
         let total = self.net + svc + self.queue + err + self.margin(self.service);
-        let (price, stall) = (relative(self.service), stalled.map_or(1.0, relative));
+
+        // These components only explain the cost, and are not part of the total.
+        let relative = |ms: f64| if self.usual > 0.0 { ms / self.usual } else { 1.0 };
+        let price = relative(self.service);
+        let stall = stalled.map_or(1.0, relative);
+        let q = f64::from(self.in_flight) * svc / (svc + self.net).max(f64::MIN_POSITIVE);
+
         Cost { total, est: self.net + svc, svc, price, stall, q, err }
     }
 

@@ -103,10 +103,12 @@ impl Distance {
     /// Whether the caller should open a connection to measure the distance. After returning `true`,
     /// this returns `false` for a while, whether or not the connection succeeds.
     pub(crate) fn claim_measurement(&self, now: Moment) -> bool {
-        let interval = match self.is_from_connection.load(Relaxed) {
-            false => self.confirm_after_ms.load().min(RETRY_INTERVAL_MS),
-            true if is_nearby(self.ms(), 0.0) => MAX_AGE_MS,
-            true => self.confirm_after_ms.load(),
+        let interval = if !self.is_from_connection.load(Relaxed) {
+            self.confirm_after_ms.load().min(RETRY_INTERVAL_MS)
+        } else if is_nearby(self.ms(), 0.0) {
+            MAX_AGE_MS
+        } else {
+            self.confirm_after_ms.load()
         };
 
         let is_due = self.checked.age_ms(now) >= interval;

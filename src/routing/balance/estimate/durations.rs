@@ -111,11 +111,9 @@ impl Durations {
         }
 
         if total < MIN_SAMPLES || total.is_multiple_of(REFRESH_SAMPLES) {
-            self.profile.store(Profile::new(
-                self.quantile(0.5),
-                self.quantile(1.0 - TAIL),
-                total.into(),
-            ));
+            let median = self.quantile(0.5);
+            let upper_quantile = self.quantile(1.0 - TAIL);
+            self.profile.store(Profile::new(median, upper_quantile, total.into()));
         }
     }
 
@@ -145,15 +143,19 @@ impl Durations {
     pub(super) fn hazard(&self) -> impl Fn(f64) -> f64 {
         let counts = self.counts();
         let total: f64 = counts.iter().sum();
-        let (mut longer, mut last) = (total, (0.0, 0.0));
+
+        let mut longer = total;
+        let mut last_share = 0.0;
+        let mut hazard = 0.0;
         let hazards = counts.map(|count| {
             longer -= count;
-            // One more request on each side stands for those that were not seen yet.
+            // One extra request at each end represents the times that have not been seen yet.
             let share = (longer + count / 2.0 + 1.0) / (total + 2.0);
-            if share != last.0 {
-                last = (share, -share.ln());
+            if share != last_share {
+                last_share = share;
+                hazard = -share.ln();
             }
-            last.1
+            hazard
         });
 
         move |ms| hazards[bucket(ms)]
@@ -167,7 +169,9 @@ impl Durations {
     /// that a thin tail keeps its share.
     fn halve(&self, now: Moment) {
         self.halved.store(now);
-        let (mut total, mut carried) = (0, 0);
+
+        let mut total = 0;
+        let mut carried = 0;
         for count in self.counts.as_flattened() {
             let old = u32::from(count.load(Relaxed)) + carried;
             count.store((old / 2) as u16, Relaxed);
@@ -180,9 +184,11 @@ impl Durations {
 
     fn quantile(&self, share: f64) -> f64 {
         let counts = self.counts();
-        let (mut left, mut bucket) = (share * counts.iter().sum::<f64>(), 0);
+        let mut left = share * counts.iter().sum::<f64>();
+        let mut bucket = 0;
         while bucket < BUCKETS - 1 && counts[bucket] < left {
-            (left, bucket) = (left - counts[bucket], bucket + 1);
+            left -= counts[bucket];
+            bucket += 1;
         }
 
         // This interpolates within the bucket, and converts the position back into a time.

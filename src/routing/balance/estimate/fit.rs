@@ -42,7 +42,8 @@ impl Fit {
         elsewhere: f64,
         before: &Fit,
     ) -> Fit {
-        let (usual, median) = (rule.mean(), rule.profile.load().median());
+        let usual = rule.mean();
+        let median = rule.profile.load().median();
 
         // Young requests are left out: only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
@@ -58,31 +59,26 @@ impl Fit {
             return Fit::default();
         }
 
-        let (count, mut means) = (samples.len() as f64, [0.0; 5]);
-        for Sample { ms, load, .. } in &samples {
-            let terms = [*ms, *load, ms * ms, load * load, ms * load];
-            means.iter_mut().zip(terms).for_each(|(mean, term)| *mean += term / count);
-        }
-        let [mean, load, squared, load_squared, product] = means;
+        let count = samples.len() as f64;
+        let [mean, load, squared, load_squared, product] = regression_means(&samples);
 
         let mut quantile = |share: f64| {
-            samples
-                .select_nth_unstable_by((share * count) as usize, |a, b| a.ms.total_cmp(&b.ms))
-                .1
-                .ms
+            let index = (share * count) as usize;
+            let (_, sample, _) =
+                samples.select_nth_unstable_by(index, |a, b| a.ms.total_cmp(&b.ms));
+            sample.ms
         };
 
         // The median shows the size of a change much sooner than the mean, which depends on rare
         // slow requests.
-        let (ratio, errors) =
-            if has_changed { (quantile(0.5) / median, 1.0) } else { (1.0, DOUBTED_ERRORS) };
+        let ratio = if has_changed { quantile(0.5) / median } else { 1.0 };
+        let errors = if has_changed { 1.0 } else { DOUBTED_ERRORS };
         let refuted_below = if ratio > 2.0 { quantile(0.25) / 2.0 } else { 0.0 };
 
         // A small sample, or one with a low mean, may just lack the long requests that the rule is
         // known to have. Both cases therefore add to the noise.
-        let noise = (squared - mean * mean
-            + rule.variance() * (FEW_SAMPLES as f64 / 2.0 / count).min(1.0))
-            / count;
+        let unseen_variance = rule.variance() * (FEW_SAMPLES as f64 / 2.0 / count).min(1.0);
+        let noise = (squared - mean * mean + unseen_variance) / count;
         let lacking = if mean < ratio * usual {
             ratio.min(5.0).powi(2) * rule.variance() / count
         } else {
@@ -139,6 +135,19 @@ impl Fit {
     }
 }
 
+/// Returns the means of time, load, time squared, load squared, and time multiplied by load.
+fn regression_means(samples: &[&Sample]) -> [f64; 5] {
+    let count = samples.len() as f64;
+    let mut means = [0.0; 5];
+    for Sample { ms, load, .. } in samples {
+        let terms = [*ms, *load, ms * ms, load * load, ms * load];
+        for (mean, term) in means.iter_mut().zip(terms) {
+            *mean += term / count;
+        }
+    }
+    means
+}
+
 /// Finds the run of newest samples that differs most from the rule's service times. Returns its
 /// length and its log-likelihood ratio, or zeros if no ratio exceeds `HINT_EVIDENCE`.
 ///
@@ -147,7 +156,10 @@ impl Fit {
 /// unanswered requests can reveal a change.
 pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize, f64) {
     let hazard = rule.hazard();
-    let (mut ended, mut expected, mut strongest, mut found) = (0.0, 0.0, HINT_EVIDENCE, (0, 0.0));
+    let mut ended = 0.0;
+    let mut expected = 0.0;
+    let mut strongest = HINT_EVIDENCE;
+    let mut found = (0, 0.0);
 
     for (count, sample) in (1..).zip(newest_first) {
         ended += f64::from(sample.is_exact);
@@ -158,7 +170,8 @@ pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize,
         if gap * gap / 2.0 > strongest * expected.min(ended) {
             let evidence = gap + ended * (ended.max(1.0) / expected).ln();
             if evidence > strongest {
-                (strongest, found) = (evidence, (count, evidence));
+                strongest = evidence;
+                found = (count, evidence);
             }
         }
     }
@@ -181,7 +194,9 @@ fn queue_evidence<'a>(
     for Sample { ms, load, .. } in samples {
         let rank = 1.0 - median / (ms.min(watched_ms) + median);
         let terms = [1.0, rank, *load, rank * rank, load * load, rank * load];
-        sums.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
+        for (sum, term) in sums.iter_mut().zip(terms) {
+            *sum += term;
+        }
     }
 
     let [_, rank, load, rank_squared, load_squared, product] = sums.map(|sum| sum / sums[0]);

@@ -75,8 +75,11 @@ impl History {
     /// Records the service time of a request, unless a newer request has taken its slot.
     pub(crate) fn record(&self, entry: Entry, begun: Moment, time: Time) {
         let Some(slot) = self.slots.get().map(|all| &all[usize::from(entry.0)]) else { return };
+        if slot.begun.load() != begun {
+            return;
+        }
+
         match time {
-            _ if slot.begun.load() != begun => {}
             Time::Exactly(ms) => slot.took.store(ms),
             Time::AtLeast(ms) => slot.took.store(-ms),
             Time::Unknown => slot.begun.store(Moment::START),
@@ -88,19 +91,26 @@ impl History {
     pub(super) fn samples(&self, net_ms: f64, memory_ms: f64, now: Moment) -> Vec<Sample> {
         let slots = self.slots.get().map_or(&[][..], |slots| slots);
         let (newer, older) = slots.split_at(slots.len().min(self.added.load(Relaxed) % SLOTS));
-        let sample = |slot: &Slot| {
-            let (begun, took) = (slot.begun.load(), slot.took.load());
-            let age_ms = ms_between(begun, now);
-            let counts = begun > self.forgotten.load() && age_ms <= memory_ms;
-            let waited = (age_ms - ROUND_TRIPS * net_ms).max(0.0);
-            let (ms, age_ms) = if took == 0.0 { (waited, waited) } else { (took.abs(), age_ms) };
-            let load = f64::from(slot.others.load(Relaxed)) + 1.0;
-            counts.then_some(Sample { ms, is_exact: took > 0.0, age_ms, load })
-        };
+        let sample = |slot| self.sample(slot, net_ms, memory_ms, now);
 
         let mut samples = Vec::with_capacity(slots.len());
         samples.extend(newer.iter().rev().chain(older.iter().rev()).filter_map(sample));
         samples
+    }
+
+    /// Reads one slot. Returns `None` if it is empty, forgotten or older than `memory_ms`.
+    fn sample(&self, slot: &Slot, net_ms: f64, memory_ms: f64, now: Moment) -> Option<Sample> {
+        let begun = slot.begun.load();
+        let took = slot.took.load();
+        let age_ms = ms_between(begun, now);
+        let is_valid = begun > self.forgotten.load() && age_ms <= memory_ms;
+
+        // An open request has taken at least its age, less the round trips of a new connection.
+        let waited = (age_ms - ROUND_TRIPS * net_ms).max(0.0);
+        let (ms, age_ms) = if took == 0.0 { (waited, waited) } else { (took.abs(), age_ms) };
+
+        let load = f64::from(slot.others.load(Relaxed)) + 1.0;
+        is_valid.then_some(Sample { ms, is_exact: took > 0.0, age_ms, load })
     }
 }
 

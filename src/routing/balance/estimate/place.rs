@@ -91,10 +91,16 @@ impl Place {
     /// Returns the current regression line of the place, based on the samples of the last
     /// `memory_ms`. The result is cached for two sample intervals.
     pub(crate) fn fit(&self, rule: &RulePlaces, memory_ms: f64, now: Moment) -> Fit {
-        let (mut before, elapsed_ms) = (**self.fit.load(), self.fitted.age_ms(now));
-        let (usual, has_samples) =
-            (rule.durations.mean(), self.history.newest.load() > Moment::START);
-        if usual == 0.0 || !has_samples || !self.fitted.claim(2.0 * rule.interval_ms(), now) {
+        let mut before = **self.fit.load();
+        let elapsed_ms = self.fitted.age_ms(now);
+        let usual = rule.durations.mean();
+        let has_samples = self.history.newest.load() > Moment::START;
+        if usual == 0.0 || !has_samples {
+            return before;
+        }
+
+        let is_due = self.fitted.claim(2.0 * rule.interval_ms(), now);
+        if !is_due {
             return before;
         }
 
@@ -120,7 +126,8 @@ impl Place {
             && !has_changed
             && !has_common_cause(fit.level, elsewhere, usual);
 
-        if let Some(last) = older.first().filter(|_| has_common_cause(fit.level, elsewhere, usual))
+        if let Some(last) = older.first()
+            && has_common_cause(fit.level, elsewhere, usual)
         {
             // The new times will soon be the usual ones. Beside the older samples, they would then
             // look like a queue.
@@ -153,12 +160,17 @@ impl Place {
             // A rule with few samples would otherwise accept a change as usual before it is proven.
             _ => usize::from(!is_undecided),
         };
-        (0..weight).for_each(|_| rule.durations.add(service_ms, now));
+
+        for _ in 0..weight {
+            rule.durations.add(service_ms, now);
+        }
     }
 
     /// The lowest `Fit::level` among the other places of the same set that have enough samples.
     fn best_other(&self, rule: &RulePlaces) -> Option<f64> {
-        let (places, own) = (rule.places.load(), self.location);
+        let places = rule.places.load();
+        let own = self.location;
+
         let others = places.iter().filter(|it| it.location != own && it.location.set == own.set);
         let fits = others.map(|other| other.fit.load()).filter(|fit| fit.samples >= FEW_SAMPLES);
         fits.map(|fit| fit.level).min_by(f64::total_cmp)

@@ -106,7 +106,12 @@ impl Silence {
             self.newest_prompt.advance(begun);
         } else if self.hangs_since(begun).is_none() {
             let is_overtaken = begun < self.newest_prompt.load();
-            if is_overtaken || self.late_answers.fetch_add(1, Relaxed) + 1 < LATE_ANSWERS {
+            if is_overtaken {
+                return;
+            }
+
+            let late_answers = self.late_answers.fetch_add(1, Relaxed) + 1;
+            if late_answers < LATE_ANSWERS {
                 return;
             }
         }

@@ -70,7 +70,8 @@ impl TargetCell {
 
     /// Creates the cell for a rule that has had its first error at this target.
     pub(crate) fn with_own_health(&self, now: Moment) -> TargetCell {
-        let (own, shared) = (Health::default(), &self.address.health);
+        let shared = &self.address.health;
+        let own = Health::default();
         own.troubled.store(now);
         own.ejection.end_slow_start();
         own.restarted.store(shared.restarted.load());
@@ -116,7 +117,9 @@ impl TargetCell {
     /// Records a passed health check, which replaces the trial after failures to connect. If the
     /// check `had_failed` before, all ejections end.
     pub fn passed_check(&self, had_failed: bool, now: Moment) {
-        self.name().inspect(|name| name.passed_check(had_failed, now));
+        if let Some(name) = self.name() {
+            name.passed_check(had_failed, now);
+        }
 
         let health = &self.address.health;
         // The probe has connected. Without requests, nothing else would show that the failures have ended.
@@ -192,7 +195,9 @@ impl TargetCell {
         // time to finish.
         let is_stuck = self.is_full() && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
         if estimate.hang.is_some() || is_stuck || self.standing(now) == Standing::HalfOpen {
-            self.healths().for_each(|health| health.restart(now));
+            for health in self.healths() {
+                health.restart(now);
+            }
             self.address.ages.clear();
         }
 

@@ -41,57 +41,92 @@ pub struct PeerReport<'a> {
 /// Combines the reports of peers about one target into a prior. Returns `None` if no report is
 /// usable.
 pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
-    let mut total = 0.0;
-    let (mut svc, mut err, mut same_zone) = (0.0, 0.0, 0.0);
-    let mut zone_weight = 0.0;
-    let mut bound: f64 = 0.0;
-    let mut freshest = TTL;
+    let mut svc_ms = WeightedMean::default();
+    let mut error_share = WeightedMean::default();
+    let mut same_zone_net_ms = WeightedMean::default();
+    let mut min_net_ms: f64 = 0.0;
+    let mut age = TTL;
+
     for report in reports {
-        let Some(row) = usable(report.row) else { continue };
-        let rtt = report.rtt.as_secs_f64() * 1e3;
-        let enough = f64::from(u32::try_from(report.row.samples.min(16)).unwrap_or(16));
-        let weight = enough * (-row.age.as_secs_f64() / 10.0).exp2() / (1.0 + rtt / 50.0);
+        let Some(reported) = usable(report.row) else { continue };
+        let peer_rtt_ms = report.rtt.as_secs_f64() * 1e3;
+        let weight = report_weight(report.row.samples, reported.age, peer_rtt_ms);
         if !weight.is_finite() || weight <= 0.0 {
             continue;
         }
-        total += weight;
-        svc += weight * row.svc_ms;
-        err += weight * row.err;
-        freshest = freshest.min(row.age);
-        if rtt < SAME_ZONE_MS {
-            zone_weight += weight;
-            same_zone += weight * row.net_ms;
+
+        svc_ms.add(reported.svc_ms, weight);
+        error_share.add(reported.err, weight);
+        age = age.min(reported.age);
+
+        if peer_rtt_ms < SAME_ZONE_MS {
+            same_zone_net_ms.add(reported.net_ms, weight);
         } else {
-            bound = bound.max((row.net_ms - rtt).abs());
+            // By the triangle inequality, the target is at least this far from this node.
+            min_net_ms = min_net_ms.max((reported.net_ms - peer_rtt_ms).abs());
         }
     }
-    if total <= 0.0 {
-        return None;
-    }
-    let net = if zone_weight > 0.0 { same_zone / zone_weight } else { bound };
+
+    let net_ms = same_zone_net_ms.mean().unwrap_or(min_net_ms);
     Some(Prior {
-        net_ms: net.clamp(MIN_MS, MAX_PRIOR_MS),
-        svc_ms: (svc / total).clamp(MIN_MS, MAX_PRIOR_MS),
-        err: (err / total).clamp(0.0, 0.5),
-        age: freshest,
+        net_ms: net_ms.clamp(MIN_MS, MAX_PRIOR_MS),
+        svc_ms: svc_ms.mean()?.clamp(MIN_MS, MAX_PRIOR_MS),
+        err: error_share.mean()?.clamp(0.0, MAX_ERROR_SHARE),
+        age,
     })
+}
+
+/// The weight of a report grows with its samples, and falls with its age and the peer's distance.
+fn report_weight(samples: u64, age: Duration, peer_rtt_ms: f64) -> f64 {
+    let samples = samples.min(FULL_WEIGHT_SAMPLES) as f64;
+    let freshness = (-age.as_secs_f64() / HALF_LIFE_SECONDS).exp2();
+    samples * freshness / (1.0 + peer_rtt_ms / HALF_WEIGHT_RTT_MS)
 }
 
 /// Validates one peer's report and clamps its values. Returns `None` if it is invalid or has
 /// expired.
 fn usable(row: &LatencyInfoRow) -> Option<Prior> {
-    let sane = |x: f64| x.is_finite() && (0.0..=MAX_MS).contains(&x);
-    let fits = sane(row.net_ms) && sane(row.svc_ms) && row.err.is_finite() && row.samples > 0;
+    let is_time = |ms: f64| ms.is_finite() && (0.0..=MAX_MS).contains(&ms);
+    let is_valid =
+        is_time(row.net_ms) && is_time(row.svc_ms) && row.err.is_finite() && row.samples > 0;
     let age = Duration::from_millis(row.age_ms);
-    (fits && age < TTL).then(|| Prior {
+    if !is_valid || age >= TTL {
+        return None;
+    }
+
+    Some(Prior {
         net_ms: row.net_ms.clamp(MIN_MS, MAX_PRIOR_MS),
         svc_ms: row.svc_ms.clamp(MIN_MS, MAX_PRIOR_MS),
-        err: row.err.clamp(0.0, 0.5),
+        err: row.err.clamp(0.0, MAX_ERROR_SHARE),
         age,
     })
+}
+
+#[derive(Default)]
+struct WeightedMean {
+    sum: f64,
+    weight: f64,
+}
+
+impl WeightedMean {
+    fn add(&mut self, value: f64, weight: f64) {
+        self.sum += weight * value;
+        self.weight += weight;
+    }
+
+    fn mean(&self) -> Option<f64> {
+        (self.weight > 0.0).then(|| self.sum / self.weight)
+    }
 }
 
 /// A peer that is nearer than this is assumed to have the same round trips as this node.
 const SAME_ZONE_MS: f64 = 3.0;
 /// The upper limit for the round trip and the service time of a prior.
 const MAX_PRIOR_MS: f64 = 60_000.0;
+const MAX_ERROR_SHARE: f64 = 0.5;
+/// A report gains no further weight beyond this many samples.
+pub(super) const FULL_WEIGHT_SAMPLES: u64 = 16;
+/// The weight of a report halves each time that it ages by this much.
+pub(super) const HALF_LIFE_SECONDS: f64 = 10.0;
+/// The report of a peer at this distance has half the weight of an adjacent peer's report.
+const HALF_WEIGHT_RTT_MS: f64 = 50.0;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 
+use super::prior::{FULL_WEIGHT_SAMPLES, HALF_LIFE_SECONDS};
+
 /// The raw measurements of one target.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Readings {
@@ -29,8 +31,9 @@ impl Readings {
     /// How reliable the measurements are, from 0 to 1. Confidence grows with the first 16 samples,
     /// and halves with every 10 seconds of age.
     pub fn confidence(&self) -> f64 {
-        let enough = f64::from(u32::try_from(self.samples.min(16)).unwrap_or(16)) / 16.0;
-        enough * (-self.age.as_secs_f64() / 10.0).exp2()
+        let coverage = self.samples.min(FULL_WEIGHT_SAMPLES) as f64 / FULL_WEIGHT_SAMPLES as f64;
+        let freshness = (-self.age.as_secs_f64() / HALF_LIFE_SECONDS).exp2();
+        coverage * freshness
     }
 
     /// Converts the measurements into a row of the node's latency report.

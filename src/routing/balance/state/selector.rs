@@ -125,7 +125,12 @@ impl Selector {
     /// Pays for an exploration or a failed trial. Returns `false` if less than `reserve` would
     /// remain.
     pub(crate) fn spend(&self, reserve: f64) -> bool {
-        self.can_spend(reserve).then(|| self.save(-1.0)).is_some()
+        if !self.can_spend(reserve) {
+            return false;
+        }
+
+        self.save(-1.0);
+        true
     }
 
     /// The minimum time between a target's last request and its exploration. It limits the target

@@ -104,17 +104,17 @@ impl ProtectingCondition {
     pub(crate) fn new(alternative: &Alternative, sense: Sense, expressions: Expressions) -> Self {
         let Alternative { path, methods, headers, query, scheme, further } = alternative.clone();
         let compiles = expressions == Expressions::Compiled;
-        let (path, opposite) = match sense {
-            Sense::Possibly => {
-                (path.map(|it| Path::Possible(PossiblePath::new(&it, compiles))), Sense::Certainly)
-            }
-            Sense::Certainly => {
-                (path.map(|it| Path::Certain(CertainPath::new(&it, compiles))), Sense::Possibly)
-            }
-        };
+        let path = path.map(|path| match sense {
+            Sense::Possibly => Path::Possible(PossiblePath::new(&path, compiles)),
+            Sense::Certainly => Path::Certain(CertainPath::new(&path, compiles)),
+        });
 
         let mut further = further.map(|further| *further).unwrap_or_default();
         let not = std::mem::take(&mut further.not);
+        let opposite = match sense {
+            Sense::Possibly => Sense::Certainly,
+            Sense::Certainly => Sense::Possibly,
+        };
 
         ProtectingCondition {
             sense,
@@ -143,15 +143,19 @@ impl ProtectingCondition {
                 .query
                 .iter()
                 .all(|(name, value)| has_parameter(request, name, value, self.sense))
-            && match &self.further {
-                Further::Fixed(holds) => *holds,
-                Further::Matcher(matcher) => {
-                    matcher.first_unmet(request).is_none()
-                        && (self.sense == Sense::Possibly
-                            || matcher.holds_for_all_parameters(request.query))
-                }
-            }
+            && self.meets_further(request)
             && !self.not.iter().any(|condition| condition.holds(request, reading))
+    }
+
+    fn meets_further(&self, request: &MatchInput<'_>) -> bool {
+        match &self.further {
+            Further::Fixed(holds) => *holds,
+            Further::Matcher(matcher) => {
+                matcher.first_unmet(request).is_none()
+                    && (self.sense == Sense::Possibly
+                        || matcher.holds_for_all_parameters(request.query))
+            }
+        }
     }
 
     pub(super) fn has_path(&self) -> bool {
@@ -219,7 +223,8 @@ fn has_header(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -
 /// Whether a query parameter has this value. All values of a repeated parameter are checked, and
 /// they are decoded as a target would decode them.
 fn has_parameter(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
-    let (decoded_name, decoded_value) = (decoded(name), decoded(value));
+    let decoded_name = decoded(name);
+    let decoded_value = decoded(value);
     let mut values = parameters(request.query, &decoded_name);
 
     match sense {

@@ -48,7 +48,8 @@ fn lenient(expression: &Hir) -> Hir {
 
 fn any_case(text: &str) -> Hir {
     let of_character = |character: char| {
-        let (lower, upper) = (character.to_lowercase(), character.to_uppercase());
+        let lower = character.to_lowercase();
+        let upper = character.to_uppercase();
         let cases = [character.to_string(), lower.to_string(), upper.to_string()];
         Hir::alternation(cases.map(|case| Hir::literal(case.into_bytes())).into())
     };

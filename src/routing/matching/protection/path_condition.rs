@@ -35,7 +35,8 @@ impl PossiblePath {
             PathMatch::Exact(path) => PossiblePath::Exact(fold(path).into_owned()),
             PathMatch::Prefix(path) => PossiblePath::Prefix(fold(path).into_owned()),
             PathMatch::Regex(pattern) => {
-                match compiles.then(|| lenient_regex::compile(pattern)).flatten() {
+                let regex = if compiles { lenient_regex::compile(pattern) } else { None };
+                match regex {
                     Some(regex) => PossiblePath::Regex(regex),
                     None => PossiblePath::Beginning(
                         fold(&lenient_regex::beginning(pattern)).into_owned(),

@@ -247,7 +247,8 @@ fn resolve(path: &str, steps: Steps) -> (String, bool) {
     }
 
     // The steps above may have uncovered dot segments and empty segments.
-    let (mut kept, mut climbs) = (Vec::new(), false);
+    let mut kept = Vec::new();
+    let mut climbs = false;
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
         let is_dropped = match segment {

@@ -68,8 +68,8 @@ impl<T> Expressions<T> {
         // The index is used only if that is cheaper than trying every expression.
         if self.all.len() > path.len().div_ceil(BYTES_PER_TRIAL) {
             let buckets = self.buckets(path);
-            if buckets.iter().map(|it| it.len()).sum::<usize>() * TRIALS_PER_SORT <= self.all.len()
-            {
+            let candidates: usize = buckets.iter().map(|bucket| bucket.len()).sum();
+            if candidates * TRIALS_PER_SORT <= self.all.len() {
                 return in_order(buckets).find_map(|entry| entry.matched(meets, &matches, None));
             }
         }

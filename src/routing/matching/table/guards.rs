@@ -16,7 +16,7 @@ use tradewind_model::rule::{Action, HostPattern, PathMatch, Rule};
 
 use super::branch::prefixes;
 use super::trie::{IsEmpty, Seed, Trie};
-use super::{Matched, Table};
+use super::{Matched, Route, Table};
 use crate::matching::matcher;
 use crate::matching::matcher::{MatchInput, Rank};
 use crate::matching::protection::conditions::{
@@ -105,10 +105,12 @@ impl<T> Guard<T> {
             return false;
         }
 
-        let (own, theirs) =
-            (&self.rule.alternatives[alternative], &route.rule.alternatives[other.alternative]);
+        let own = &self.rule.alternatives[alternative];
+        let theirs = &route.rule.alternatives[other.alternative];
         let own_order = (host_order(&self.rule, host), path_order(own.path.as_ref()));
-        match (host_order(&route.rule, host), path_order(theirs.path.as_ref())).cmp(&own_order) {
+        let their_order = (host_order(&route.rule, host), path_order(theirs.path.as_ref()));
+
+        match their_order.cmp(&own_order) {
             Ordering::Greater => true,
             Ordering::Less => false,
             Ordering::Equal => {
@@ -226,7 +228,9 @@ impl<T> Guards<T> {
         }
         if !self.suffix.is_empty() {
             let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
-            ends.filter_map(|suffix| self.suffix.find(self.seed, suffix)).for_each(&mut visit);
+            for paths in ends.filter_map(|suffix| self.suffix.find(self.seed, suffix)) {
+                visit(paths);
+            }
         }
         if !self.any.is_empty() {
             visit(&self.any);
@@ -269,14 +273,7 @@ impl<'r, R> Routed<'r, R> {
     fn rules_for(&self, reading: &Reading<'_>) -> [Option<Matched<'r, R>>; 2] {
         let taken = self.taken.filter(|taken| self.is_certain(taken));
         let taken = taken.and_then(|&Matched { route, alternative, prefix }| {
-            let condition = route.rule.alternatives[alternative].path.as_ref();
-            let path = reading.path_without(Steps::spelled_by(condition));
-            let still_matches = match condition {
-                None => true,
-                Some(PathMatch::Exact(exact)) => exact == path,
-                Some(PathMatch::Prefix(prefix)) => matcher::covers(prefix, path),
-                Some(PathMatch::Regex(_)) => route.matches(alternative, path),
-            };
+            let still_matches = matches_reading(route, alternative, reading);
             still_matches.then_some(Matched { route, alternative, prefix })
         });
         if taken.is_some() && reading.path == self.request.path {
@@ -299,6 +296,19 @@ impl<'r, R> Routed<'r, R> {
         (self.is_current)(&route.id)
             && has_values_certainly(&route.rule.alternatives[alternative], self.request)
             && further.is_none_or(|further| further.holds_for_all_parameters(self.request.query))
+    }
+}
+
+/// Whether the path condition of an alternative matches a reading.
+fn matches_reading<R>(route: &Route<R>, alternative: usize, reading: &Reading<'_>) -> bool {
+    let condition = route.rule.alternatives[alternative].path.as_ref();
+    let path = reading.path_without(Steps::spelled_by(condition));
+
+    match condition {
+        None => true,
+        Some(PathMatch::Exact(exact)) => exact == path,
+        Some(PathMatch::Prefix(prefix)) => matcher::covers(prefix, path),
+        Some(PathMatch::Regex(_)) => route.matches(alternative, path),
     }
 }
 

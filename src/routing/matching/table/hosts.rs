@@ -80,7 +80,9 @@ impl<T> Hosts<T> {
             add(branch);
         }
         if !self.suffix.is_empty() {
-            suffixes(host).filter_map(|suffix| self.suffix.find(seed, suffix)).for_each(&mut add);
+            for branch in suffixes(host).filter_map(|suffix| self.suffix.find(seed, suffix)) {
+                add(branch);
+            }
         }
         add(&self.any);
 

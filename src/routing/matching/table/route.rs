@@ -87,8 +87,13 @@ impl<T> Route<T> {
     /// Copies the route with another payload.
     pub fn with_payload(&self, payload: T) -> Route<T> {
         let Route { id, rule, created, regexes, .. } = self;
-        let (id, rule, regexes) = (id.clone(), rule.clone(), regexes.clone());
-        Route { id, rule, created: *created, regexes, payload }
+        Route {
+            id: id.clone(),
+            rule: rule.clone(),
+            created: *created,
+            regexes: regexes.clone(),
+            payload,
+        }
     }
 
     /// Copies the route for a rule that differs only in its targets. Nothing is compiled again.
@@ -138,7 +143,8 @@ impl Regexes {
     fn compile(rule: &Rule) -> Result<Option<Regexes>, RegexRefused> {
         let bytes = regex_sizes::of_rule(rule)?;
 
-        let (mut all, mut further) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut further = Vec::new();
         for (index, alternative) in rule.alternatives.iter().enumerate() {
             if let Some(PathMatch::Regex(pattern)) = &alternative.path {
                 let regex = expression::compile(pattern)?;

@@ -232,8 +232,16 @@ impl<V, const M: usize> Slot<V, M> {
     fn each<'s>(&'s self, take: &mut impl FnMut(&'s Entry<V>)) {
         match self {
             Slot::Empty => {}
-            Slot::Leaf(_, entries) => entries.iter().for_each(take),
-            Slot::Node(node) => node.iter().for_each(|child| child.0.each(take)),
+            Slot::Leaf(_, entries) => {
+                for entry in entries.iter() {
+                    take(entry);
+                }
+            }
+            Slot::Node(node) => {
+                for child in node.iter() {
+                    child.0.each(take);
+                }
+            }
         }
     }
 }

@@ -101,8 +101,10 @@ impl Address {
             self.health.ejection.slow_start(2);
         }
 
-        let idle = ms_between(self.sampled.load(), now) / 1e3;
-        self.mean_ms.blend(took, mean_weight(idle, self.samples.fetch_add(1, Relaxed)));
+        let idle_seconds = ms_between(self.sampled.load(), now) / 1e3;
+        let earlier_samples = self.samples.fetch_add(1, Relaxed);
+        self.mean_ms.blend(took, mean_weight(idle_seconds, earlier_samples));
+
         self.sampled.store(now);
         self.imported.store(false, Relaxed);
     }
@@ -150,6 +152,9 @@ impl Address {
 
         let net_ms = self.distance.measured().unwrap_or(0.0);
         let latency_ms = self.mean_ms.load();
+        let source =
+            if self.imported.load(Relaxed) { LatencySource::Peer } else { LatencySource::Measured };
+
         Some(Readings {
             latency_ms,
             net_ms,
@@ -157,10 +162,7 @@ impl Address {
             err: self.failures.share(self.sampled.load()).likely,
             samples,
             age: now.since(self.sampled.load()),
-            source: match self.imported.load(Relaxed) {
-                true => LatencySource::Peer,
-                false => LatencySource::Measured,
-            },
+            source,
         })
     }
 }
@@ -170,7 +172,12 @@ impl Address {
 /// `idle` is the time in seconds since the previous sample: the older the mean is, the more of it
 /// is replaced. `samples` is the number of earlier samples.
 pub(crate) fn mean_weight(idle: f64, samples: u64) -> f64 {
-    (1.0 / MEAN_SAMPLES + idle / (idle + MEAN_SECONDS)).clamp(1.0 / (samples as f64 + 1.0), 1.0)
+    let decay_by_count = 1.0 / MEAN_SAMPLES;
+    let decay_by_time = idle / (idle + MEAN_SECONDS);
+
+    // While there are few samples, each weighs at least as much as in an arithmetic mean.
+    let min_weight = 1.0 / (samples as f64 + 1.0);
+    (decay_by_count + decay_by_time).clamp(min_weight, 1.0)
 }
 
 /// Under heavy traffic, the moving average covers about this many samples.

@@ -28,7 +28,9 @@ impl Ages {
     }
 
     pub(crate) fn clear(&self) {
-        self.begun.iter().for_each(|slot| slot.store(Moment::START));
+        for slot in &self.begun {
+            slot.store(Moment::START);
+        }
     }
 
     /// The load that the ages of the waiting requests add to their number.
