@@ -9,7 +9,7 @@ use super::disk::DiskError;
 /// A node could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// Invalid options: one message each.
+    /// The options are invalid. Holds one message for each problem.
     #[error("{}", .0.join("\n"))]
     Settings(Vec<String>),
     /// The peer port cannot be opened.
@@ -24,7 +24,7 @@ pub enum NodeError {
     /// The system refused to start a thread.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// It would replace a process whose requests find rules.
+    /// The new process has no rules, and would replace a process that has some.
     #[error("it has no rules, and the running process has some")]
     NoRules,
     /// The runtime ended during the start.

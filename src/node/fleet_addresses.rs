@@ -1,9 +1,9 @@
 //! Excludes the control ports of the fleet from the targets of rules.
 //!
-//! Collects the addresses that this node knows: its orchestrators, its seeds, and the neighbours
-//! that have answered at their address. An address that a peer only claims does not count, because
-//! a peer could make every node refuse a target that way. Control ports also refuse proxied
-//! requests.
+//! The excluded addresses are those of this node's orchestrators and seeds, and of the neighbours
+//! that have responded at their address. An address that a peer only claims is ignored, because the
+//! peer could otherwise make every node refuse a target. As a second defence, control ports refuse
+//! proxied requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,40 +22,44 @@ use super::peers::names;
 use super::subscriber::writes::Orchestrators;
 use super::view::View;
 
-/// The configured addresses that need no resolver, for the first rules.
+/// Returns the configured addresses that need no DNS lookup, so that they are excluded before the
+/// first rules are activated.
 pub(crate) fn configured(options: &NodeOptions) -> BTreeSet<SocketAddr> {
     let urls = [&options.orchestrators, &options.seeds, &options.neighbours];
     let literals = urls.into_iter().flat_map(|urls| names::literals(urls));
     literals.map(|address| canonical(address.0)).collect()
 }
 
-/// What the excluded addresses come from.
+/// The task that keeps the excluded addresses up to date.
 pub(crate) struct FleetAddresses {
     pub(crate) orchestrators: Orchestrators,
     pub(crate) peers: Arc<PeerPolicy>,
     pub(crate) view: Arc<ArcSwap<View>>,
-    /// The excluded addresses, as the address policy of targets reads them.
+    /// The excluded addresses, shared with the address policy for targets.
     pub(crate) excluded: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
 }
 
 impl FleetAddresses {
-    /// Keeps the set current until the node ends.
+    /// Updates the excluded addresses until the node shuts down.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
         let mut resolved = BTreeMap::new();
         let mut lookups = JoinSet::new();
         let mut resolve_at = Instant::now();
+
         loop {
             if Instant::now() >= resolve_at {
                 let known = self.orchestrators.known();
                 let known = known.iter().filter_map(|url| names::authority(url));
                 let known: BTreeSet<String> = known.map(str::to_owned).collect();
                 resolved.retain(|authority, _| known.contains(authority));
+
                 for authority in known {
                     let lookup = timeout(RESOLVE_DEADLINE, names::look_up(authority.clone()));
                     lookups.spawn(async move { (authority, lookup.await) });
                 }
                 resolve_at = Instant::now() + RESOLVE_INTERVAL;
             }
+
             self.update(resolved.values().flatten().copied());
             tokio::select! {
                 () = ticks::sleep(UPDATE_INTERVAL) => {}
@@ -77,13 +81,14 @@ impl FleetAddresses {
         let configured = self.peers.configured();
         let peers = neighbours.chain(configured.iter().copied()).map(|peer| peer.0);
         let current: BTreeSet<SocketAddr> = orchestrators.chain(peers).map(canonical).collect();
+
         if **self.excluded.load() != current {
             self.excluded.store(Arc::new(current));
         }
     }
 }
 
-/// An IPv4-mapped IPv6 address as IPv4: both reach the same port.
+/// Converts an IPv4-mapped IPv6 address to IPv4, because both forms reach the same port.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -92,5 +97,4 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between lookups of the orchestrators' names.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
-/// Time for one lookup.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(5);

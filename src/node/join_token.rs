@@ -1,6 +1,6 @@
-//! The token of `--join`: where it comes from, and what a node reads of it.
+//! Reads and inspects the token of `--join`.
 //!
-//! Invariant: no message shows the token, nor a value of `--join` that may be a damaged one.
+//! Invariant: no message shows the token, or a value of `--join` that may be a damaged token.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -15,16 +15,16 @@ use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::telemetry::clock::Clock;
 
-/// How much of a file is read: several times the longest token.
+/// The most bytes read from a token file, which is several times the longest token.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 const NO_TOKEN: &str = "this is no join token, and no file with one: copy it as a whole";
 
-/// Where the token is.
+/// Where the join token is read from.
 #[derive(Clone)]
 pub enum TokenSource {
-    /// In a file, which is read again each time, because an operator may replace it.
+    /// A file. It is read again on each use, because an operator may replace it.
     File(PathBuf),
-    /// In the flag itself, or in a pipe that was read once.
+    /// The value of the flag itself, or the content of a pipe that was read once.
     Text(Arc<str>),
 }
 
@@ -36,13 +36,14 @@ pub(crate) struct SignedToken {
 }
 
 impl TokenSource {
-    /// The source that a value of `--join` names: a token, a file, or `-` for standard input.
+    /// Interprets a value of `--join`: a token, a file, or `-` for standard input.
     pub fn of(given: &str) -> TokenSource {
         let once =
             |text: std::io::Result<String>| TokenSource::Text(text.unwrap_or_default().into());
         if given == "-" {
             return once(read_limited(std::io::stdin()));
         }
+
         match std::fs::metadata(given) {
             Ok(found) if found.is_file() || found.is_dir() => TokenSource::File(given.into()),
             Ok(_) => once(std::fs::File::open(given).and_then(read_limited)),
@@ -52,7 +53,7 @@ impl TokenSource {
         }
     }
 
-    /// What the source contains now, without a check.
+    /// Returns the current content of the source, without validating it.
     pub(crate) fn text(&self) -> Result<String, String> {
         let text = match self {
             TokenSource::Text(text) => text.to_string(),
@@ -67,7 +68,7 @@ impl TokenSource {
         Ok(text.trim().to_owned())
     }
 
-    /// The token that the source contains now.
+    /// Reads and parses the current token.
     pub(crate) fn read(&self) -> Result<SignedToken, String> {
         let text = self.text()?;
         match JoinToken::parse(&text) {
@@ -90,7 +91,7 @@ impl SignedToken {
         }
     }
 
-    /// The cluster key that signed it.
+    /// The cluster key that signed the token.
     pub(crate) fn key(&self) -> PublicKey {
         match &self.content {
             JoinToken::Node(grant) => grant.key,
@@ -98,7 +99,7 @@ impl SignedToken {
         }
     }
 
-    /// The group, if it is the token of one.
+    /// The node group, if this is a group's token.
     pub(crate) fn group(&self) -> Option<&GroupMembership> {
         match &self.content {
             JoinToken::Node(_) => None,
@@ -106,7 +107,8 @@ impl SignedToken {
         }
     }
 
-    /// Who a node is that joins with this public key. `issued` is that of the token.
+    /// Returns the identity of a node that joins with this token and `public_key`. Its `issued`
+    /// time is the token's.
     pub(crate) fn identity(&self, public_key: &[u8]) -> Identity {
         match &self.content {
             JoinToken::Node(grant) => grant.identity.clone(),
@@ -114,7 +116,8 @@ impl SignedToken {
         }
     }
 
-    /// Whether it is meant for this node: for its cluster and region, and for its group or its name.
+    /// Whether the token is meant for `node`. The cluster, the region, and the group or name must
+    /// match.
     pub(crate) fn is_for(&self, node: &Identity) -> bool {
         let its = self.identity(&[]);
         let is_same_holder = match (self.group(), node.group()) {
@@ -125,8 +128,8 @@ impl SignedToken {
         is_same_holder && its.cluster == node.cluster && its.region == node.region
     }
 
-    /// When it was made, by the clock of its orchestrator. Unlike `issued`, this can be compared
-    /// between clusters.
+    /// When the token was created, by the orchestrator's clock. Unlike `issued`, this time can be
+    /// compared between clusters.
     pub(crate) fn created(&self) -> WallTime {
         let valid = match &self.content {
             JoinToken::Node(grant) => grant.valid,
@@ -135,7 +138,7 @@ impl SignedToken {
         WallTime(self.expires().0.saturating_sub(millis(valid)))
     }
 
-    /// Whether it has expired by the clock of this machine.
+    /// Whether the token has expired by the clock of this machine.
     pub(crate) fn has_expired(&self) -> bool {
         self.expires() <= Clock::new().wall()
     }

@@ -1,9 +1,11 @@
 //! The membership of a node in a cluster with a CA: its key, its certificate, and where the
 //! orchestrators are.
 //!
-//! Kept in one file of the data directory, readable for its owner only. A membership without a
-//! certificate is provisional: the name and the region are known, but no orchestrator has confirmed
-//! them. `joining` decides when a node joins and renews; nothing here uses the network.
+//! The membership is stored in one file of the data directory, which only its owner can read. A
+//! membership without a certificate is *provisional*: the name and the region are known, but no
+//! orchestrator has confirmed them.
+//!
+//! Nothing here uses the network. The `joining` module decides when a node joins and renews.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,34 +29,37 @@ use super::join_token::{SignedToken, TokenSource};
 use super::machine;
 use super::view::{Revocation, View};
 
-/// A certificate, and that of its CA.
+/// A node's certificate, followed by the certificate of its CA.
 pub(crate) type Chain = Vec<CertificateDer<'static>>;
 
-/// A member of a cluster. Clones share the certificate.
+/// A node's membership in a cluster. Clones share the certificate.
 #[derive(Clone)]
 pub struct Joined {
-    /// As of the start. The cluster, the name and the region never change in a running process.
+    /// The node's identity at start-up. Its cluster, name and region never change in a running
+    /// process.
     pub identity: Identity,
-    /// The gRPC URLs of the orchestrators that the flags, the token and the disk name.
+    /// The gRPC URLs of the orchestrators, from the flags, the token and the stored membership.
     pub orchestrators: Vec<String>,
     /// The cluster key.
     pub key: PublicKey,
-    /// Without a certificate while the membership is provisional.
+    /// The TLS settings for control connections. They have no certificate while the membership is
+    /// provisional.
     pub tls: Arc<ControlTls>,
-    /// For the peer port. It has a self-signed certificate while the membership is provisional, so
-    /// that browsers and Prometheus can use TLS; no node accepts that certificate.
+    /// The TLS settings of the peer port. While the membership is provisional, they have a
+    /// self-signed certificate, so that browsers and Prometheus can use TLS. No node accepts that
+    /// certificate.
     pub(crate) port_tls: Arc<ControlTls>,
     /// The token of `--join`.
     pub(crate) token: Option<TokenSource>,
-    /// What that was at the start, if it was a join token.
+    /// The join token that was read from `token` at start-up, if there was one.
     pub(crate) first_token: Option<SignedToken>,
     path: PathBuf,
     current: Arc<Mutex<Current>>,
-    /// Why a provisional node has to end.
+    /// Why the provisional membership was refused. The node must then shut down.
     refusal: watch::Sender<Option<String>>,
 }
 
-/// The file of the membership cannot be used; it was not changed.
+/// Why the membership file cannot be used. The file was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("{} is damaged: join again with a new token", .0.display())]
@@ -65,41 +70,41 @@ pub enum ReadError {
 
 struct Current {
     stored: Stored,
-    /// What the present certificate says.
+    /// The identity in the current certificate.
     identity: Identity,
-    /// Whether this process has got it.
+    /// Whether this process obtained the certificate, rather than reading it from disk.
     is_new: bool,
     peer_port: Option<OwnAddress>,
 }
 
-/// The file. Earlier releases ignore the optional fields.
+/// The content of the membership file. Earlier releases ignore the optional fields.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Stored {
-    /// Of an orchestrator, `HOST:PORT`.
+    /// The address of an orchestrator, as `HOST:PORT`.
     address: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     other_addresses: Vec<String>,
     cluster_key: String,
-    /// PKCS #8 and DER.
+    /// The node's private key, as PKCS #8 in DER.
     key: Vec<u8>,
-    /// Empty while the membership is provisional.
+    /// The certificate chain. It is empty while the membership is provisional.
     chain: Vec<Vec<u8>>,
     /// The URI of the identity, while there is no certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     provisional: Option<String>,
-    /// See `machine::id`.
+    /// The `machine::id` of the machine that wrote the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
     /// An orchestrator has refused the certificate as revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     revoked: bool,
-    /// That revocation came with `--drain`.
+    /// The certificate was revoked with `--drain`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     drained: bool,
 }
 
 impl Joined {
-    /// The membership in this directory, if there is one.
+    /// Reads the membership from the data directory, if there is one.
     pub fn read(data: &Path) -> Result<Option<Joined>, ReadError> {
         let path = data.join(MEMBERSHIP);
         let text = match std::fs::read(&path) {
@@ -107,15 +112,17 @@ impl Joined {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(ReadError::Unreadable(path, error)),
         };
+
         let joined = serde_json::from_slice(&text).ok().and_then(|it| Joined::of(it, data));
         joined.map(Some).ok_or(ReadError::Damaged(path))
     }
 
-    /// A provisional membership with a new key, for a node that wants to join with this token. Nothing
-    /// is written until `save` or `certify`.
+    /// Creates a provisional membership with a new key, for a node that wants to join with `token`.
+    /// Nothing is written until `save` or `certify`.
     pub(crate) fn candidate(data: &Path, token: &SignedToken) -> Result<Joined, String> {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
             .map_err(|error| error.to_string())?;
+
         let mut addresses = token.content.addresses().into_iter();
         let stored = Stored {
             address: addresses.next().unwrap_or_default(),
@@ -128,8 +135,8 @@ impl Joined {
         Joined::of(stored, data).ok_or_else(|| "the token names no valid identity".to_owned())
     }
 
-    /// Replaces the membership in this directory, without a token: `certify` makes the certificate for a
-    /// public key. For a node whose orchestrator runs in the same process, at this address.
+    /// Replaces the stored membership without a token, for a node whose orchestrator runs in the
+    /// same process and listens at `address`. `certify` issues the certificate for a public key.
     pub fn certified_by(
         data: &Path,
         address: String,
@@ -145,6 +152,7 @@ impl Joined {
             chain: certify(pair.der_bytes())?.iter().map(|one| one.to_vec()).collect(),
             ..Stored::default()
         };
+
         let joined = Joined::of(stored, data).ok_or(INVALID_CERTIFICATE)?;
         joined.current().is_new = true;
         joined.save()?;
@@ -154,6 +162,7 @@ impl Joined {
     fn of(stored: Stored, data: &Path) -> Option<Joined> {
         let key = PublicKey::parse(&stored.cluster_key)?;
         let tls_with = |credentials| ControlTls::new(vec![key], credentials).ok();
+
         let (identity, tls, port_tls) = if let Some(uri) = &stored.provisional {
             let identity = Identity::parse(uri)?;
             KeyPair::try_from(stored.key.as_slice()).ok()?;
@@ -165,6 +174,7 @@ impl Joined {
                 tls_with(Some(Credentials { chain: chain.clone(), key: stored.key.clone() }))?;
             (tls.peer(&chain)?.identity, tls.clone(), tls)
         };
+
         let addresses = std::iter::once(&stored.address).chain(&stored.other_addresses);
         Some(Joined {
             identity: identity.clone(),
@@ -190,7 +200,7 @@ impl Joined {
         self.current().stored.provisional.is_some()
     }
 
-    /// The group of the node, and the token that its present certificate was issued for.
+    /// The node's group, including the token for which the current certificate was issued.
     pub(crate) fn group(&self) -> Option<GroupMembership> {
         self.current().identity.group()
     }
@@ -200,13 +210,14 @@ impl Joined {
         self.current().identity.may_write(id)
     }
 
-    /// Whether the file was written on a machine with another id. Without both ids it was not.
+    /// Whether the membership file was written on another machine. False if either machine id is
+    /// unknown.
     pub(crate) fn is_of_other_machine(&self) -> bool {
         let stored = self.current().stored.machine.clone();
         stored.zip(machine::id()).is_some_and(|(stored, own)| stored != own)
     }
 
-    /// The addresses of the peer port, one of which the next certificate shall name.
+    /// The addresses of the peer port. The next certificate should contain one of them.
     pub(crate) fn peer_port(&self) -> Option<OwnAddress> {
         self.current().peer_port
     }
@@ -215,7 +226,8 @@ impl Joined {
         self.current().peer_port = Some(port);
     }
 
-    /// Whether an earlier process has got the certificate, for another address or for none.
+    /// Whether the certificate comes from an earlier process and lacks the node's advertised
+    /// address.
     pub(crate) fn lacks_own_address(&self) -> bool {
         let Current { is_new: false, peer_port: Some(port), .. } = *self.current() else {
             return false;
@@ -223,14 +235,13 @@ impl Joined {
         !self.tls.addresses().into_iter().any(|ip| port.is_advertised(ip))
     }
 
-    /// The present key of the node.
     pub(crate) fn key_pair(&self) -> KeyPair {
         let pair = KeyPair::try_from(self.current().stored.key.as_slice());
         pair.expect("`of` has parsed this key, or `certify` has serialized it")
     }
 
-    /// Stores a certificate for this key, and uses it for new connections. `cluster_key` is the one to
-    /// trust after a restart.
+    /// Stores a certificate for the key `pair`, and uses it for new connections. `cluster_key` is
+    /// the key to trust after a restart.
     pub(crate) fn certify(
         &self,
         pair: &KeyPair,
@@ -240,6 +251,7 @@ impl Joined {
         let identity = self.tls.peer(&chain).map(|peer| peer.identity);
         let identity = identity.filter(|it| it.name == self.identity.name);
         let identity = identity.ok_or(INVALID_CERTIFICATE)?;
+
         let credentials = Credentials { chain, key: pair.serialize_der() };
         self.update(|stored| {
             stored.cluster_key = cluster_key.to_string();
@@ -248,6 +260,7 @@ impl Joined {
             stored.provisional = None;
             stored.revoked = false;
         })?;
+
         self.current().identity = identity;
         self.current().is_new = true;
         self.port_tls.renew(credentials.clone()).map_err(|error| error.to_string())?;
@@ -270,15 +283,16 @@ impl Joined {
         })
     }
 
-    /// Stores what an orchestrator has said about the certificate.
+    /// Stores whether an orchestrator has reported the certificate as revoked.
     pub(crate) fn note_revocation(&self, revocation: Option<Revocation>) -> Result<(), String> {
-        // It applies to this process also if the disk fails.
+        // The state in memory changes first, so that it applies even if the write fails.
         self.current().stored.drained = revocation == Some(Revocation::Drained);
         self.current().stored.revoked = revocation.is_some();
         self.save()
     }
 
-    /// Ends a provisional membership for this reason, so that a restart does not serve with it.
+    /// Deletes a refused provisional membership, so that a restart does not use it, and wakes
+    /// `refused`.
     pub(crate) fn refuse(&self, why: String) {
         deferred::remove(&self.path);
         self.refusal.send_replace(Some(why));
@@ -291,25 +305,27 @@ impl Joined {
         why.expect("`self` holds the sender")
     }
 
-    /// From now on these cluster keys are valid, the newest last.
+    /// Replaces the trusted cluster keys. The newest key comes last.
     pub(crate) fn trust(&self, keys: Vec<PublicKey>) {
         self.port_tls.trust(keys.clone());
         self.tls.trust(keys);
     }
 
-    /// The cluster keys whose signatures count on credentials, the newest last.
+    /// Returns the cluster keys whose signatures on credentials are valid, the newest last.
     pub(crate) fn counting_keys(&self, view: &View) -> Vec<PublicKey> {
         let ledger = view.status.rule_set.ledger.as_ref();
         let is_retired = |key: &PublicKey| {
             retirement_of_key(key)
                 .is_some_and(|id| ledger.is_some_and(|it| it.record(&id).is_some()))
         };
-        // The keys before the one of the certificate are valid until the ledger retires them.
+
+        // Keys older than the certificate's cluster key stay valid until the ledger retires them.
         let is_on_chain = view.links.iter().any(|link| link.new == self.key);
         let first = match view.links.first() {
             Some(link) if is_on_chain && ledger.is_some() => link.old,
             _ => self.key,
         };
+
         let mut keys = keys_since(first, &view.links);
         let newest = keys.pop();
         keys.retain(|key| !is_retired(key));
@@ -317,12 +333,14 @@ impl Joined {
         keys
     }
 
-    /// Writes a changed file. Only the first membership has to be stored before it takes effect.
+    /// Applies `change` and writes the membership file. Only the first membership must reach the
+    /// disk before it takes effect.
     fn update(&self, change: impl FnOnce(&mut Stored)) -> Result<(), String> {
         let mut current = self.current();
         let mut stored = current.stored.clone();
         change(&mut stored);
         stored.machine = machine::id().or(stored.machine);
+
         let path = &self.path;
         let fail = |error: std::io::Error| format!("{} cannot be written: {error}", path.display());
         if let Some(directory) = path.parent() {
@@ -330,6 +348,7 @@ impl Joined {
         }
         let text = serde_json::to_vec(&stored).map_err(|error| error.to_string())?;
         deferred::create_or_write(path, &text).map_err(fail)?;
+
         current.stored = stored;
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Explains a request from a ledger, for an orchestrator in the same program.
 //!
-//! Activates the rules of the request's host in a routing table that serves no traffic.
+//! The rules for the request's host are activated in a temporary route table that serves no
+//! traffic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Exp
     let request = described_request(query)?;
     let routes = routes_for(ledger, pools, &host_of(&request).unwrap_or_default());
     let found = explain::explain(&routes, &request, None);
+
     let involved: BTreeSet<RuleId> =
         found.rule.iter().chain(&found.sites).chain(&found.protecting).cloned().collect();
     let active =
@@ -37,8 +39,8 @@ pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Exp
     Ok(Explained { document, rule: found.rule, involved, active })
 }
 
-/// The rules that may be for a host, those of their auth services and their pools, as a node activates
-/// them. Nothing probes their targets or loads their password files.
+/// Builds a route table from the rules that may match `host`, and from the auth services and pools
+/// that they use. No targets are probed, and no password files are loaded.
 fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
     let mut ids = BTreeSet::new();
     for record in ledger.records().filter(|record| record.is_live_rule()) {
@@ -47,11 +49,13 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
         else {
             continue;
         };
+
         ids.insert(record.id.clone());
         if StoredRules.protects(data) {
             ids.extend(StoredRules.outline(data).into_iter().flat_map(|rule| rule.auth_rules));
         }
     }
+
     let change = |record: &Record| {
         let rule = Some(Arc::new(decode_rule_data(record.body.data()?).ok()?));
         let (id, created) = (record.id.clone(), record.created);
@@ -59,15 +63,18 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
     };
     let mut changes: Vec<RouteChange> =
         ids.iter().filter_map(|id| change(ledger.record(id)?)).collect();
+
+    // The rules also need the pool rules that supply their targets.
     let used = changes.iter().flat_map(|change| &change.rule).flat_map(|rule| rule.pool_names());
     let adding: BTreeSet<&RuleId> =
         used.flat_map(|name| pools.sources(name)).map(|(id, _)| id).collect();
     let adding: Vec<RouteChange> =
         adding.into_iter().filter_map(|id| change(ledger.record(id)?)).collect();
     changes.extend(adding);
+
     let mut state = RoutesState::new(Arc::default());
     state.set_cluster(Some(ledger.head().cluster));
-    // Nodes reject a rule whose expressions cannot be compiled, too.
+    // Rules whose expressions cannot be compiled are left out, as they would be at a node.
     state.apply(changes);
     state.publish();
     state.published().load_full()

@@ -4,8 +4,12 @@
 //! certificate, and [`subscriber`] follows its orchestrator. There is no global state: tests and the
 //! demo run many nodes in one process.
 //!
-//! The rest is private, so read its source. `driver` owns the engine, `peers` sends requests for it,
-//! `peer_server` receives them, `disk` stores its state, and `activation` applies its rules to traffic.
+//! The other modules are private, so read their source:
+//!
+//! - `driver` owns the engine.
+//! - `peers` sends requests to other nodes, and `peer_server` answers theirs.
+//! - `disk` stores the engine's state.
+//! - `activation` applies the rules to traffic.
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
@@ -66,17 +70,17 @@ pub struct Node {
     proxy: ProxyHandle,
     server: ErasedArc<PeerState>,
     driver: tokio::task::JoinHandle<()>,
-    /// Dropped after the last request, which ends the memory watch and the health checks.
+    /// Keeps the memory watch and the health checks running. It is dropped after the last request.
     _served: watch::Sender<()>,
 }
 
 impl Node {
-    /// The addresses of its traffic ports.
+    /// The addresses of the node's traffic ports.
     pub fn traffic_addrs(&self) -> &[SocketAddr] {
         self.proxy.addresses()
     }
 
-    /// Its named ports as `--port` has them, if there are any.
+    /// The node's named ports in the syntax of `--port`, if there are any.
     pub fn named_ports(&self) -> Option<String> {
         let ports: Vec<String> = self.proxy.named_ports().iter().map(ToString::to_string).collect();
         (!ports.is_empty()).then(|| ports.join(","))
@@ -89,7 +93,7 @@ impl Node {
         async move |alarm| drop(messages.send(Message::Alarm(alarm)).await)
     }
 
-    /// The address of its peer port.
+    /// The address of the node's peer port.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer
     }

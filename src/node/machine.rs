@@ -1,27 +1,29 @@
-//! What identifies the machine that a node runs on.
+//! Identifies the machine that a node runs on.
 
-/// The file of systemd and D-Bus (machine-id(5)). Most containers have none, or an empty one.
+/// The machine id of systemd and D-Bus (machine-id(5)). In most containers it is missing or empty.
 const MACHINE_ID_FILE: &str = "/etc/machine-id";
 
-/// An id that differs between the machines that were started from one image; none where the system
-/// has no id.
+/// Returns an id that differs even between machines started from the same image, or `None` if the
+/// system has no id.
 pub(super) fn id() -> Option<String> {
     derive_id(&std::fs::read_to_string(MACHINE_ID_FILE).ok()?)
 }
 
-/// The host name of the machine, or the name of the pod; none where it is not set.
+/// Returns the host name of the machine or pod, if it is set.
 pub fn host_name() -> Option<String> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if name.is_empty() || name == "(none)" { None } else { Some(name) }
 }
 
-/// machine-id(5) asks programs to store a keyed hash instead of the id. In an image that was prepared
-/// for copying, the file is empty or says "uninitialized".
+/// Derives a keyed hash of the machine id, which machine-id(5) asks programs to store instead of
+/// the id. Returns `None` for an image that was prepared for copying, whose file is empty or says
+/// "uninitialized".
 fn derive_id(content: &str) -> Option<String> {
     let id = content.trim();
     if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
+
     let hash = blake3::derive_key("tradewind/machine-id/v1", id.as_bytes());
     Some(blake3::Hash::from(hash).to_hex()[..32].to_owned())
 }

@@ -29,7 +29,7 @@ pub(crate) enum Message {
     Activated(Activated),
     /// The rules file cannot be loaded, for this reason.
     RulesFileFailed(Arc<str>),
-    /// A problem of the process around the node, for `tradewind check`; none when it is over.
+    /// Sets or clears an alarm of the process that hosts the node, for `tradewind check`.
     Alarm(Option<String>),
     /// Why a provisional node has no certificate yet, and which seed it follows.
     Provisional(Arc<str>),
@@ -41,35 +41,35 @@ pub(crate) enum Message {
     Digest { digest: Box<Digest>, details: DigestDetails, reply: DigestReplySender },
     /// The reply of a peer to a digest.
     DigestAnswered { to: PeerAddr, reply: Box<DigestReply>, details: DigestDetails, rtt: Duration },
-    /// If the node is drained, it stays so after a restart.
+    /// Makes the current drain persist across restarts.
     KeepDrain,
-    /// The orchestrator has said how much the node may report.
+    /// The orchestrator has set a new budget for this node's traffic summaries.
     SummaryBudget(SummaryBudget),
     /// Rules written at the peer port while no orchestrator is reachable.
     Write {
         writes: Vec<OverrideWrite>,
-        /// Signs for the person or the program, where their token can.
+        /// The signing key from the caller's token, if the token has one.
         writer: Option<Box<WriterKey>>,
         reply: oneshot::Sender<Result<Vec<Written>, WriteRefused>>,
     },
-    /// Overlays to set; `None` as data ends one.
+    /// Overlays to set, each with its data and expiry. `None` removes the rule's overlay.
     Overlays {
         overlays: Vec<(RuleId, Option<(Bytes, Moment)>)>,
         reply: oneshot::Sender<Result<Vec<Written>, WriteRefused>>,
     },
-    /// Purges that no orchestrator has taken.
+    /// Purges that this node must issue itself, because no orchestrator has accepted them.
     Purge { purges: Vec<Purge>, is_awaited: bool, reply: PurgeReply },
-    /// What the requests of the last second were like.
+    /// The latest traffic summary, for the node's next report.
     Traffic(Box<TrafficReport>),
     /// The neighbours and targets of this node, for its next report.
     Links(Arc<NodeLinks>),
-    /// What clients have used of shared rate limits.
+    /// Reports of how much of the shared rate limits clients have used.
     Usage(Vec<UsageReport>),
-    /// Answered when the rules of all earlier messages are active or rejected.
+    /// Requests a reply once the rules of all earlier messages are active or rejected.
     Settled(oneshot::Sender<()>),
-    /// The node has another certificate: the orchestrator has to see it.
+    /// Reconnects to the orchestrator, so that it sees the node's new certificate.
     Reconnect,
-    /// Ends the driver; answered when the state is stored.
+    /// Stops the driver, which replies once the state is stored.
     End(End, oneshot::Sender<()>),
 }
 
@@ -79,22 +79,21 @@ pub(crate) type DigestReplySender = oneshot::Sender<(DigestReply, DigestDetails)
 /// Answers a `Message::Purge`.
 pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;
 
-/// What follows after a node has ended.
+/// Why the driver stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Another process is this node from now on.
+    /// Another process has taken over as this node.
     Replaced,
-    /// Nothing: it is reported to the orchestrator.
+    /// The node shuts down without a successor, and reports this to the orchestrator.
     ForGood,
 }
 
 impl Message {
-    /// An input for the engine.
     pub(crate) fn input(input: Input) -> Message {
         Message::Input(Box::new(input))
     }
 
-    /// Whether the engine may need milliseconds for it, because it contains many rules.
+    /// Whether the message has so many rules that the engine may need milliseconds to process it.
     pub(crate) fn is_long_work(&self) -> bool {
         let Message::Input(input) = self else { return false };
         let rules = match &**input {

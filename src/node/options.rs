@@ -49,7 +49,7 @@ pub struct NodeOptions {
     pub traffic_threads: usize,
     /// The address of the peer port.
     pub peer_listen: SocketAddr,
-    /// The address that peers use to reach it, if it differs.
+    /// The address at which peers reach the peer port, if it differs from `peer_listen`.
     pub peer_advertise: Option<PeerAddr>,
     /// gRPC URLs of orchestrators.
     pub orchestrators: Vec<String>,
@@ -65,19 +65,19 @@ pub struct NodeOptions {
     /// Trusted cluster keys; if empty, the node trusts the first key it sees.
     pub trusted: Vec<PublicKey>,
     pub token: Option<String>,
-    /// How this node and its peers prove that they have the token, if the operator has chosen that.
+    /// How this node and its peers prove that they have the shared token. `None` selects the
+    /// default.
     pub peer_auth: Option<PeerAuth>,
-    /// The access log.
     pub access_log: Option<Arc<AccessLog>>,
     /// The membership in a cluster with a CA.
     pub joined: Option<Joined>,
     /// Loopback networks in which targets are allowed.
     pub allow_targets: Vec<Network>,
-    /// Single targets on the loopback that are allowed besides.
+    /// Individual loopback targets that are allowed in addition to `allow_targets`.
     pub local_targets: LocalTargets,
-    /// Relays of other regions, besides those that the orchestrator names.
+    /// Relays of other regions, in addition to those that the orchestrator lists.
     pub relays: Vec<NamedRelay>,
-    /// Adds a delay to connections, by the `HOST:PORT` that they go to; for demonstrations.
+    /// Simulates a delay on connections, depending on their `HOST:PORT`. For demonstrations.
     pub simulated_delay: Option<ControlDistance>,
     /// The certificate for relays in a demonstration, whose nodes have not joined a cluster.
     pub simulated_identity: Option<Arc<dyn NodeIdentity>>,
@@ -88,6 +88,7 @@ impl NodeOptions {
     /// Returns all invalid options and conflicts at once.
     pub fn check(&self) -> Result<(), NodeError> {
         let mut wrong = Vec::new();
+
         if !self.peer_listen.ip().is_loopback() && self.token.is_none() && self.joined.is_none() {
             wrong.push(format!(
                 "--peer-listen {} leaves the loopback: let the node join its fleet, --join TOKEN with \
@@ -95,11 +96,13 @@ impl NodeOptions {
                 self.peer_listen
             ));
         }
+
         if self.listen.is_empty() {
             wrong.push("--listen: at least one address is needed".to_string());
         }
         self.traffic.check(self.joined.is_some() || self.simulated_identity.is_some(), &mut wrong);
         wrong.extend(self.traffic.check_ports(&self.listen).err());
+
         if !self.relays.is_empty() && self.joined.is_none() {
             wrong.push(format!("--relay {NEEDS_CERTIFICATE}"));
         }
@@ -107,6 +110,7 @@ impl NodeOptions {
             wrong
                 .push("--relay-listen needs --region: a relay serves targets of its region".into());
         }
+
         for url in &self.orchestrators {
             let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
             match uri.as_ref().and_then(|uri| uri.scheme_str()) {
@@ -121,22 +125,26 @@ impl NodeOptions {
                 }
             }
         }
+
         for (flag, urls) in [("--seed", &self.seeds), ("--neighbours", &self.neighbours)] {
             for url in urls.iter().filter(|url| names::authority(url).is_none()) {
                 wrong.push(format!("{flag} {url}: not a URL such as http://HOST:7500"));
             }
         }
+
         if self.near == 0 && self.neighbours.is_empty() {
             wrong.push("--near must be at least 1".to_string());
         }
         if self.near + self.far > tradewind_model::limits::NEIGHBOURS / 2 {
             wrong.push("--near and --far together may be at most 16".to_string());
         }
+
         if wrong.is_empty() { Ok(()) } else { Err(NodeError::Settings(wrong)) }
     }
 
-    /// The URLs of the configured orchestrators as orchestrators name each other, so that none counts
-    /// twice. A node with a certificate uses TLS, whatever the scheme.
+    /// Returns the URLs of the configured orchestrators in canonical form, so that they match the
+    /// URLs that orchestrators announce. The scheme becomes `http`, because a node with a
+    /// certificate uses TLS in any case.
     pub(crate) fn orchestrator_urls(&self) -> Vec<String> {
         let canonical = |url: &String| {
             let url = url.replacen("https://", "http://", 1);
@@ -145,13 +153,14 @@ impl NodeOptions {
         self.orchestrators.iter().map(canonical).collect()
     }
 
-    /// The loopback networks in which targets are allowed: all of them while every port of this
-    /// node is on the loopback itself, else those that the operator configured.
+    /// Returns the loopback networks in which targets are allowed. All are allowed if every port of
+    /// this node is on loopback. Otherwise only `allow_targets` is.
     pub(crate) fn loopback_targets(&self) -> Vec<Network> {
         let own = self.listen.iter().chain(&self.traffic.listen_tls).chain([&self.peer_listen]);
         let mut own = own
             .chain(&self.traffic.listen_relay)
             .chain(self.traffic.ports.iter().map(|it| &it.address));
+
         if own.all(|at| at.ip().is_loopback()) {
             Network::everywhere()
         } else {
@@ -159,7 +168,7 @@ impl NodeOptions {
         }
     }
 
-    /// The addresses of the peer port, which is bound there.
+    /// Returns the addresses of the peer port, given the address `bound` of its socket.
     pub(crate) fn own_address(&self, bound: SocketAddr, only_v6: bool) -> OwnAddress {
         OwnAddress::new(self.peer_advertise.map(|configured| configured.0), bound, only_v6)
     }
@@ -171,7 +180,7 @@ impl NodeOptions {
             .for_peers(self.peer_auth.unwrap_or_default(), self.peer_advertise)
     }
 
-    /// What a port requires of others.
+    /// Returns the verifier for the credentials of other nodes and of API clients.
     pub(crate) fn port_token(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Token {
         let token = Token::new(self.token.as_deref());
         let Some(joined) = self.joined.clone() else { return token };
@@ -185,7 +194,7 @@ impl NodeOptions {
     }
 }
 
-/// What the peer port checks credentials with.
+/// The cluster's keys and revocations, against which the peer port checks credentials.
 struct State {
     joined: Joined,
     view: Arc<ArcSwap<View>>,

@@ -1,4 +1,4 @@
-//! Connects the `ready` rules to the state of the node, and to the clock.
+//! Keeps the responses of `ready` rules in step with the node's state and its health checks.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tradewind_proxy::routes::readiness::ReadinessWatch;
 
 use super::peer_server::{PeerState, not_ready_cause};
 
-/// How often the health checks of the rules that `ready` rules name are read.
+/// How often the health checks that `ready` rules depend on are evaluated.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the answers of the `ready` rules up to date until the node has `ended`.
@@ -23,17 +23,20 @@ pub(super) fn start(
     let (routes, clock) = (server.published.clone(), server.clock);
     let live_server = ErasedArc::downgrade(server);
     let replaced = ended.clone();
+
     if !is_hand_over {
         routes.load().readiness.set_starting();
     }
     routes.load().readiness.set_node_check(move || {
-        // After a hand-over this process drains, but another one serves the same ports. A checker
-        // that still reaches this one must not take the node out of DNS, unless the drain is kept.
+        // After a hand-over this process drains, but its successor serves the same ports. A health
+        // check that still reaches this process must not take the node out of DNS, unless the node
+        // was drained with `--keep`.
         if *replaced.borrow() {
             return live_server()?.view.load().keeps_drain.then_some(NotReadyCause::Draining);
         }
         not_ready_cause(&*live_server()?)
     });
+
     let mut ended = ended.clone();
     background::spawn(async move {
         let mut watch = ReadinessWatch::default();
@@ -43,6 +46,7 @@ pub(super) fn start(
                 () = ticks::sleep(if has_rules { UPDATE_INTERVAL } else { 2 * UPDATE_INTERVAL }) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
+
             let routes = routes.load();
             watch.update(&routes.readiness, &routes, clock.now());
         }

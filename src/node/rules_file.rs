@@ -1,9 +1,11 @@
 //! Watches the rules file of a node (`--rules`).
 //!
-//! Loads the file again when it has changed and then stayed the same for two seconds: a file that is
-//! being written may end between two rules, and be valid. If it is invalid, the last valid rules
-//! stay active, and the log and the status say why. An unchanged file is rarely read: 100,000 rules
-//! are 10 MB, and reading them twice a second took 3 % of a core and displaced its caches.
+//! A changed file is reloaded once it has stayed the same for two seconds, because a half-written
+//! file can end between two rules and still be valid. If the file is invalid, the last valid rules
+//! stay active, and the log and the status report the error.
+//!
+//! An unchanged file is rarely read. 100,000 rules are 10 MB, and reading them twice a second would
+//! take 3 % of a core and displace its caches.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -28,13 +30,14 @@ use super::message::Message;
 
 /// Parses the text of a rules file; returns the rules by id, or all problems.
 ///
-/// A file that an earlier release accepted stays valid after an upgrade: what is refused only in new
-/// rules, such as conditions that can never match, is a warning here.
+/// A file that an earlier release accepted must stay valid after an upgrade. Problems that are
+/// errors only in new rules, such as conditions that can never match, are therefore warnings here.
 fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
     let files = |path: &str| {
         let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
         bytes.and_then(file_text::decode)
     };
+
     let mut state = ReadState::of_new_rules();
     let parsed = read_file(text, &files, &mut state).or_else(|problems| {
 state = ReadState::of_accepted_file();
@@ -46,6 +49,7 @@ state = ReadState::of_accepted_file();
     for problem in &state.empty_lists {
         tracing::warn!(%problem, "the rules file has a setting without effect");
     }
+
     let mut rules = BTreeMap::new();
     for rule in parsed {
         if let Some(id) = rules.insert(rule.id.clone(), rule.data).map(|_| rule.id) {
@@ -65,11 +69,13 @@ pub(crate) async fn watch_file(
     mut ended: watch::Receiver<bool>,
 ) {
     let (mut file, mut first) = (WatchedFile::new(path.clone()), Some(first));
+
     loop {
         let content = tokio::select! {
             content = file.next_content() => content,
             _ = ended.wait_for(|ended| *ended) => return,
         };
+
         let message = match run_blocking(|| load(content, &path)) {
             Ok(rules) => {
                 tracing::info!(rules = rules.len(), "loaded the rules file");
@@ -83,6 +89,7 @@ pub(crate) async fn watch_file(
                 failed
             }
         };
+
         if messages.send(message).await.is_err() {
             return;
         }
@@ -97,7 +104,8 @@ pub(crate) async fn watch_file(
 pub struct WatchedFile {
     path: PathBuf,
     changes: Changes,
-    /// The hash of the content that was returned last, or none inside if that was an error.
+    /// The hash of the content that was returned last. `Some(None)` means that an error was
+    /// returned.
     last: Option<Option<blake3::Hash>>,
 }
 
@@ -106,11 +114,12 @@ impl WatchedFile {
         WatchedFile { path, changes: Changes::default(), last: None }
     }
 
-    /// Returns the content: at once the first time, and later when it differs from the last one and
-    /// the file is no longer being written.
+    /// Returns the file's content. The first call returns at once. Later calls wait until the
+    /// content has changed and the file is no longer being written.
     pub async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
         loop {
-            // At first there are no rules that a half-written file could replace.
+            // The first read need not wait, because a half-written file cannot replace any rules
+            // yet.
             let is_first = self.last.is_none();
             if !is_first {
                 ticks::sleep(POLL_INTERVAL).await;
@@ -119,6 +128,7 @@ impl WatchedFile {
             if !is_first && !is_due {
                 continue;
             }
+
             let content = tokio::fs::read(&self.path).await;
             let is_whole = self.changes.is_same(tokio::fs::metadata(&self.path).await.ok());
             let hash = Some(content.as_deref().ok().map(blake3::hash));
@@ -130,7 +140,7 @@ impl WatchedFile {
     }
 }
 
-/// Why the rules file of a node cannot be loaded, if so.
+/// Checks that a rules file can be loaded.
 pub fn check(path: &Path) -> Result<(), String> {
     load(std::fs::read(path), path).map(|_| ())
 }
@@ -159,9 +169,10 @@ struct Identity {
 }
 
 impl Changes {
-    /// Whether the content may differ from the last read, and nobody writes it any more. Timestamps
-    /// are coarse, so a file is read for some time after a change; and some file systems keep no
-    /// such timestamp, so it is read once a minute in any case.
+    /// Whether the file should be read, because it may have changed and is no longer being written.
+    ///
+    /// Timestamps are coarse, so the file is read repeatedly for a while after a change. Some file
+    /// systems keep no change time, so the file is also read once a minute.
     fn is_due(&mut self, metadata: Option<Metadata>) -> bool {
         let now = metadata.map(Identity::from);
         self.same = if now == self.last { self.same.saturating_add(1) } else { 0 };
@@ -188,11 +199,11 @@ impl From<Metadata> for Identity {
 
 /// Interval between checks of the metadata.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Checks with the same metadata after which a file counts as written: two seconds.
+/// The number of polls with unchanged metadata after which a write is complete (two seconds).
 const SETTLED: u32 = 4;
-/// Checks until which a changed file is read each time: five seconds.
+/// The number of polls after a change until which the file is read on every poll (five seconds).
 const RECENT: u32 = 10;
-/// Checks after which the file is read in any case: one minute.
+/// The number of polls between two reads of an unchanged file (one minute).
 const PERIODIC: u32 = 120;
 
 #[cfg(test)]

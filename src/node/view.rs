@@ -22,33 +22,33 @@ pub(crate) struct View {
     pub(crate) purges: PurgeLogs,
     /// URL of the orchestrator that the node follows.
     pub(crate) orchestrator: Option<Arc<str>>,
-    /// Why the node follows no orchestrator; none while it does, or if none is configured.
+    /// Why the node follows no orchestrator. `None` if it follows one, or if none is configured.
     pub(crate) not_following: Option<Arc<str>>,
     /// Whether the node has no certificate yet, and gets its rules from a seed.
     pub(crate) is_provisional: bool,
     /// Set if an orchestrator has refused the certificate as revoked, and none has accepted it since.
     pub(crate) revocation: Option<Revocation>,
-    /// The beginning of an outage of the orchestrators that has ended lately.
+    /// When a long orchestrator outage began, during the grace period after that outage.
     pub(crate) outage_began: Option<WallTime>,
     /// Whether the node stays drained after a restart.
     pub(crate) keeps_drain: bool,
-    /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
+    /// Why the rules file has not been loaded yet. `None` once it is loaded, or if there is no
+    /// file.
     pub(crate) rules_missing: Option<Arc<str>>,
-    /// From one traffic summary to the next, as the orchestrator wants them.
+    /// The interval and size of traffic summaries that the orchestrator has requested.
     pub(crate) summary_budget: SummaryBudget,
 }
 
-/// What a node does whose certificate was revoked.
+/// How a node behaves after its certificate was revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Revocation {
-    /// It serves with its last rules.
+    /// The node keeps serving with its last rules.
     Serving,
-    /// It also reports that it is not ready.
+    /// The node keeps serving, but reports that it is not ready.
     Drained,
 }
 
 impl View {
-    /// Takes a snapshot.
     pub(crate) fn of(engine: &Engine, now: Moment) -> View {
         let stored = engine.stored_state();
         View {
@@ -71,13 +71,14 @@ impl View {
 
     /// When an orchestrator is last known to have been alive; zero if none is known.
     ///
-    /// A beacon from the disk or from a peer may be days older than its arrival. Its tick is the
-    /// signed wall time of its orchestrator, and the arrival limits the error of that clock.
+    /// A beacon from the disk or from a peer may have been signed days before it arrived, so its
+    /// tick is used, which is the orchestrator's wall time. The arrival time caps the result, in
+    /// case the orchestrator's clock is ahead.
     pub(crate) fn orchestrator_last_alive(&self, now: Moment, wall: WallTime) -> WallTime {
         WallTime(self.beacon_times(now, wall).map_or(0, |(tick, arrival)| tick.min(arrival)))
     }
 
-    /// How far the clock was ahead of the newest beacon when that arrived.
+    /// How far this node's clock was ahead of the newest beacon's tick when that beacon arrived.
     pub(crate) fn ahead_of_beacon_ms(&self, now: Moment, wall: WallTime) -> Option<i64> {
         self.beacon_times(now, wall).map(|(tick, arrival)| arrival.wrapping_sub(tick).cast_signed())
     }

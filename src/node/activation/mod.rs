@@ -1,9 +1,11 @@
 //! Activates rules: parses and compiles changed ones, replaces the route table, reports rejections.
 //!
 //! The driver activates a small change itself, because waking another thread costs several times
-//! more. A separate thread does the rest, so that 100,000 rules delay neither the engine nor
-//! traffic. If a rule cannot be activated, its last active version stays active; the disk keeps
-//! that version for the next start. Requests that the newest version would protect get a 503. Costs O(changed rules).
+//! more. A separate thread activates all other changes, so that 100,000 rules delay neither the
+//! engine nor traffic. The cost is O(changed rules).
+//!
+//! If a rule cannot be activated, its last active version stays active, and is stored on disk for
+//! the next start. Requests that the newest version would protect get a 503.
 
 mod rejections;
 mod relayed;
@@ -38,22 +40,23 @@ use super::disk::Disk;
 pub(crate) struct Activator {
     jobs: mpsc::Sender<Job>,
     worker: Arc<Mutex<Worker>>,
-    /// Changes submitted to the thread whose results the driver has not processed yet. While there
-    /// are any, all changes go to the thread, so that they stay in order.
+    /// The number of changes that were submitted to the thread and whose results the driver has not
+    /// processed yet. While it is above zero, all changes go to the thread, so that they stay in
+    /// order.
     in_progress: Arc<AtomicUsize>,
     states: Arc<Mutex<RuleStates>>,
-    /// Time per activation.
+    /// How long each activation takes.
     pub(crate) duration: Arc<Histogram<11>>,
 }
 
 /// The state of a rule at this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RuleState {
-    /// Used for requests.
+    /// The rule serves requests.
     Active,
-    /// Its `nodes` field does not select this node.
+    /// The rule's `nodes` field does not select this node.
     NotHere,
-    /// Its newest version could not be activated, for this reason.
+    /// The newest version of the rule could not be activated, for this reason.
     Rejected(String),
     /// The rule does not exist.
     Absent,
@@ -90,6 +93,7 @@ impl Activator {
             refused: VecDeque::new(),
             exposed: BTreeSet::new(),
         }));
+
         let shared = worker.clone();
         std::thread::Builder::new().name("activation".to_string()).spawn(move || {
             while let Some(batch) = next_batch(&waiting) {
@@ -97,32 +101,37 @@ impl Activator {
                     let result = shared.locked().activate(&set, changed, batch.submissions);
                     activated(result);
                 }
+
                 for done in batch.done {
                     // The receiver may have given up waiting.
                     let _ = done.send(());
                 }
             }
         })?;
+
         Ok(Activator { jobs, worker, in_progress: Arc::default(), states, duration })
     }
 
-    /// Activates the changed rules of `set` and returns the result; or submits them to the thread,
-    /// which reports the result later. The driver must pass that one to `acknowledge`.
+    /// Activates the changed rules of `set`.
+    ///
+    /// Returns the result if the change was small enough to activate at once. Otherwise the thread
+    /// reports the result later, and the driver must then pass it to `acknowledge`.
     pub(crate) fn activate(&self, set: &RuleSet, changed: Changed) -> Option<Activated> {
         if self.in_progress.load(Ordering::Acquire) == 0 && is_small(set, &changed) {
             let mut worker = self.worker.locked();
-            // Trying refused rules again may take long, and so may a pool that many rules use.
+            // Retrying refused rules may be slow, and so may changing a pool that many rules use.
             if worker.refused.is_empty() && !worker.routes.locked().has_pool_users() {
                 return Some(worker.activate(set, changed, 0));
             }
         }
+
         self.in_progress.fetch_add(1, Ordering::AcqRel);
-        // Fails only while the node ends.
+        // Sending fails only while the node shuts down.
         let _ = self.jobs.send(Job::Activate { set: Box::new(set.clone()), changed });
         None
     }
 
-    /// The driver has processed this result of the thread.
+    /// Records that the driver has processed a result from the activation thread.
     pub(crate) fn acknowledge(&self, result: &Activated) {
         self.in_progress.fetch_sub(result.submissions, Ordering::AcqRel);
     }
@@ -131,7 +140,7 @@ impl Activator {
     pub(crate) async fn settled(&self) {
         let (done, waiting) = tokio::sync::oneshot::channel();
         self.notify_settled(done);
-        // Fails only while the node ends.
+        // Waiting fails only while the node shuts down.
         let _ = waiting.await;
     }
 
@@ -146,7 +155,6 @@ impl Activator {
         }
     }
 
-    /// The state of a rule at this node.
     pub(crate) fn rule_state(&self, id: &RuleId) -> RuleState {
         let states = self.states.locked();
         if let Some(rejected) = states.rejected.get(id) {
@@ -160,7 +168,7 @@ impl Activator {
         }
     }
 
-    /// The rules in a rollout.
+    /// Returns the rules that are in a rollout.
     pub(crate) fn staged(&self) -> Vec<(RuleId, Staged)> {
         let states = self.states.locked();
         states.staged.iter().map(|(id, staged)| (id.clone(), staged.clone())).collect()
@@ -174,7 +182,6 @@ impl Activator {
 }
 
 impl Activated {
-    /// The result as an input of the engine.
     pub(crate) fn input(self) -> Input {
         Input::Activated { position: self.position, rejected: self.rejected }
     }
@@ -186,6 +193,7 @@ fn is_small(set: &RuleSet, changed: &Changed) -> bool {
     if ids.len() > SMALL_RULES {
         return false;
     }
+
     let data: Vec<Bytes> = ids.iter().filter_map(|id| Some(set.serving(id)?.data)).collect();
     data.iter().map(Bytes::len).sum::<usize>() <= SMALL_BYTES && !data.iter().any(has_expressions)
 }
@@ -200,6 +208,7 @@ struct Batch {
 fn next_batch(waiting: &mpsc::Receiver<Job>) -> Option<Batch> {
     let first = waiting.recv().ok()?;
     let mut batch = Batch { rules: None, submissions: 0, done: Vec::new() };
+
     for job in std::iter::once(first).chain(waiting.try_iter()) {
         match job {
             Job::Sync(done) => batch.done.push(done),
@@ -212,14 +221,17 @@ fn next_batch(waiting: &mpsc::Receiver<Job>) -> Option<Batch> {
                     }
                     _ => Changed::Everything,
                 };
+
                 batch.rules = Some((set, changed));
                 batch.submissions += 1;
             }
         }
     }
+
     Some(batch)
 }
 
-/// The driver itself activates at most this many rules, with this many bytes of data together.
+/// The most rules in a change that the driver activates itself.
 const SMALL_RULES: usize = 8;
+/// The most bytes of rule data in a change that the driver activates itself.
 const SMALL_BYTES: usize = 16 << 10;

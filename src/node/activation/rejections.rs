@@ -1,7 +1,10 @@
 //! Tells the route table which requests it has to refuse because of rejected rules.
 //!
-//! There are two reasons. The rejected version may protect requests. Or the rule is *exposed*: its
-//! hosts have lost protection, which was meant to happen only with the version that is not in force.
+//! Requests are refused in two cases:
+//!
+//! - The rejected version would protect them.
+//! - The rule is *exposed*: another change has removed protection from its hosts, which was only
+//!   meant to happen together with the rejected version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +22,7 @@ use tradewind_rules::wire::protection::StoredRules;
 
 use super::worker::{Worker, refused_hosts};
 
-/// The rules of one activation as they were before it.
+/// The previous state of each rule that an activation changes.
 pub(super) struct Before(BTreeMap<RuleId, Earlier>);
 
 struct Earlier {
@@ -28,14 +31,13 @@ struct Earlier {
 }
 
 impl Before {
-    /// The rules of the activation.
     pub(super) fn ids(&self) -> impl Iterator<Item = &RuleId> {
         self.0.keys()
     }
 }
 
 impl Worker {
-    /// Notes the state of rules that are about to be activated.
+    /// Captures the state of the rules that are about to be activated.
     pub(super) fn before(&self, ids: &BTreeSet<RuleId>) -> Before {
         let states = self.states.locked();
         let earlier = |id: &RuleId| Earlier {
@@ -45,12 +47,14 @@ impl Worker {
         Before(ids.iter().map(|id| (id.clone(), earlier(id))).collect())
     }
 
-    /// Publishes the route table, once it knows what the rejected rules close.
+    /// Marks the requests that are refused because of rejected rules, and publishes the route
+    /// table.
     pub(super) fn publish(&mut self, set: &RuleSet, before: &Before) {
         let rejected = self.rejected_versions(set);
         self.exposed.retain(|id| rejected.contains_key(id));
         let exposed = self.newly_exposed(&rejected, before);
         self.exposed.extend(exposed.iter().cloned());
+
         let mut routes = self.routes.locked();
         let unchanged = exposed.iter().filter(|id| !before.0.contains_key(*id));
         for id in before.0.keys().chain(unchanged) {
@@ -58,19 +62,21 @@ impl Worker {
                 routes.clear_rejected(id);
                 continue;
             };
-            // A rejected overlay ends at once, and changes nothing.
+            // A rejected overlay is removed at once, so it has no effect on requests.
             if serving.overlay {
                 continue;
             }
+
             let is_exposed = self.exposed.contains(id);
             if is_exposed {
-                // A restart forgets that it is exposed, so it must not bring the old version back.
+                // Exposure is not stored, so a restart must not reactivate the old version.
                 self.fallback.remove(id);
                 self.disk.fallback(id.clone(), None);
             }
-            // A person who may not write a rule for some hosts must not be able to close them.
+
+            // A person without the right to some hosts must not be able to block their requests.
             let data = refused_hosts(set, serving).is_none().then_some(&serving.data);
-            // A pool matches no request, although it has no hosts.
+            // A pool has no hosts, but unlike other rules without hosts it matches no request.
             let data = data.filter(|data| !is_pool(data));
             match data.and_then(|data| self.node.readable_part(data)) {
                 Some(readable) => {
@@ -81,6 +87,7 @@ impl Worker {
                 None => routes.clear_rejected(id),
             }
         }
+
         routes.publish();
     }
 
@@ -89,8 +96,10 @@ impl Worker {
         states.rejected.keys().filter_map(|id| Some((id.clone(), set.serving(id)?))).collect()
     }
 
-    /// The rejected rules whose hosts have lost protection in this activation. For a rule that was
-    /// rejected in it, other settings of a filter are a loss, too: they may have been meant for it.
+    /// Returns the rejected rules whose hosts have lost protection in this activation.
+    ///
+    /// For a version that this same activation rejected, changed filter settings are a loss too,
+    /// because the new settings may have been meant for that version.
     fn newly_exposed(&self, rejected: &BTreeMap<RuleId, Serving>, before: &Before) -> Vec<RuleId> {
         if rejected.is_empty() {
             return Vec::new();
@@ -99,6 +108,7 @@ impl Worker {
         if changes.iter().all(|change| change.loosened().is_none()) {
             return Vec::new();
         }
+
         let [removed, changed] = [Compared::Kinds, Compared::Settings].map(|compared| {
             let mut hosts = HostIndex::default();
             for loss in lost_protection(&changes, std::iter::empty(), compared) {
@@ -106,35 +116,40 @@ impl Worker {
             }
             hosts
         });
+
         let is_exposed = |serving: &&Serving| {
             let earlier = before.0.get(&serving.id);
             let is_new = earlier.is_some_and(|earlier| earlier.rejected != serving.version);
             let lost = if is_new { &changed } else { &removed };
+
             let active = self.active.get(&serving.id).map(|active| &active.data);
             let versions = [Some(&serving.data), active].into_iter().flatten();
             let mut rules = versions.filter_map(|data| self.outline(data)).filter(|it| !it.is_site);
             let is_other = |loser: &&RuleId| **loser != serving.id;
             !serving.overlay && rules.any(|rule| lost.overlapping_rule(&rule).iter().any(is_other))
         };
+
         rejected.values().filter(is_exposed).map(|serving| serving.id.clone()).collect()
     }
 
-    /// What the activation has done to the protection that is in force at this node.
+    /// Returns the old and the new outline of each rule whose active version has changed.
     fn changes_of_protection(&self, before: &Before) -> Vec<RuleChange> {
         let change = |(id, earlier): (&RuleId, &Earlier)| {
             let versions = [earlier.active.as_ref(), self.active.get(id).map(|now| &now.data)];
             if versions[0] == versions[1] {
                 return None;
             }
+
             let [before, after] = versions.map(|data| self.outline(data?));
             Some(RuleChange { id: id.clone(), before, after })
         };
+
         before.0.iter().filter_map(change).collect()
     }
 
     fn outline(&self, data: &Bytes) -> Option<Outline> {
         let outline = StoredRules.outline(&self.node.meant_version(data)?)?;
-        // Other nodes do not matter here.
+        // Only the protection at this node matters, so the node selector is ignored.
         Some(Outline { nodes: NodeSelector::default(), ..outline })
     }
 }

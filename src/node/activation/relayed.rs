@@ -1,7 +1,12 @@
-//! Finds the versions of a rule that a relay serves to other nodes, although it does not use them.
+//! Finds the rule versions that a relay serves for other nodes, but does not use itself.
 //!
-//! Those are both versions of a rollout, a rule whose `nodes` leave the relay out, and a version that
-//! the relay has rejected or has hidden under an overlay. Nodes that are no relays skip all of this.
+//! These versions are:
+//!
+//! - both versions of a rollout;
+//! - a rule whose `nodes` field excludes the relay;
+//! - a version that the relay has rejected, or that an overlay hides.
+//!
+//! A node that is not a relay skips this step.
 
 use std::panic::catch_unwind;
 
@@ -22,6 +27,7 @@ impl Worker {
         if self.routes.locked().relay_routes().is_none() {
             return;
         }
+
         for id in ids {
             let serving = set.serving(id);
             let versions = serving.iter().flat_map(|serving| self.other_versions(set, serving));
@@ -31,7 +37,8 @@ impl Worker {
         }
     }
 
-    /// The versions of a rule that other nodes may use; none if the active version is the only one.
+    /// Returns the versions of a rule that other nodes may use. The list is empty if they can only
+    /// use the version that is active here.
     fn other_versions(&self, set: &RuleSet, serving: &Serving) -> Vec<Bytes> {
         let fleets = if serving.overlay {
             let data = set.effective(&serving.id).and_then(|it| it.body.data().cloned());
@@ -40,6 +47,7 @@ impl Worker {
         } else {
             serving.clone()
         };
+
         let versions = rollout_proto::versions(&fleets.data);
         let is_only = versions.len() == 1 && self.active.get(&fleets.id) == Some(&fleets);
         // No node uses a rule whose writer has no right to its hosts.
@@ -48,13 +56,14 @@ impl Worker {
 }
 
 impl LocalNode {
-    /// A version with only the targets that this node may serve as a relay; `None` if there are none
-    /// and it uses no pool.
+    /// Decodes a rule version and keeps only the targets that this node may serve as a relay.
+    /// Returns `None` if no target remains and the rule uses no pool.
     fn relayed(&self, data: &[u8]) -> Option<Rule> {
-        // The reason for a rejection may have been a panic.
+        // The version may have been rejected because decoding it panics.
         let mut rule = catch_unwind(|| decode_rule_data(data).ok()).ok()??;
         let extensions = RuleExtensions::of(&rule).clone();
         let Action::Forward(targets) = &mut rule.action else { return None };
+
         targets.retain(|target| extensions.is_relayed_by(target, &self.region));
         targets.retain(|Target { address, .. }| {
             let is_allowed = self.refused_address(address).is_none();
@@ -67,6 +76,7 @@ impl LocalNode {
             }
             is_allowed
         });
+
         (!targets.is_empty() || rule.pools.is_some()).then_some(rule)
     }
 }

@@ -1,7 +1,8 @@
-//! Which version of a rule in a rollout this node uses, and where its figures begin.
+//! Chooses between the old and the new version of a rule that is in a rollout.
 //!
-//! The rule's data and the node's name and region decide that alone, so it is the same after a
-//! restart, and whoever sent the rule. A new version that this node cannot use leaves it with the old one.
+//! The choice depends only on the rule's data and on the node's name and region. It is therefore
+//! the same after a restart, and for every source of the rule. If this node cannot use the new
+//! version, it keeps the old one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -16,9 +17,9 @@ use tradewind_rules::wire::rollout_proto::StagedData;
 
 use super::worker::LocalNode;
 
-/// A rule as this node is to use it.
+/// The version of a rule that this node should activate.
 pub(super) struct Chosen {
-    /// None if it is not for this node.
+    /// The decoded rule, or `None` if it does not apply to this node.
     pub(super) rule: Option<Arc<Rule>>,
     pub(super) stage: Option<Side>,
 }
@@ -27,32 +28,35 @@ pub(super) struct Chosen {
 #[derive(Clone, Debug)]
 pub(super) struct Side {
     pub(super) uses_new: bool,
-    /// Only single nodes use the new version: much depends on what each of them reports.
+    /// Whether the stage selects only individual nodes, which makes each node's reports important.
     pub(super) is_single: bool,
-    /// Why it cannot use the new version, although it should.
+    /// Why this node cannot use the new version, although the rollout selects the node.
     pub(super) failed: Option<String>,
 }
 
-/// A rule in a rollout, with the counters as they were when this stage began here.
+/// A rule in a rollout, with its counters from when the current stage began at this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Staged {
     pub(crate) version: Version,
     pub(crate) uses_new: bool,
     pub(crate) is_single: bool,
     pub(super) failed: bool,
-    /// Of the old version, before the rollout.
+    /// The counters of the old version when the rollout began.
     pub(crate) before: Observed,
+    /// The counters when the current stage began.
     pub(crate) from: Observed,
 }
 
 impl LocalNode {
-    /// The rule in these bytes, or why it cannot be activated.
+    /// Chooses and decodes the version that this node should use, or returns why the rule cannot be
+    /// activated.
     pub(super) fn choose(&self, data: &Bytes) -> Result<Chosen, String> {
         let staged = rollout_proto::decode(data)
             .map_err(|error| format!("its rollout cannot be read here: {error}"))?;
         let Some(StagedData { old, rollout }) = staged else {
             return Ok(Chosen { rule: self.try_check(data)?, stage: None });
         };
+
         let mut side = Side { uses_new: false, is_single: rollout.scope.is_single(), failed: None };
         if rollout.includes(&self.id, &self.region) {
             match self.try_check(&rollout.next) {
@@ -63,18 +67,20 @@ impl LocalNode {
                 Err(why) => side.failed = Some(why),
             }
         }
+
         let rule = old.map_or(Ok(None), |old| self.try_check(&old))?;
         Ok(Chosen { rule, stage: Some(side) })
     }
 
-    /// What can be read of the version that this node is meant to use, although it has rejected it.
+    /// Reads as much as possible of a rejected version that was meant for this node.
     pub(super) fn readable_part(&self, data: &Bytes) -> Option<ReadablePart> {
         let data = self.meant_version(data)?;
-        // The reason for the rejection may have been a panic.
+        // The version may have been rejected because decoding it panics.
         catch_unwind(AssertUnwindSafe(|| ReadablePart::read(&data))).ok().flatten()
     }
 
-    /// The version in these bytes that this node is meant to use.
+    /// Returns the encoded version that is meant for this node. During a rollout, that is either
+    /// the old or the new version.
     pub(super) fn meant_version(&self, data: &Bytes) -> Option<Bytes> {
         match rollout_proto::decode(data) {
             Ok(None) => Some(data.clone()),
@@ -87,7 +93,7 @@ impl LocalNode {
         }
     }
 
-    /// A rule that causes a panic is rejected like any other.
+    /// Calls `check`, and turns a panic into a rejection of the rule.
     fn try_check(&self, data: &[u8]) -> Result<Option<Arc<Rule>>, String> {
         let checked = catch_unwind(AssertUnwindSafe(|| self.check(data)));
         checked.unwrap_or_else(|_| Err("decoding the rule failed inside the node".to_string()))

@@ -1,7 +1,8 @@
 //! Applies changed rules to the route table, and keeps the state of each rule.
 //!
-//! A rule that cannot be activated never affects others: it is recorded as rejected, and the others
-//! are activated. The requests that it would protect are refused, from the same swap of the table on.
+//! A rule that cannot be activated never affects other rules: it is recorded as rejected, and the
+//! others are activated. The same swap of the table starts refusing the requests that the rejected
+//! rule would protect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -33,7 +34,7 @@ use tradewind_rules::wire::rollout_proto::old_version;
 use super::staged::{Chosen, Side, Staged};
 use crate::disk::Disk;
 
-/// What activation works on.
+/// Applies rule changes to the route table, on the driver's task or on the activation thread.
 pub(super) struct Worker {
     pub(super) active_at: watch::Sender<Option<Position>>,
     pub(super) duration: Arc<Histogram<11>>,
@@ -46,7 +47,7 @@ pub(super) struct Worker {
     /// Rules that the route table refused, because all rules together would need too much memory.
     /// They are tried again with later changes, which may free some.
     pub(super) refused: VecDeque<RuleId>,
-    /// Rejected rules whose hosts have lost protection meanwhile; see `rejections`.
+    /// Rejected rules whose hosts have lost protection. See the `rejections` module.
     pub(super) exposed: BTreeSet<RuleId>,
 }
 
@@ -65,7 +66,8 @@ pub(crate) struct Activated {
     pub(super) position: Option<Position>,
     /// Every rule whose newest version is not active.
     pub(super) rejected: Vec<RejectedRule>,
-    /// How many submissions to the thread this answers; 0 without the thread.
+    /// The number of submissions to the activation thread that this result covers. It is 0 if the
+    /// driver activated the change itself.
     pub(super) submissions: usize,
 }
 
@@ -93,6 +95,7 @@ impl Worker {
         let started = Instant::now();
         let rejected = self.update_routes(set, changed);
         self.duration.observe(started.elapsed());
+
         let position = set.ledger.as_ref().map(|ledger| ledger.position());
         self.active_at.send_replace(position);
         Activated { position, rejected, submissions }
@@ -108,11 +111,14 @@ impl Worker {
                 set.ids().into_iter().chain(known.chain(&states.elsewhere).cloned()).collect()
             }
         };
-        // The rules of a former cluster serve until this one has any, and so do its cookies.
+
+        // The rules and cookies of a former cluster stay in use until the new cluster has rules.
         let ledger = set.former.as_ref().or(set.ledger.as_ref());
         self.routes.locked().set_cluster(ledger.map(|ledger| ledger.head().cluster));
+
         ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
         let before = self.before(&ids);
+
         let mut changes = Vec::new();
         let mut accepted = BTreeMap::new();
         for id in ids {
@@ -139,27 +145,33 @@ impl Worker {
                 },
             }
         }
+
         self.apply(changes, accepted);
         self.update_relayed(set, before.ids());
         self.publish(set, &before);
+
         self.states.locked().rejected.values().cloned().collect()
     }
 
-    /// Changes the next route table. `accepted` are the rules that become active unless the table
-    /// refuses them; all other changes are removals, and earlier versions of rejected rules.
+    /// Applies `changes` to the route table that is published next.
+    ///
+    /// `accepted` holds the rules that become active unless the table refuses them. All other
+    /// changes are removals, or earlier versions of rejected rules.
     fn apply(&mut self, changes: Vec<RouteChange>, mut accepted: Accepted) {
         let in_stages = accepted.iter().filter(|(_, (_, stage))| stage.is_some());
         let in_stages: Vec<RuleId> = in_stages.map(|(id, _)| id.clone()).collect();
+
         let (refused, mut figures) = {
             let mut routes = self.routes.locked();
             let before: Vec<Observed> = in_stages.iter().map(|id| routes.figures(id)).collect();
             let refused = routes.apply(changes);
-            // Nobody uses the new routes yet: the figures of this stage begin here.
+            // No request uses the new routes yet, so these counters mark the start of the stage.
             let from = in_stages.iter().map(|id| routes.figures(id));
             let figures: BTreeMap<&RuleId, (Observed, Observed)> =
                 in_stages.iter().zip(before.into_iter().zip(from)).collect();
             (refused, figures)
         };
+
         let mut fallbacks = Vec::new();
         for (id, why) in refused {
             match accepted.remove(&id) {
@@ -174,24 +186,28 @@ impl Worker {
                 }
             }
         }
+
         for (id, (serving, stage)) in accepted {
             let failed = stage.as_ref().and_then(|stage| stage.failed.clone());
             self.set_staged(&serving, stage.zip(figures.remove(&id)));
             self.set_active(serving.clone());
             self.note_failure(&serving, failed);
         }
+
         if !fallbacks.is_empty() {
             self.apply(fallbacks, BTreeMap::new());
         }
     }
 
-    /// Keeps where the figures of a rule in a rollout begin; those from before it stay the same.
+    /// Records a rule's counters at the start of a rollout stage. The counters from before the
+    /// rollout are kept across stages.
     fn set_staged(&self, serving: &Serving, stage: Option<(Side, (Observed, Observed))>) {
         let mut states = self.states.locked();
         let known = states.staged.remove(&serving.id);
         let (Some((side, (before, from))), Some(version)) = (stage, serving.version) else {
             return;
         };
+
         let Side { uses_new, is_single, failed } = side;
         let before = known.map_or(before, |known| known.before);
         let failed = failed.is_some();
@@ -204,6 +220,7 @@ impl Worker {
         let (Some(why), Some(version)) = (failed, serving.version) else { return };
         let id = serving.id.clone();
         tracing::warn!(rule = %id, %version, %why, "cannot use the new version of a rollout");
+
         let why = format!("the new version of its rollout: {why}");
         let rejected = RejectedRule { id: id.clone(), version, why };
         self.states.locked().rejected.insert(id, rejected);
@@ -215,6 +232,7 @@ impl Worker {
         states.active.insert(id.clone());
         states.elsewhere.remove(&id);
         drop(states);
+
         self.clear_rejection(&id);
         self.active.insert(id, serving);
     }
@@ -231,12 +249,14 @@ impl Worker {
 
     fn remove(&mut self, id: &RuleId) -> Vec<RouteChange> {
         self.active.remove(id);
+
         let mut states = self.states.locked();
         states.active.remove(id);
         states.elsewhere.remove(id);
         states.staged.remove(id);
         drop(states);
         self.clear_rejection(id);
+
         let created = WallTime(0);
         vec![RouteChange { id: id.clone(), version: None, rule: None, created }]
     }
@@ -250,18 +270,24 @@ impl Worker {
         if before.as_ref() == Some(&rejected) {
             return Vec::new();
         }
+
         let why = rejected.why;
         tracing::warn!(rule = %id, %version, %why, "cannot activate a rule: skipped it");
+
+        // The active version stays in use, and is stored for the next start.
         if let Some(active) = self.active.get(id) {
             if let (Some(version), false) = (active.version, active.overlay) {
                 self.disk.fallback(id.clone(), Some((version, active.data.clone())));
             }
             return Vec::new();
         }
+
+        // No version is active, so try the stored one, or else the old version of a rollout.
         let old = || Some((version, old_version(&serving.data)?));
         let Some((version, data)) = self.fallback.get(id).cloned().or_else(old) else {
             return Vec::new();
         };
+
         let stored = Serving { version: Some(version), data, overlay: false, ..serving.clone() };
         match self.node.choose(&stored.data) {
             Ok(Chosen { rule: Some(rule), .. }) => {
@@ -275,32 +301,37 @@ impl Worker {
     }
 }
 
-/// What a rule means for this node, if the person who wrote it at a node may have its hosts.
+/// Chooses the version to activate. Rejects an override whose writer has no right to its hosts.
 fn choose(node: &LocalNode, set: &RuleSet, serving: &Serving) -> Result<Chosen, String> {
     refused_hosts(set, serving).map_or_else(|| node.choose(&serving.data), Err)
 }
 
-/// Why the person who wrote a rule at a node may not have its hosts.
+/// Checks that the person who wrote an override has the right to its hosts. Returns the reason if
+/// the override must be refused.
 pub(super) fn refused_hosts(set: &RuleSet, serving: &Serving) -> Option<String> {
     let held = set.overrides.of(&serving.id).filter(|held| Some(held.version) == serving.version);
     let writer = held?.writer.as_ref().filter(|_| !serving.overlay)?;
     let change = (serving.id.clone(), Some(serving.data.clone()));
-    // The node where it was written has compared it with the rules of others.
+    // The node that accepted the write has already compared it with other people's rules.
     refuse_changes(&Identity::from(&writer.certificate), &[change], std::iter::empty())
 }
 
 impl LocalNode {
-    /// The decoded rule, or `None` if it is not for this node; or why it cannot be activated.
+    /// Decodes a rule and checks its targets against the address policy. Returns `Ok(None)` if the
+    /// rule is not for this node, and the reason if it cannot be activated.
     pub(super) fn check(&self, data: &[u8]) -> Result<Option<Arc<Rule>>, String> {
         let mut rule = decode_rule_data(data).map_err(|problems| problems.to_string())?;
         if !rule.nodes.selects(&self.region, &self.labels) {
             return Ok(None);
         }
-        // Such a rule stays active for `forwardAuth` and `explain`, but its targets may be out of reach.
+
+        // A rule that gets no traffic here stays active for `forwardAuth` and `explain`. Its
+        // targets may be unreachable from this node, so they get no health checks.
         let is_unused = !gets_traffic(&rule, &self.region, &self.ports);
         if is_unused {
             rule.health.active = None;
         }
+
         let targets = rule.written_targets();
         let mut usable = targets.is_empty() || rule.pools.is_some();
         let is_pool = matches!(rule.action, Action::Pool(_));
@@ -312,13 +343,15 @@ impl LocalNode {
                 // `sync` makes a pool of every service, also of the fleet's own. If a route uses
                 // such a pool, the address policy refuses its connections.
                 Some(at) if is_pool && self.is_control_port(at) => {}
-                // The known addresses of a fleet change: the other targets must not depend on them.
+                // The fleet's known addresses change over time, so a match must not disable the
+                // rule's other targets.
                 Some(at) if self.policy.fleet.load().contains(&at) => control_port = Some(address),
                 Some(at) => {
                     return Err(format!("the target {address} is {}", self.refusal(at)));
                 }
             }
         }
+
         match control_port {
             Some(address) if !usable => {
                 return Err(format!("the target {address} is a control port of this fleet"));
@@ -328,6 +361,7 @@ impl LocalNode {
             }
             None => {}
         }
+
         if let Action::Forward(targets) = &mut rule.action {
             expect_distances(targets, &self.region);
         }
@@ -372,5 +406,5 @@ fn change(serving: &Serving, rule: Arc<Rule>) -> RouteChange {
     }
 }
 
-/// Refused rules that are tried again with each change.
+/// How many of the rules that the route table refused are retried with each change.
 const RETRIED: usize = 8;

@@ -1,7 +1,7 @@
-//! Follows a password file or a key file.
+//! Watches a password file or a key file, and reloads it when it changes.
 //!
-//! A file applies as it is now: a user or key that was removed is never kept because the rest of the
-//! file is damaged or the file is gone. An unchanged file costs one `stat` per interval.
+//! Only the current content of a file applies. If the file is damaged or missing, its earlier users
+//! and keys are not kept. An unchanged file costs one `stat` per interval.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -21,9 +21,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A changed file is used once it has stayed the same for this time. `htpasswd` and editors empty or
 /// remove a file before they write it, and its users must not be refused meanwhile.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// A file that keeps changing is used as it is after so many attempts.
+/// After this many attempts, a file that keeps changing is used anyway.
 const MAX_SETTLE_ATTEMPTS: usize = 10;
-/// Enough for half a million users.
+/// The size limit of a file, which is enough for half a million users.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The most bad lines of a password file that one message names.
 const MAX_NAMED_LINES: usize = 10;
@@ -38,16 +38,20 @@ pub(super) async fn follow<T: Send + Sync + 'static>(
     parse: fn(&[u8]) -> Outcome<T>,
 ) {
     let name = path.display().to_string();
-    // Requests wait for the first load, so it does not wait for the file to settle. The second load
-    // reads the file in any case.
+
+    // Requests wait for the first load, so that load does not wait for the file to settle. The
+    // first poll then reads the file again, even if it is unchanged.
     load(path.clone(), parse).await.publish(&name, &publisher);
+
     let mut known = None;
     while publisher.next_load(POLL_INTERVAL).await {
-        // A failure may have another cause than the file, such as a lack of descriptors.
+        // A failed load is always repeated, because the cause may lie outside the file, such as a
+        // lack of file descriptors.
         if publisher.content().is_some() && known == Some(stamp(&path).await) {
             publisher.confirm();
             continue;
         }
+
         let (stamp, outcome) = load_settled(&path, parse).await;
         if known.is_some_and(|known| known != stamp) && outcome.content.is_some() {
             tracing::info!(source = name, "loaded a changed file for authentication");
@@ -57,19 +61,21 @@ pub(super) async fn follow<T: Send + Sync + 'static>(
     }
 }
 
-/// The users of a password file.
+/// Parses a password file. Bad lines are skipped and reported as a fault.
 pub(super) fn users(content: &[u8]) -> Outcome<Vec<User>> {
     let (users, mut bad_lines) = users_file::read(content);
+
     let more = bad_lines.len().saturating_sub(MAX_NAMED_LINES);
     if more > 0 {
         bad_lines.truncate(MAX_NAMED_LINES);
         bad_lines.push(format!("and {more} more"));
     }
+
     let fault = (!bad_lines.is_empty()).then(|| (AuthFault::BadLines, bad_lines.join("; ")));
     Outcome { fault, ..Outcome::loaded(users) }
 }
 
-/// The keys of a key file.
+/// Parses a key file.
 pub(super) fn keys(content: &[u8]) -> Outcome<KeySet> {
     match KeySet::read(content) {
         Ok(keys) => Outcome::loaded(keys),
@@ -104,10 +110,12 @@ async fn load<T: Send + Sync + 'static>(
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    // Opening a named pipe would never end. Docker mounts a directory where a file does not exist.
+    // Opening a named pipe would block for ever, and Docker mounts a directory in place of a
+    // missing file.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
+
     let mut content = Vec::new();
     let length = File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut content)?;
     if length as u64 > MAX_FILE_BYTES {
@@ -116,7 +124,8 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Follows symbolic links, which Kubernetes changes to update a mounted secret.
+/// Reads the metadata of a file. Follows symbolic links, which Kubernetes changes to update a
+/// mounted secret.
 async fn stamp(path: &Path) -> Stamp {
     let path = path.to_owned();
     spawn_blocking(move || Metadata::read(&path)).await.ok()?

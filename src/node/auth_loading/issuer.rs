@@ -1,7 +1,7 @@
-//! Follows the keys that an issuer publishes at a URL.
+//! Refreshes the keys that a JWT issuer publishes at a URL.
 //!
-//! Keys stay in use until the issuer publishes other keys, however long it cannot be reached, and
-//! also across restarts. A key set without a usable key withdraws them.
+//! Keys stay in use until the issuer publishes other keys, even across long outages of the issuer
+//! and restarts of the node. A key set without a usable key withdraws the previous keys.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,15 +18,17 @@ use super::stored_keys::StoredCopy;
 /// How long the first fetch may take before the stored keys are used. They are not used at once,
 /// because the issuer may have withdrawn one of them since.
 pub(super) const STORED_KEYS_DELAY: Duration = Duration::from_secs(1);
-/// The time between two fetches where the response has no `Cache-Control`, and the bounds for it.
-/// The minimum spares the issuer, and the maximum limits how long a withdrawn key is accepted.
+/// The time between two fetches if the response has no `Cache-Control`.
 const DEFAULT_REFRESH: Duration = Duration::from_secs(300);
+/// The shortest refresh interval, which limits the load on the issuer.
 const MIN_REFRESH: Duration = Duration::from_secs(10);
+/// The longest refresh interval, which limits how long a withdrawn key is accepted.
 const MAX_REFRESH: Duration = Duration::from_secs(3_600);
-/// The pause after a failure doubles from the first value up to the second, or up to the third
-/// while former keys are in use.
+/// The pause after the first failed fetch. It doubles with each further failure.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// The longest pause between retries while the node has no keys.
 const MAX_RETRY: Duration = Duration::from_secs(10);
+/// The longest pause between retries while earlier keys are still in use.
 const MAX_RETRY_WITH_KEYS: Duration = Duration::from_secs(60);
 
 /// Publishes the keys that `fetch` returns, until no rule uses them.
@@ -39,6 +41,7 @@ pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
     let mut keys = stored.read().await.and_then(|body| KeySet::read(&body).ok()).map(Arc::new);
     let mut response = first_response(fetch(), keys.clone(), &publisher).await;
     let mut retry = FIRST_RETRY;
+
     loop {
         let pause = match read(response) {
             Ok((fetched, read)) => {
@@ -47,10 +50,12 @@ pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
                     None => Outcome::failed(AuthFault::NoKeys, KeySetError::NoUsableKey),
                 };
                 keys = outcome.content.clone();
-                // A node that ends right after it has used these keys must find them again.
+
+                // The keys are stored before they are used, so that a restart finds them again.
                 let storing = tokio::time::timeout(STORED_KEYS_DELAY, stored.write(fetched.body));
                 let _ = storing.await;
                 outcome.publish(&url, &publisher);
+
                 retry = FIRST_RETRY;
                 let lifetime = fetched.lifetime.unwrap_or(DEFAULT_REFRESH);
                 if keys.is_some() { lifetime.clamp(MIN_REFRESH, MAX_REFRESH) } else { MAX_RETRY }
@@ -62,12 +67,14 @@ pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
                 };
                 Outcome { content: keys.clone(), fault: Some((fault, why)) }
                     .publish(&url, &publisher);
+
                 let pause = retry;
                 retry = (retry * 2).min(longest);
                 pause
             }
         };
-        // Nodes that got a rule at the same moment must not keep asking at the same moment.
+
+        // Jitter spreads the fetches of nodes that received the rule at the same moment.
         if !publisher.next_load(pause.mul_f64(rand::random_range(0.9..=1.0))).await {
             return;
         }
@@ -85,13 +92,14 @@ async fn first_response<R>(
     if let Ok(response) = tokio::time::timeout(STORED_KEYS_DELAY, &mut fetching).await {
         return response;
     }
+
     if stored.is_some() {
         publisher.publish(stored, None);
     }
     fetching.await
 }
 
-/// A response that is a key set, with its keys if any is usable; or why it is not one.
+/// Parses a response as a key set. The keys are `None` if the set is valid but has no usable key.
 fn read(response: Result<Fetched, FetchError>) -> Result<(Fetched, Option<KeySet>), String> {
     let fetched = response.map_err(|why| why.to_string())?;
     match KeySet::read(&fetched.body) {

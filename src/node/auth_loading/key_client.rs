@@ -16,42 +16,44 @@ use tradewind_proxy::upstream::tls::TargetTls;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_KEY_SET_BYTES: usize = 1 << 20;
-/// Simultaneous requests to one server, which may have a key set for each of thousands of tenants.
+/// The limit on concurrent requests to one server, which may have a key set for each of thousands
+/// of tenants.
 const MAX_FETCHES_PER_SERVER: usize = 32;
 /// Web application firewalls refuse requests without a `User-Agent`.
 const AGENT: &str = concat!("tradewind/", env!("CARGO_PKG_VERSION"));
 
-/// Creates the clients of all URLs.
+/// Creates the `KeyClient` for each URL.
 pub(super) struct KeyClients {
     policy: Arc<AddressPolicy>,
     tls: Arc<TargetTls>,
     servers: HashMap<Option<Authority>, Weak<Semaphore>>,
 }
 
-/// The client of one URL.
+/// Fetches the key set at one URL.
 pub(super) struct KeyClient {
     url: String,
     policy: Arc<AddressPolicy>,
     tls: Arc<TargetTls>,
-    /// Shared with the other URLs of the same server.
+    /// Limits concurrent fetches. All URLs of one server share this semaphore.
     fetches: Arc<Semaphore>,
 }
 
-/// A successful response.
+/// A successful response from an issuer.
 pub(super) struct Fetched {
     pub(super) body: Bytes,
-    /// For how long it is fresh, if `Cache-Control` says so.
+    /// How long the response is fresh, if `Cache-Control` specifies it.
     pub(super) lifetime: Option<Duration>,
 }
 
-/// Why there is no successful response.
+/// Why a key set could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
     #[error(transparent)]
     Request(#[from] http::Error),
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// The query is left out: that of a sign-in page differs each time, and may hold a secret.
+    /// A redirect to another origin. The location omits the query, because a sign-in page's query
+    /// differs each time and may hold a secret.
     #[error("it redirects to another origin: {0}")]
     Redirect(String),
     #[error("it responded {0}")]
@@ -67,11 +69,13 @@ impl KeyClients {
         if self.servers.len() == self.servers.capacity() {
             self.servers.retain(|_, fetches| fetches.strong_count() > 0);
         }
+
         let server = url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
         let known = self.servers.entry(server).or_default();
         let fetches =
             known.upgrade().unwrap_or_else(|| Semaphore::new(MAX_FETCHES_PER_SERVER).into());
         *known = Arc::downgrade(&fetches);
+
         let (policy, tls) = (self.policy.clone(), self.tls.clone());
         Arc::new(KeyClient { url: url.to_owned(), policy, tls, fetches })
     }
@@ -80,10 +84,12 @@ impl KeyClients {
 impl KeyClient {
     pub(super) async fn fetch(self: Arc<Self>) -> Result<Fetched, FetchError> {
         let _turn = self.fetches.acquire().await;
+
         // The files of --target-ca may have changed since the last fetch.
         let dialer = Dialer::with_tls(self.tls.issuer_config());
         let dialer = Dialer { destination: Destination::Filtered(self.policy.clone()), ..dialer };
         let options = Options { follows_redirects: true, ..Options::new(FETCH_TIMEOUT) };
+
         let request = Request::get(&self.url)
             .header(ACCEPT, "application/json, application/jwk-set+json")
             .header(USER_AGENT, AGENT)
@@ -93,6 +99,7 @@ impl KeyClient {
         if head.status.is_success() {
             return Ok(Fetched { body, lifetime: lifetime(&head.headers) });
         }
+
         let location = head.headers.get(LOCATION).and_then(|location| location.to_str().ok());
         match location.and_then(|location| location.split('?').next()) {
             Some(location) if head.status.is_redirection() => {
@@ -110,6 +117,7 @@ fn lifetime(headers: &HeaderMap) -> Option<Duration> {
     let values = headers.get_all(CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
     let max_age = |it: &str| seconds(it.trim().to_ascii_lowercase().strip_prefix("max-age=")?);
     let limits = values.flat_map(|value| value.split(',')).filter_map(max_age).filter(|it| *it > 0);
+
     let age = headers.get(AGE).and_then(|age| seconds(age.to_str().ok()?));
     Some(Duration::from_secs(limits.min()?.saturating_sub(age.unwrap_or(0))))
 }

@@ -17,21 +17,23 @@ use super::stored_keys::StoredKeys;
 use super::{files, issuer};
 use crate::disk;
 
-/// The time until stored keys that no rule uses are deleted. A starting node may not have its rules yet.
+/// How often stored keys that no rule uses are deleted. The first cleanup also waits this long,
+/// because a starting node may not have its rules yet.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Keeps users and keys up to date.
 pub(crate) struct AuthLoader {
     sources: Arc<AuthSources>,
     new_sources: mpsc::UnboundedReceiver<NewSource>,
-    /// The directory of the files that rules name.
+    /// The directory of the password and key files that rules refer to.
     directory: PathBuf,
     stored: StoredKeys,
     clients: KeyClients,
 }
 
 impl AuthLoader {
-    /// A loader for the rules that are activated from now on; `data` is the node's directory.
+    /// Creates a loader for the rules that are activated from now on. `data` is the node's data
+    /// directory.
     pub(crate) fn new(
         sources: Arc<AuthSources>,
         data: &Path,
@@ -47,10 +49,11 @@ impl AuthLoader {
         }
     }
 
-    /// Loads until the node ends.
+    /// Starts a task for each new source, until the node shuts down.
     pub(crate) async fn run(mut self, mut ended: watch::Receiver<bool>) {
         let mut tasks = JoinSet::new();
         let mut cleanups = interval_at(Instant::now() + CLEANUP_INTERVAL, CLEANUP_INTERVAL);
+
         loop {
             tokio::select! {
                 Some(source) = self.new_sources.recv() => self.start(source, &mut tasks),

@@ -1,8 +1,10 @@
 //! Loads the password files and keys that active rules authenticate with.
 //!
-//! `loader` starts one task for each source, so that no source delays another. `files` follows a
-//! file in the directory `logins`. `issuer` follows the keys at a URL, which `key_client` fetches and
-//! `stored_keys` keeps for the next start. `outcome` publishes and logs the result of a load.
+//! - `loader` starts one task for each source, so that no source delays another.
+//! - `files` watches a file in the directory `logins`.
+//! - `issuer` refreshes the keys at a URL.
+//! - `key_client` fetches an issuer's keys, and `stored_keys` keeps them for the next start.
+//! - `outcome` publishes and logs the result of a load.
 
 mod files;
 mod issuer;

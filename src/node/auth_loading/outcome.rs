@@ -1,11 +1,11 @@
-//! The result of one load. A fault is logged once, for as long as it stays the same.
+//! Publishes the result of loading users or keys. A fault is logged only when it changes.
 
 use std::sync::Arc;
 
 use tradewind_model::login::AuthFault;
 use tradewind_proxy::routes::source::{Fault, Publisher};
 
-/// What requests use after a load, and what was wrong.
+/// The result of a load: the users or keys for requests to use, and any fault.
 pub(super) struct Outcome<T> {
     pub(super) content: Option<Arc<T>>,
     pub(super) fault: Option<Fault>,
@@ -20,7 +20,8 @@ impl<T> Outcome<T> {
         Outcome { content: None, fault: Some((fault, cause.to_string())) }
     }
 
-    /// Makes it the content of the source, which is the path or URL `source`.
+    /// Publishes the result, and logs a change of the fault. `source` is the path or URL for the
+    /// log.
     pub(super) fn publish(self, source: &str, publisher: &Publisher<T>) {
         let before = publisher.publish(self.content, self.fault.clone());
         match self.fault {

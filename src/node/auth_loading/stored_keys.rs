@@ -1,7 +1,7 @@
-//! The last key set of each issuer on the disk, for a start while the issuer is down.
+//! Stores the last key set of each issuer, so that the node can start while the issuer is down.
 //!
-//! Each file holds the body of a response as it came, and its name is a hash of the URL. The files
-//! are a cache: the node works without them.
+//! Each file holds an unmodified response body, and is named after a hash of the URL. The files are
+//! a cache: the node works without them.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -13,11 +13,11 @@ use bytes::Bytes;
 use tokio::task::spawn_blocking;
 use tradewind_platform::storage::deferred;
 
-/// The directory of all copies.
+/// The directory of the stored key sets.
 #[derive(Clone)]
 pub(super) struct StoredKeys(PathBuf);
 
-/// The copy of one URL.
+/// The file that stores the key set of one URL.
 pub(super) struct StoredCopy {
     path: PathBuf,
 }
@@ -31,7 +31,7 @@ impl StoredKeys {
         StoredCopy { path: self.0.join(file_name(url)) }
     }
 
-    /// Deletes the copies of all other URLs.
+    /// Deletes the stored key sets of all URLs except `urls`.
     pub(super) fn keep_only(&self, urls: &[String]) {
         let kept: HashSet<OsString> = urls.iter().map(|url| file_name(url).into()).collect();
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
@@ -52,19 +52,20 @@ impl StoredCopy {
     /// Stores the body, unless the file has it already.
     pub(super) async fn write(&self, body: Bytes) {
         let path = self.path.clone();
-        // Fails only while the runtime ends.
+        // The task fails only while the runtime shuts down.
         let _ = spawn_blocking(move || replace(&path, &body)).await;
     }
 }
 
 fn replace(path: &Path, body: &[u8]) {
     if let Some(directory) = path.parent() {
-        // If the directory is missing after this, the write says so.
+        // If the directory cannot be created, the write reports the error.
         let _ = DirBuilder::new().mode(0o700).create(directory);
     }
+
     deferred::write(path, body);
     if deferred::is_waiting(path) {
-        // On a full disk, the former copy would bring withdrawn keys back.
+        // The write has failed, as on a full disk. The old copy would restore withdrawn keys.
         let _ = fs::remove_file(path);
     }
 }

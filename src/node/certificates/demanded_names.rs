@@ -1,4 +1,4 @@
-//! Asks the orchestrator for certificates that clients want, and that the fleet does not have.
+//! Requests on-demand certificates from an orchestrator, for names that the fleet has none for.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tradewind_platform::tls::on_demand::Demand;
 
 use crate::subscriber::writes::Orchestrators;
 
-/// Runs until the node ends.
+/// Requests a certificate for each name from `names`, until the node shuts down.
 pub(crate) async fn run(
     demand: Arc<Demand>,
     mut names: mpsc::Receiver<String>,
@@ -23,6 +23,7 @@ pub(crate) async fn run(
             _ = ended.wait_for(|ended| *ended) => return,
         };
         let Some(name) = name else { return };
+
         let (demand, orchestrators) = (demand.clone(), orchestrators.clone());
         asking.spawn(async move {
             if orchestrators.request_certificate(&name).await != Some(true) {
@@ -32,5 +33,5 @@ pub(crate) async fn run(
     }
 }
 
-/// Names that are asked for at a time.
+/// The limit on concurrent certificate requests.
 const AT_ONCE: usize = 8;

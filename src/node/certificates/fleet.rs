@@ -1,9 +1,11 @@
-//! The ordered and uploaded certificates of the fleet, at this node: follows their records in the
-//! ledger, gets the keys that open them, and gives them to the traffic ports.
+//! Supplies the traffic ports with the fleet's ACME and uploaded certificates.
 //!
-//! Everything that is needed is on the disk, so that a node also serves them after a restart without an
-//! orchestrator. Keys come from an orchestrator, or else from a neighbour. A provisional node gets
-//! them from its seed.
+//! The certificates are records in the ledger, and their private keys are encrypted with *sealing
+//! keys*. The node fetches sealing keys from an orchestrator, or else from a neighbour. A
+//! provisional node receives them from its seed.
+//!
+//! The records and the sealing keys are stored on disk, so the node can serve the certificates
+//! after a restart without an orchestrator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,37 +33,38 @@ use crate::peers::client::PeerClient;
 use crate::subscriber::writes::Orchestrators;
 use crate::view::View;
 
-/// The keys that this node has, shared with its peer port.
+/// The keys that decrypt the private keys of the fleet's certificates. The peer port shares them.
 #[derive(Clone)]
 pub(crate) struct SealingKeys(Arc<Mutex<KeyRing>>);
 
-/// The fleet's certificates at this node.
+/// Keeps the certificates of the traffic ports in step with the ledger.
 pub(crate) struct FleetCertificates {
     view: Arc<ArcSwap<View>>,
     keys: SealingKeys,
     challenges: Arc<ArcSwap<Challenges>>,
     certificates: Option<Arc<Certificates>>,
     demand: Arc<Demand>,
-    /// The records of the ledger that were read; none before the node has a ledger.
+    /// The ids and versions of the certificate records last read. `None` until the node has a
+    /// ledger.
     seen: Option<Vec<(RuleId, Version)>>,
-    /// What they say.
+    /// The decoded certificate records.
     records: BTreeMap<RuleId, (Version, CertificateRecord)>,
-    /// Those that could be opened, by the id of their record.
+    /// The certificates whose private key was decrypted, by the id of their record.
     opened: BTreeMap<RuleId, (Version, Arc<Certificate>)>,
-    /// Those that cannot be used, although their key is known.
+    /// The records whose certificate cannot be used, although the node has their sealing key.
     unusable: BTreeSet<(RuleId, Version)>,
-    /// The keys that are missing.
+    /// The sealing keys that the records need and that this node lacks.
     missing: BTreeSet<SealingKeyId>,
 }
 
-/// Who has the keys.
+/// The clients through which missing sealing keys are fetched.
 pub(crate) struct KeySources {
     pub(crate) orchestrators: Orchestrators,
     pub(crate) peers: PeerClient,
 }
 
 impl SealingKeys {
-    /// Those on the disk. If they cannot be read, others can send them again.
+    /// Reads the stored keys. Starts empty if they are unreadable, since they can be fetched again.
     pub(crate) fn open(data: &Path) -> SealingKeys {
         let ring = KeyRing::open(data).unwrap_or_else(|error| {
             tracing::warn!(%error, "the keys of the fleet's certificates cannot be read");
@@ -74,7 +77,7 @@ impl SealingKeys {
         self.lock().keys().cloned().collect()
     }
 
-    /// Takes the keys of a seed in place of those that this node has.
+    /// Replaces this node's keys with the keys from its seed.
     pub(crate) fn replace(&self, keys: Vec<SealingKey>) {
         let ids: BTreeSet<SealingKeyId> = keys.iter().map(SealingKey::id).collect();
         self.update(keys, &ids);
@@ -91,8 +94,8 @@ impl SealingKeys {
 }
 
 impl FleetCertificates {
-    /// `certificates` are those of the ports for HTTPS; none without such a port. What is on the disk is
-    /// ready when this returns.
+    /// Loads the stored certificates, which are ready for use when this returns. `certificates` is
+    /// the store of the HTTPS ports, or `None` if the node has no such port.
     pub(crate) fn new(
         view: Arc<ArcSwap<View>>,
         keys: SealingKeys,
@@ -111,12 +114,14 @@ impl FleetCertificates {
             unusable: BTreeSet::default(),
             missing: BTreeSet::default(),
         };
+
         all.update();
         all
     }
 
-    /// Follows the ledger until the node ends; `changes` wakes it. Without `sources`, as in a fleet without
-    /// certificates for nodes, there are no keys.
+    /// Updates the certificates whenever `changes` signals, until the node shuts down.
+    ///
+    /// Without `sources`, as in a fleet that has no CA, no sealing keys are fetched.
     pub(crate) async fn run(
         mut self,
         sources: Option<KeySources>,
@@ -128,6 +133,7 @@ impl FleetCertificates {
             if !self.is_current() || self.has_new_keys() {
                 run_blocking(|| self.update());
             }
+
             if let Some(sources) = sources.as_ref().filter(|_| !self.missing.is_empty()) {
                 let found = sources.ask(&self.view.load_full(), &self.missing).await;
                 if !found.is_empty() {
@@ -137,6 +143,7 @@ impl FleetCertificates {
                     });
                 }
             }
+
             let waits = sources.is_some() && !self.missing.is_empty();
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
@@ -146,7 +153,8 @@ impl FleetCertificates {
         }
     }
 
-    /// Whether the ledger has the records that are known. Asked after each change of a rule.
+    /// Whether the ledger's certificate records are unchanged since the last update. This runs
+    /// after every rule change.
     fn is_current(&self) -> bool {
         let view = self.view.load();
         let Some(ledger) = &view.status.rule_set.ledger else { return true };
@@ -159,15 +167,17 @@ impl FleetCertificates {
         self.missing.iter().any(|id| self.keys.lock().key(*id).is_some())
     }
 
-    /// Takes in what the ledger says now.
+    /// Updates the certificates, the ACME challenges and the set of missing keys from the ledger.
     fn update(&mut self) {
         let view = self.view.load_full();
         let Some(ledger) = &view.status.rule_set.ledger else { return };
+
         self.follow(ledger);
         self.challenges.store(Arc::new(self.answers()));
         self.demand.set(self.records.values().any(|(_, record)| {
             matches!(record, CertificateRecord::Account(account) if account.on_demand)
         }));
+
         self.open_all(ledger);
         let keys = self.keys.lock();
         self.missing = self.needed().into_iter().filter(|id| keys.key(*id).is_none()).collect();
@@ -177,6 +187,7 @@ impl FleetCertificates {
     fn follow(&mut self, ledger: &Ledger) {
         let all = ledger.certificates();
         self.seen = Some(all.map(|record| (record.id.clone(), record.version)).collect());
+
         let mut before = std::mem::take(&mut self.records);
         for record in ledger.certificates() {
             let Some(data) = record.body.data() else { continue };
@@ -185,8 +196,9 @@ impl FleetCertificates {
                 Some((_, held)) => Ok(Some(held)),
                 None => decode(data),
             };
+
             match read {
-                // One of a later release.
+                // The record is of a kind that a later release has added.
                 Ok(None) => {}
                 Ok(Some(read)) => {
                     self.records.insert(record.id.clone(), (record.version, read));
@@ -217,9 +229,10 @@ impl FleetCertificates {
         challenges
     }
 
-    /// Gives the traffic ports every certificate whose key can be opened.
+    /// Passes every certificate whose private key can be decrypted to the traffic ports.
     fn open_all(&mut self, ledger: &Ledger) {
         let Some(certificates) = &self.certificates else { return };
+
         let mut opened = BTreeMap::new();
         let keys = self.keys.lock();
         for (id, (version, record)) in &self.records {
@@ -228,6 +241,7 @@ impl FleetCertificates {
                 CertificateRecord::Upload(upload) => (&upload.certificate, Some(upload)),
                 _ => continue,
             };
+
             let held = self.opened.get(id).filter(|(held, _)| held == version);
             let ready = held.map(|(_, certificate)| certificate.clone());
             let is_unusable = self.unusable.contains(&(id.clone(), *version));
@@ -241,30 +255,35 @@ impl FleetCertificates {
                     })
                     .ok()
             });
-            // The one before serves until the new one can.
+
+            // The previous version of a certificate is served until the new version is usable.
             let ready =
                 ready.map(|ready| (*version, ready)).or_else(|| self.opened.get(id).cloned());
             opened.extend(ready.map(|ready| (id.clone(), ready)));
         }
         drop(keys);
+
         let is_certificate = |(_, record): &(Version, CertificateRecord)| {
             matches!(record, CertificateRecord::Certificate(_) | CertificateRecord::Upload(_))
         };
         // A node that only waits for a key fails the handshake, so that clients try another node.
         certificates.set_fleet_has_none(!self.records.values().any(is_certificate));
+
         let versions = opened.iter().map(|(id, (version, _))| (id, version));
         if !versions.eq(self.opened.iter().map(|(id, (version, _))| (id, version))) {
-            // The oldest record first: that is the default, which further certificates must not change.
+            // The first certificate is the default. Sorting by age keeps new ones from replacing
+            // it.
             let mut by_age: Vec<_> = opened.iter().collect();
             by_age.sort_by_cached_key(|(id, _)| ledger.record(id).map(|record| record.created));
             let all: Vec<_> = by_age.into_iter().map(|(_, (_, one))| one.clone()).collect();
+
             tracing::info!(count = all.len(), "serving certificates of the fleet");
             certificates.set_fleet(&all);
             self.opened = opened;
         }
     }
 
-    /// The keys of all certificates, and of those that are ordered next.
+    /// Returns the ids of the sealing keys for all certificates, and for the next ACME orders.
     fn needed(&self) -> BTreeSet<SealingKeyId> {
         let key = |(_, record): &(Version, CertificateRecord)| match record {
             CertificateRecord::Account(account) => Some(account.next_key),
@@ -276,7 +295,7 @@ impl FleetCertificates {
     }
 }
 
-/// A certificate for the traffic ports.
+/// Decrypts a certificate's private key, and builds the certificate for the traffic ports.
 fn open(
     certificate: &FleetCertificate,
     upload: Option<&Upload>,
@@ -286,6 +305,7 @@ fn open(
     let secret = key.open(sealed, name).map_err(|error| error.to_string())?;
     let chain = chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
     let secret = PrivateKeyDer::try_from(secret).map_err(str::to_owned)?;
+
     let opened = Certificate::of_fleet(name, chain, secret).map_err(|error| error.to_string())?;
     Ok(Arc::new(match upload {
         Some(upload) => opened.limited_to(upload),
@@ -294,7 +314,7 @@ fn open(
 }
 
 impl KeySources {
-    /// What an orchestrator gives, and what it lacks from the neighbours.
+    /// Fetches sealing keys from an orchestrator, and then from neighbours while any are missing.
     async fn ask(&self, view: &View, missing: &BTreeSet<SealingKeyId>) -> Vec<SealingKey> {
         let mut found = self.orchestrators.sealing_keys().await.unwrap_or_default();
         let mut neighbours = view.neighbours.iter().take(NEIGHBOURS);
@@ -308,5 +328,5 @@ impl KeySources {
 
 /// The pause between two attempts to get keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Neighbours that are asked for keys at a time.
+/// The most neighbours that one attempt asks for keys.
 const NEIGHBOURS: usize = 4;

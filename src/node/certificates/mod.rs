@@ -1,4 +1,4 @@
-//! The certificates that orchestrators order for the fleet, at this node.
+//! Requests and serves the certificates that orchestrators obtain for the fleet.
 
 pub(super) mod demanded_names;
 pub(super) mod fleet;

@@ -12,14 +12,14 @@ use tradewind_model::ledger::key::PrivateKey;
 
 use super::{file, node_key};
 
-/// Where the state is stored.
+/// The node's data directory, with the information needed to detect its loss and restore it.
 pub(super) struct DataDirectory {
     pub(super) directory: PathBuf,
     /// The file system that the directory was on at the start.
     device: u64,
     /// The device and inode of the open database file.
     opened: Option<(u64, u64)>,
-    /// Stored in the same directory, and lost with it.
+    /// The node's key. Its file is lost together with the directory, so `restore` writes it again.
     key: PrivateKey,
 }
 
@@ -41,8 +41,8 @@ impl DataDirectory {
 
     /// Creates the directory and the node's key again where they are missing.
     ///
-    /// Refuses a directory on another file system: that is where a volume was mounted, and the next
-    /// mount would hide what is written there.
+    /// Fails if the directory is now on another file system. In that case a volume was unmounted,
+    /// and mounting it again would hide anything written meanwhile.
     pub(super) fn restore(&self) -> Result<(), String> {
         let fail = |error: io::Error| format!("{}: {error}", self.directory.display());
         fs::create_dir_all(&self.directory).map_err(fail)?;
@@ -52,6 +52,7 @@ impl DataDirectory {
                 self.directory.display()
             ));
         }
+
         let key = self.directory.join(super::KEY);
         if !key.exists() {
             node_key::write(&key, &self.key.seed()).map_err(fail)?;

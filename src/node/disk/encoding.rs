@@ -20,7 +20,7 @@ use tradewind_model::ledger::overrides::OverrideSet;
 use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_proto::error::WireError;
 
-/// Single values of the state, by name.
+/// The content of the meta table: individual values of the state, by name.
 pub(super) struct Meta {
     pub(super) entries: BTreeMap<String, Vec<u8>>,
 }
@@ -54,6 +54,7 @@ impl Meta {
         let Some(mut rest) = self.entries.get(name).map(Vec::as_slice) else {
             return Ok(Vec::new());
         };
+
         let mut list = Vec::new();
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
             let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
@@ -65,10 +66,10 @@ impl Meta {
     }
 }
 
-/// The names of head and branch points of the ledger that was set aside.
+/// The keys in the meta table for the head and the branch points of the ledger that was set aside.
 const SET_ASIDE: [&str; 2] = ["set_aside_head", "set_aside_branches"];
 
-/// What the tables held.
+/// The raw entries of the tables that hold records and overrides.
 pub(super) struct Tables {
     pub(super) records: Entries,
     pub(super) set_aside: Entries,
@@ -82,16 +83,19 @@ type Entries = BTreeMap<String, Vec<u8>>;
 pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, DecodeError> {
     let ledger = ledger_from(meta, ["head", "branches"], &tables.records)?;
     let set_aside = ledger_from(meta, SET_ASIDE, &tables.set_aside)?;
+
     let mut set = OverrideSet::default();
     for bytes in tables.overrides.values() {
         let held = proto::decode_override(bytes).map_err(|_| DecodeError::Field("overrides"))?;
         set.merge(Arc::new(held));
     }
+
     let mut own = imbl::OrdMap::new();
     for bytes in tables.authored.values() {
         let held = proto::decode_override(bytes).map_err(|_| DecodeError::Field("authored"))?;
         own.insert((held.id.clone(), held.version), Arc::new(held));
     }
+
     let high_water = meta.one("high_water", |bytes| {
         let numbers = <[u8; 16]>::try_from(bytes).map_err(|_| WireError::Invalid("high_water"))?;
         let half = |range: std::ops::Range<usize>| {
@@ -99,6 +103,7 @@ pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, Deco
         };
         Ok(Position { epoch: Epoch(half(0..8)), revision: Revision(half(8..16)) })
     })?;
+
     Ok(StoredState {
         ledger,
         set_aside,
@@ -114,7 +119,7 @@ pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, Deco
     })
 }
 
-/// A ledger whose head and branch points have these names in the meta table.
+/// Decodes and verifies a ledger. `head` and `branches` are its keys in the meta table.
 fn ledger_from(
     meta: &Meta,
     [head, branches]: [&'static str; 2],
@@ -128,8 +133,9 @@ fn ledger_from(
         .collect::<Result<Vec<_>, _>>()
         .map_err(|_| DecodeError::Field("records"))?;
     list.sort_by(|a, b| (a.revision, &a.id).cmp(&(b.revision, &b.id)));
+
     let delta = Delta { basis: Basis::Nothing, to, branches, records: list };
-    // A ledger that no trusted key signed is not damaged: the configuration may name other keys now.
+    // An untrusted signing key is no sign of damage, because the configured keys may have changed.
     named_ledger(&delta).map(Some).map_err(DecodeError::Ledger)
 }
 
@@ -141,6 +147,7 @@ fn trust_from(meta: &Meta) -> Result<Trust, DecodeError> {
         Some(3) => TrustSource::Configured,
         _ => TrustSource::Nobody,
     };
+
     let links = meta.list("links", proto::decode_key_link)?;
     Ok(Trust::stored(meta.list("trust", read_key)?, source, &links))
 }
@@ -155,13 +162,14 @@ fn pins_from(meta: &Meta) -> Result<BTreeMap<NodeId, PublicKey>, DecodeError> {
     Ok(pins.into_iter().collect())
 }
 
-/// Those that cannot be read are left out: the node can do without them.
+/// Decodes the addresses of the neighbours. Skips unreadable ones, which the node can do without.
 fn neighbours_from(meta: &Meta) -> Result<Vec<PeerAddr>, DecodeError> {
     let read = |bytes: &[u8]| Ok(std::str::from_utf8(bytes).ok().and_then(PeerAddr::parse));
     Ok(meta.list("neighbours", read)?.into_iter().flatten().collect())
 }
 
-/// The key of the orchestrator that named them, then their URLs.
+/// Decodes the list of orchestrators. Its first item is the key of the orchestrator that sent the
+/// list, and the other items are URLs.
 fn orchestrators_from(meta: &Meta) -> Result<Option<NamedOrchestrators>, DecodeError> {
     let list = meta.list("orchestrators", |bytes| Ok(bytes.to_vec()))?;
     let Some((key, urls)) = list.split_first() else { return Ok(None) };
@@ -180,7 +188,7 @@ fn read_key(bytes: &[u8]) -> Result<PublicKey, WireError> {
     <[u8; 32]>::try_from(bytes).map(PublicKey).map_err(|_| WireError::Invalid("key"))
 }
 
-/// The entries of the meta table; `None` removes one.
+/// Encodes the entries of the meta table. A value of `None` means that the entry is to be removed.
 pub(super) fn meta_of(state: &StoredState) -> Vec<(&'static str, Option<Vec<u8>>)> {
     let ledger = state.ledger.as_ref();
     let source = state.trust.source() as u8;
@@ -208,14 +216,17 @@ pub(super) fn meta_of(state: &StoredState) -> Vec<(&'static str, Option<Vec<u8>>
                 .map(|at| [at.epoch.0.to_be_bytes(), at.revision.0.to_be_bytes()].concat()),
         ),
     ];
+
     if let Some(ledger) = ledger {
         entries.push(("head", Some(proto::encode_signed_head(ledger.signed()))));
         entries.push(("branches", Some(branches_of(ledger))));
     }
+
     let set_aside = state.set_aside.as_ref();
     let [head, branches] = SET_ASIDE;
     entries.push((head, set_aside.map(|ledger| proto::encode_signed_head(ledger.signed()))));
     entries.push((branches, set_aside.map(branches_of)));
+
     entries
 }
 
@@ -223,7 +234,7 @@ fn branches_of(ledger: &Ledger) -> Vec<u8> {
     join(ledger.branches().iter().map(proto::encode_branch))
 }
 
-/// Concatenates the items, each after its length in four bytes.
+/// Concatenates the items, each with a four-byte length prefix.
 fn join(items: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
     let mut all = Vec::new();
     for item in items {

@@ -1,7 +1,7 @@
 //! Opens and reads the database file, and classifies its errors.
 //!
-//! Each opening verifies the checksum of every page and the ledger against its signed head. A file
-//! that fails either check counts as damaged as a whole. `writer` writes the state.
+//! Opening the file verifies the checksum of every page, and the ledger against its signed head. If
+//! either check fails, the whole file is treated as damaged. Writing is in the `writer` module.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,9 +22,9 @@ use super::encoding::{self, Meta, Tables};
 
 /// Records of the ledger.
 pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
-/// Of the ledger that another history replaced. The first release has no such table.
+/// Records of the ledger that another history replaced. Files of the first release lack this table.
 pub(super) const SET_ASIDE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("set_aside");
-/// Overrides that win over the ledger.
+/// Overrides that take precedence over the ledger.
 pub(super) const OVERRIDES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("overrides");
 /// This node's own overrides that no orchestrator has acknowledged.
 pub(super) const AUTHORED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("authored");
@@ -42,7 +42,7 @@ pub(super) struct Files {
 
 type Open = dyn Fn(&Path) -> Result<Database, DatabaseError> + Send;
 
-/// The content of a file.
+/// The decoded content of the database.
 #[derive(Default)]
 pub(super) struct Loaded {
     pub(super) state: StoredState,
@@ -52,10 +52,9 @@ pub(super) struct Loaded {
 /// Why a file could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
-    /// Another process has it.
     #[error("another process uses it")]
     InUse,
-    /// A newer release wrote it.
+    /// A newer release wrote the file.
     #[error("{0}")]
     Newer(NewerFormat),
     /// A checksum or the verification of the content failed.
@@ -67,7 +66,6 @@ pub(super) enum OpenError {
 }
 
 impl Files {
-    /// A regular file.
     pub(super) fn on_disk(path: PathBuf) -> Files {
         let open = |path: &Path| {
             private_file::make_private(path);
@@ -84,13 +82,14 @@ impl Files {
         Files { path, open: Box::new(open) }
     }
 
-    /// Opens the file and creates it if it is missing. Renames a damaged one and starts an empty
-    /// one.
+    /// Opens the database, or creates it if it is missing. A damaged file is renamed and replaced
+    /// by an empty database.
     pub(super) fn open_or_replace(&self) -> Result<(Database, Loaded), OpenError> {
         let why = match self.open_and_load() {
             Err(OpenError::Damaged(why)) => why,
             other => return other,
         };
+
         let renamed = free_name(&self.path);
         tracing::error!(
             %why, renamed_to = %renamed.display(),
@@ -116,6 +115,7 @@ impl Files {
         copy.set_len(bytes.len() as u64).map_err(|e| OpenError::Unavailable(e.to_string()))?;
         copy.write(0, &bytes).map_err(|e| OpenError::Unavailable(e.to_string()))?;
         drop(bytes);
+
         load(&builder().create_with_backend(copy)?)
     }
 }
@@ -130,6 +130,7 @@ pub(super) fn builder() -> Builder {
 fn load(database: &Database) -> Result<Loaded, OpenError> {
     let read = database.begin_read().map_err(redb::Error::from)?;
     format::check(&read, FORMAT).map_err(OpenError::Newer)?;
+
     let table = |definition: TableDefinition<'_, &str, &[u8]>| -> Result<_, redb::Error> {
         let mut held = BTreeMap::new();
         let Some(table) = format::open_table(&read, definition)? else { return Ok(held) };
@@ -139,6 +140,7 @@ fn load(database: &Database) -> Result<Loaded, OpenError> {
         }
         Ok(held)
     };
+
     let meta = Meta { entries: table(META)? };
     let tables = Tables {
         records: table(RECORDS)?,
@@ -146,6 +148,7 @@ fn load(database: &Database) -> Result<Loaded, OpenError> {
         overrides: table(OVERRIDES)?,
         authored: table(AUTHORED)?,
     };
+
     let state =
         encoding::assemble(&meta, &tables).map_err(|why| OpenError::Damaged(why.to_string()))?;
     Ok(Loaded { state, fallback: encoding::fallbacks(table(FALLBACK)?) })
@@ -199,5 +202,5 @@ impl From<io::Error> for OpenError {
     }
 }
 
-/// Small, because the node holds its state in memory.
+/// The size of the database's cache. It is small, because the node holds its state in memory.
 const CACHE_BYTES: usize = 16 << 20;

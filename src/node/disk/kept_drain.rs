@@ -1,4 +1,4 @@
-//! The mark of `drain --keep`: while this empty file exists, the node starts drained.
+//! The marker file of `drain --keep`. While this empty file exists, the node starts drained.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use tradewind_platform::storage::deferred;
 
 use crate::blocking::run_blocking;
 
-/// The file, and whether it shall exist.
+/// Whether the node stays drained across restarts, and the file that records this.
 pub(crate) struct KeptDrain {
     path: PathBuf,
     is_set: bool,

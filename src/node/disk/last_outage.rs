@@ -1,7 +1,8 @@
-//! The last long gap between beacons, in which nodes could not renew their certificates.
+//! Remembers the last long gap between beacons, in which nodes could not renew their certificates.
 //!
-//! Certificates that expired in it count for another day. The first beacon would otherwise cut off every
-//! peer that has yet to renew, and a group whose token has expired needs an operator for that.
+//! Certificates that expired during the outage stay valid for a day after it. Otherwise the first
+//! beacon would cut off every peer that has not renewed yet. A node group whose token has expired
+//! even needs an operator before it can renew.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use tradewind_platform::storage::deferred;
 
 use crate::blocking::run_blocking;
 
-/// Watches the ticks of beacons, which are wall times in milliseconds.
+/// Detects orchestrator outages from the ticks of beacons, which are wall times in milliseconds.
 pub(crate) struct LastOutage {
     path: PathBuf,
     tick: Option<u64>,
@@ -19,14 +20,15 @@ pub(crate) struct LastOutage {
 }
 
 impl LastOutage {
-    /// A missing or damaged file grants no grace period.
+    /// Reads the stored outage. A missing or damaged file grants no grace period.
     pub(crate) fn read(data: &Path) -> LastOutage {
         let path = data.join("outage.json");
         let gap = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok());
         LastOutage { path, tick: None, gap }
     }
 
-    /// Takes the newest tick. During a grace period, returns when the outage began.
+    /// Records the newest tick. During the grace period after an outage, returns when the outage
+    /// began.
     pub(crate) fn observe(&mut self, tick: u64) -> Option<WallTime> {
         if let Some(last) =
             self.tick.replace(tick).filter(|last| tick.saturating_sub(*last) > MIN_GAP_MS)
@@ -35,6 +37,7 @@ impl LastOutage {
             self.gap = Some((began, tick));
             run_blocking(|| deferred::write(&self.path, format!("[{began},{tick}]").as_bytes()));
         }
+
         self.began(tick).map(WallTime)
     }
 
@@ -44,7 +47,8 @@ impl LastOutage {
 }
 
 const DAY_MS: u64 = 86_400_000;
-/// Nodes renew more than two days before the expiry, so a shorter outage is harmless.
+/// The shortest gap that is treated as an outage. Nodes renew their certificates more than two days
+/// before the expiry, so a shorter gap is harmless.
 const MIN_GAP_MS: u64 = 2 * DAY_MS;
 const GRACE_MS: u64 = DAY_MS;
 

@@ -1,9 +1,13 @@
 //! The data directory of a node: its private key and a database with its state.
 //!
-//! A separate thread stores the newest state and skips intermediate ones. If the disk refuses a
-//! write, the node logs it once, shows it in its status, retries until a write succeeds, and keeps
-//! serving meanwhile. A damaged file is renamed, with an error in the log, and the node starts
-//! with an empty state. A directory that is deleted under the running node is created again. A directory of another program or of a later release is not touched.
+//! A separate thread stores the newest state and skips intermediate ones. Failures are handled as
+//! follows:
+//!
+//! - If a write fails, the node logs the error once, shows it in its status, and retries until a
+//!   write succeeds. It keeps serving meanwhile.
+//! - A damaged file is renamed, with an error in the log, and the node starts with an empty state.
+//! - A directory that is deleted while the node runs is created again.
+//! - A directory of another program or of a later release is not touched.
 
 mod data_directory;
 mod encoding;
@@ -51,35 +55,35 @@ pub(crate) type Fallbacks = BTreeMap<RuleId, (Version, Bytes)>;
 #[derive(Clone)]
 pub(crate) struct Disk {
     pending: Arc<Mutex<Pending>>,
-    /// Capacity one: a second wake-up adds nothing.
+    /// Wakes the thread. The channel has a capacity of one, because a second wake-up adds nothing.
     wake: mpsc::SyncSender<()>,
     trouble: Trouble,
     directory: Arc<Path>,
 }
 
-/// Why the last write failed; none after a successful one.
+/// The error of the last write, or `None` if that write succeeded.
 pub(crate) type Trouble = Arc<ArcSwapOption<String>>;
 
-/// The directory cannot be used; nothing in it was changed.
+/// Why the data directory cannot be used. Nothing in the directory was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// Another process has it open.
+    /// Another process has the database open.
     #[error("another process uses {}: each node needs a --data directory of its own", .0.display())]
     InUse(PathBuf),
-    /// It contains files, but no state of a node.
+    /// The directory contains files, but no state of a node.
     #[error(
         "{} contains {found} but no state of a node: give --data an empty directory, or one that a \
          node has used",
         .directory.display()
     )]
     NotOurs { directory: PathBuf, found: String },
-    /// A newer release wrote it.
+    /// A newer release wrote the database.
     #[error(
         "{path} was {1}; start that release, restore a backup, or give --data an empty directory",
         path = .0.display()
     )]
     Newer(PathBuf, NewerFormat),
-    /// It cannot be read or created.
+    /// The directory or one of its files cannot be read or created.
     #[error("cannot {attempted} {}: {reason}", .path.display())]
     Unusable { attempted: &'static str, path: PathBuf, reason: String },
 }
@@ -105,7 +109,8 @@ enum Lending {
 }
 
 impl Disk {
-    /// Stores this state, or a newer one that arrives before the write; reports `ticket` then.
+    /// Stores `state`, or a newer state that arrives before the write. After the write, `ticket` is
+    /// passed to the `stored` callback.
     pub(crate) fn store(&self, state: StoredState, extra: Vec<Override>, ticket: Option<Ticket>) {
         self.add(|pending| {
             pending.state = Some(Box::new(state));
@@ -142,14 +147,14 @@ impl Disk {
         ended
     }
 
-    /// Why the last write failed; none after a successful one.
+    /// Returns the error while writes to the data directory are failing.
     pub(crate) fn trouble(&self) -> Option<Arc<String>> {
         self.trouble.load_full().or_else(|| deferred::failure(&self.directory).map(Arc::new))
     }
 
     fn add(&self, request: impl FnOnce(&mut Pending)) {
         request(&mut self.pending.locked());
-        // A full channel means that the thread is awake already; a closed one, that the node ends.
+        // If the channel is full, a wake-up is pending. If it is closed, the node is shutting down.
         let _ = self.wake.try_send(());
     }
 }
@@ -170,8 +175,10 @@ pub(crate) fn is_in_use(directory: &Path) -> bool {
     matches!(std::panic::catch_unwind(open), Ok(Err(redb::DatabaseError::DatabaseAlreadyOpen)))
 }
 
-/// Removes what belongs to another node from a copied directory: its key, and the database with its
-/// right to write, its writes, its neighbours and its old rules. Files of the operator stay.
+/// Removes another node's state from a copied data directory.
+///
+/// That state is the key and the database, which holds the other node's right to write, its
+/// overrides, its neighbours and its old rules. The operator's files are kept.
 pub(crate) fn reset(directory: &Path) -> std::io::Result<()> {
     // The key is replaced rather than deleted, because it marks the directory as that of a node.
     node_key::write(&directory.join(KEY), &rand::random())?;
@@ -194,14 +201,17 @@ fn open_with(
             reason: error.to_string(),
         }
     };
+
     fs::create_dir_all(directory).map_err(unusable("create the directory"))?;
     if let Some(found) = foreign_entry(directory).map_err(unusable("list"))? {
         return Err(DiskError::NotOurs { directory: directory.to_owned(), found });
     }
     private_file::correct_all(directory, &[DATABASE, KEY, MEMBERSHIP]);
+
     let (store, loaded, failure) = load(&files)?;
     let key = node_key::read_or_create(&directory.join(KEY))
         .map_err(unusable("read or store the key in"))?;
+
     let trouble = Trouble::default();
     let (wake, wakes) = mpsc::sync_channel(1);
     let pending = Arc::new(Mutex::new(Pending::default()));
@@ -211,17 +221,19 @@ fn open_with(
     if let Some(why) = failure {
         writer.failed(why);
     }
+
     let requests = pending.clone();
     std::thread::Builder::new()
         .name("disk".to_string())
         .spawn(move || writer.run(&requests, &wakes, &stored))
         .map_err(unusable("start a thread for"))?;
+
     let disk = Disk { pending, wake, trouble, directory: directory.into() };
     Ok(Opened { state: loaded.state, key, fallback: loaded.fallback, disk })
 }
 
-/// Opens the database and loads its state. If it can only be read, returns the state, no database,
-/// and the reason.
+/// Opens the database and loads its state. If the file is readable but not writable, returns the
+/// state and the error, without a database.
 fn load(files: &Files) -> Result<(Option<redb::Database>, Loaded, Option<String>), DiskError> {
     let why = match files.open_or_replace() {
         Ok((store, loaded)) => return Ok((Some(store), loaded, None)),
@@ -231,6 +243,7 @@ fn load(files: &Files) -> Result<(Option<redb::Database>, Loaded, Option<String>
         }
         Err(OpenError::Damaged(why) | OpenError::Unavailable(why)) => why,
     };
+
     // A node must start with its stored state even if the disk is full or read-only.
     match files.read_only() {
         Ok(loaded) => Ok((None, loaded, Some(why))),
@@ -242,7 +255,8 @@ fn load(files: &Files) -> Result<(Option<redb::Database>, Loaded, Option<String>
     }
 }
 
-/// The first entry of a directory that holds files but no node's state; none for an empty one.
+/// Returns the name of an entry that shows the directory to belong to another program. Returns
+/// `None` if the directory is empty or holds a node's state.
 fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
     let mut found = None;
     for entry in fs::read_dir(directory)? {
@@ -250,19 +264,21 @@ fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
         if name == KEY || name == DATABASE {
             return Ok(None);
         }
-        // Hidden files and the `lost+found` of a file system's root don't count, and a node joins
-        // and gets its password files before it has a state.
+
+        // Hidden files and a file system's `lost+found` are ignored. So are the files for
+        // membership and authentication, which can exist before the node has a state.
         if !name.starts_with('.')
             && !["lost+found", MEMBERSHIP, LOGINS, ISSUER_KEYS].contains(&&*name)
         {
             found = Some(found.map_or(name.clone(), |first: String| first.min(name)));
         }
     }
+
     Ok(found)
 }
 
 const DATABASE: &str = "node.redb";
-/// The certificate of a node in a cluster with a CA.
+/// The file with the node's certificate, in a cluster that has a CA.
 pub(super) const MEMBERSHIP: &str = "membership";
 /// The directory of password files and keys for authentication.
 pub(super) const LOGINS: &str = "logins";

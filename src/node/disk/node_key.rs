@@ -1,8 +1,8 @@
 //! The node's private key: 32 bytes in a file that only its owner can read.
 //!
-//! Created at the first start and synced to the disk before use. An unreadable file is never
-//! replaced. A file of another length is renamed, with an error in the log, because overrides that
-//! were signed with the old key are lost.
+//! The key is created at the first start, and synced to disk before use. An unreadable file is
+//! never replaced. A file of the wrong length is renamed and replaced. This is logged as an error,
+//! because overrides that were signed with the old key are lost.
 
 use std::fs;
 use std::io::{self, Write};
@@ -29,6 +29,7 @@ pub(super) fn read_or_create(path: &Path) -> io::Result<PrivateKey> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let mut seed = [0u8; 32];
     rand::rng().fill_bytes(&mut seed);
     write(path, &seed)?;
@@ -40,9 +41,11 @@ pub(super) fn write(path: &Path, seed: &[u8; 32]) -> io::Result<()> {
     let new = path.with_extension("key.new");
     let mut options = fs::OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
+
     let mut file = options.open(&new)?;
     file.write_all(seed)?;
     file.sync_all()?;
+
     fs::rename(&new, path)?;
     super::file::sync_directory_of(path)
 }

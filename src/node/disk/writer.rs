@@ -1,8 +1,9 @@
-//! The thread that stores the state: one transaction for everything that changed since the last.
+//! The thread that stores the node's state. It writes all pending changes in one transaction.
 //!
-//! Costs O(changed rules) unless the disk fails. After a failure the thread opens and reads the
-//! file again before it retries, because the failed transaction may have reached the disk. States
-//! without a ticket are retried until they are stored; writes with a ticket fail at once.
+//! A write costs O(changed rules) unless the disk fails. After a failure, the thread reopens and
+//! reads the file before it retries, because the failed transaction may have reached the disk. A
+//! state without a ticket is retried until it is stored. A write with a ticket is reported as
+//! failed at once.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,7 +33,8 @@ use super::{Fallbacks, Lending, Pending, Trouble, encoding};
 pub(super) struct Writer {
     files: Files,
     data_directory: DataDirectory,
-    /// None after a failure until the file is opened again.
+    /// The open database. It is `None` during a hand-over, and after a failure until it is
+    /// reopened.
     store: Option<Database>,
     /// The content of the file after the last successful transaction.
     last: StoredState,
@@ -43,7 +45,7 @@ pub(super) struct Writer {
     trouble: Trouble,
     retry_at: Instant,
     retry_wait: Duration,
-    /// The directory belongs to another process during a hand-over.
+    /// Whether another process owns the directory because of a hand-over.
     lent: bool,
 }
 
@@ -71,7 +73,7 @@ impl Writer {
         }
     }
 
-    /// Runs until it is told to end, or until every handle is dropped.
+    /// Processes requests until `Disk::end` is called or every `Disk` handle is dropped.
     pub(super) fn run(
         mut self,
         requests: &Mutex<Pending>,
@@ -82,17 +84,21 @@ impl Writer {
             if wakes.recv_timeout(self.pause()) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
+
             let mut pending = std::mem::take(&mut *requests.locked());
             self.state = pending.state.take().or(self.state.take());
             self.fallbacks.append(&mut pending.fallbacks);
+
             let ending = pending.end.is_some();
             let done = self.attempt(&pending.extra, ending);
             for ticket in pending.tickets {
                 stored(ticket, done);
             }
+
             if self.store.is_some() {
                 deferred::retry(&self.data_directory.directory);
             }
+
             match pending.lending {
                 Some(Lending::Lend(done)) => {
                     self.lent = true;
@@ -106,6 +112,7 @@ impl Writer {
                 }
                 None => {}
             }
+
             if ending {
                 drop(self);
                 if let Some(done) = pending.end {
@@ -125,6 +132,7 @@ impl Writer {
                 "cannot store the node's state: retrying. Traffic is not affected, but a restart \
                  would use an older state");
         }
+
         self.trouble.store(Some(Arc::new(why)));
         self.store = None;
         self.retry_at = Instant::now() + self.retry_wait;
@@ -143,11 +151,13 @@ impl Writer {
         if self.lent || early && !last_attempt {
             return false;
         }
+
         // One request can wake the thread twice.
         let idle = self.state.is_none() && self.fallbacks.is_empty() && extra.is_empty();
         if idle && self.store.is_some() {
             return true;
         }
+
         // The database library panics on broken invariants; treat that as a failed write.
         let result = catch_unwind(AssertUnwindSafe(|| self.write(extra)));
         match result.unwrap_or_else(|_| Err("the database library panicked".to_string())) {
@@ -174,6 +184,7 @@ impl Writer {
             );
             self.store = None;
         }
+
         let store = match self.store.take() {
             Some(store) => store,
             None => self.reopen()?,
@@ -183,6 +194,7 @@ impl Writer {
         if !self.data_directory.holds(&self.files.path) {
             return Err("the database was deleted or replaced during a write".to_string());
         }
+
         self.store = Some(store);
         for (id, body) in std::mem::take(&mut self.fallbacks) {
             match body {
@@ -201,17 +213,19 @@ impl Writer {
         Ok(())
     }
 
-    /// Opens the file again. It may be an empty one by now: schedules the whole last known state.
+    /// Reopens the file. It may be empty by now, so the whole last known state is written again.
     fn reopen(&mut self) -> Result<Database, String> {
         self.data_directory.restore()?;
         let (store, loaded) = self.files.open_or_replace().map_err(|e: OpenError| e.to_string())?;
         self.data_directory.opened(&self.files.path);
+
         if self.state.is_none() {
             self.state = Some(Box::new(self.last.clone()));
         }
         for (id, body) in &self.last_fallbacks {
             self.fallbacks.entry(id.clone()).or_insert_with(|| Some(body.clone()));
         }
+
         self.last = loaded.state;
         Ok(store)
     }
@@ -224,6 +238,7 @@ impl Writer {
     ) -> Result<(), redb::Error> {
         let mut transaction = store.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
+
         if let Some(state) = state {
             self.write_ledger(&transaction, state)?;
             self.write_set_aside(&transaction, state)?;
@@ -233,6 +248,7 @@ impl Writer {
         }
         write_extra(&transaction, extra)?;
         self.write_fallbacks(&transaction)?;
+
         transaction.commit()?;
         Ok(())
     }
@@ -261,13 +277,15 @@ impl Writer {
         // A ledger that the node discarded as damaged stays on the disk until a new one replaces
         // it.
         let Some(ledger) = &state.ledger else { return Ok(()) };
-        // Positions show what changed only within one epoch: beyond that lies another history.
+
+        // Positions are comparable only within one epoch. Otherwise the whole ledger is written.
         let last = self.last.ledger.as_ref().filter(|last| {
             let (last, head) = (last.head(), ledger.head());
             last.cluster == head.cluster && last.epoch == head.epoch
         });
         let changes = ledger.changes_since(last.map(|last| last.position()));
         let Changes::Delta(delta) = changes else { return Ok(()) };
+
         if delta.is_replace() {
             transaction.delete_table(RECORDS)?;
         }
@@ -275,6 +293,8 @@ impl Writer {
         for record in &delta.records {
             table.insert(record.id.as_str(), encode_record(record).as_slice())?;
         }
+
+        // When the floor rises, the ledger forgets retired records, which the delta does not list.
         let last = last.filter(|_| !delta.is_replace());
         if let Some(last) = last.filter(|last| last.head().floor < ledger.head().floor) {
             for record in last.records().filter(|record| ledger.record(&record.id).is_none()) {
@@ -293,6 +313,7 @@ impl Writer {
         if head(state) == head(&self.last) {
             return Ok(());
         }
+
         transaction.delete_table(SET_ASIDE)?;
         let Some(ledger) = &state.set_aside else { return Ok(()) };
         let mut table = transaction.open_table(SET_ASIDE)?;
@@ -310,10 +331,12 @@ impl Writer {
         if overrides.summary() == self.last.overrides.summary() {
             return Ok(());
         }
+
         let mut table = transaction.open_table(OVERRIDES)?;
         for removed in self.last.overrides.iter().filter(|held| overrides.of(&held.id).is_none()) {
             table.remove(removed.id.as_str())?;
         }
+
         for held in overrides.iter() {
             let known = self.last.overrides.of(&held.id);
             if known.is_none_or(|known| !Arc::ptr_eq(known, held)) {
@@ -334,6 +357,7 @@ impl Writer {
                 table.remove(authored_name(id, *version).as_str())?;
             }
         }
+
         for ((id, version), own) in &state.authored {
             if !self.last.authored.contains_key(&(id.clone(), *version)) {
                 let name = authored_name(id, *version);
@@ -372,10 +396,10 @@ fn authored_name(id: &RuleId, version: Version) -> String {
     format!("{id}@{}", version.get())
 }
 
-/// Wait after the first failure. It doubles with each one, because every attempt reads the whole
-/// file.
+/// The delay after the first failure. It doubles with each further failure, because every attempt
+/// reads the whole file.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// How often an idle writer looks for small files that are not stored yet.
+/// How often an idle writer retries the small files whose writes were deferred.
 const FILE_RETRY: Duration = Duration::from_secs(2);
-/// The longest wait, so that the node recovers soon after the disk does.
+/// The longest delay between retries, so that the node recovers soon after the disk does.
 const LONGEST_RETRY: Duration = Duration::from_secs(8);

@@ -1,9 +1,11 @@
-//! Decides at the start of a node between the membership on its disk and the token of `--join`.
+//! Decides at start-up whether a node uses its stored membership or the token of `--join`.
 //!
-//! A membership takes precedence for as long as it is usable, so a unit file need not change and a node
-//! keeps its name. The node joins anew only if its disk is a copy, or if its certificate is no longer
-//! accepted and the token is a different one. Invariant: a member waits for the network only briefly,
-//! and only if it has such a token, so it restarts from its disk during an outage.
+//! A usable membership takes precedence, so a unit file need not change and a node keeps its name.
+//! The node joins again only if its disk is a copy, or if its certificate is no longer accepted and
+//! it has been given a different token.
+//!
+//! Invariant: a member waits for the network only briefly, and only if it has a different token. It
+//! can therefore restart from its disk during an outage.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +24,7 @@ use crate::subscriber::joining::CallError;
 
 /// How long a member waits to learn whether its certificate is still accepted.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it then tries to join anew, before it starts with the membership that it has.
+/// How long a refused member tries to join again, before it starts with its stored membership.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const COPIED: &str = "the data directory was copied from another machine (/etc/machine-id \
                       differs), so this node has to join anew";
@@ -35,21 +37,21 @@ pub struct JoinFlags {
     pub token: Option<TokenSource>,
     /// The URLs of `--orchestrator`.
     pub orchestrators: Vec<String>,
-    /// Empty if it is not given.
+    /// The value of `--id`, or an empty string.
     pub id: String,
-    /// Empty if it is not given.
+    /// The value of `--region`, or an empty string.
     pub region: String,
 }
 
 /// How a node starts.
 pub enum Admission {
-    /// With this membership, which may be provisional.
+    /// The node starts with this membership, which may be provisional.
     Member(Box<Joined>),
-    /// After it has joined.
+    /// The node must join before it starts.
     Candidate(Box<Candidate>),
 }
 
-/// Decides how the node starts; none if it has neither a membership nor a token.
+/// Decides how the node starts. Returns `None` if it has neither a membership nor a token.
 pub async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
     let token = flags.token.as_ref().map(TokenSource::read);
     let member = match Joined::read(&flags.data) {
@@ -60,6 +62,7 @@ pub async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
         }
         Err(error) => return Err(JoinError::Failed(error.to_string())),
     };
+
     let admission = match (member, token) {
         (None, None) => return Ok(None),
         (None, Some(token)) => flags.candidate(token.map_err(JoinError::NoToken)?)?.into(),
@@ -68,12 +71,13 @@ pub async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
             flags.with_membership(member, token).await?
         }
     };
+
     flags.check(&admission.joined().identity)?;
     Ok(Some(admission))
 }
 
 impl Admission {
-    /// The membership. That of a candidate gets its certificate when the candidate joins.
+    /// Returns the membership. A candidate's membership has no certificate until it has joined.
     pub fn joined(&self) -> &Joined {
         match self {
             Admission::Member(joined) => joined,
@@ -108,16 +112,19 @@ impl JoinFlags {
             Ok(token) => Ok(token.clone()),
             Err(why) => Err(JoinError::Refused(format!("{reason}: {why}"))),
         };
+
         if member.is_of_other_machine() {
             if is_copy(&member, token.as_ref().ok()) && !disk::is_in_use(&self.data) {
                 tracing::warn!(original = %member.identity.name, "{COPIED}");
                 return Ok(self.candidate(required(COPIED)?)?.on_copied_disk().into());
             }
+
             // The disk was moved, or a process in another container hands over to this one.
             if let Err(why) = member.save() {
                 tracing::warn!(%why, "cannot store the id of this machine");
             }
         }
+
         if member.is_provisional() {
             let token = required(PROVISIONAL)?;
             if token.is_for(&member.identity) {
@@ -125,6 +132,7 @@ impl JoinFlags {
             }
             return Ok(self.candidate(token)?.into());
         }
+
         match &token {
             // The orchestrator makes such a token only after it has revoked the certificate.
             Ok(token) if is_replacement(token, &member.identity) => {
@@ -140,6 +148,7 @@ impl JoinFlags {
             }
             _ => {}
         }
+
         warn_of_token(&member, &token);
         Ok(member.into())
     }
@@ -149,6 +158,7 @@ impl JoinFlags {
         if !is_unusable(member, token).await {
             return None;
         }
+
         let join = async {
             let candidate = self.candidate(token.clone())?;
             let identity = &candidate.joined.identity;
@@ -156,9 +166,11 @@ impl JoinFlags {
                 return Err(JoinError::Conflict(format!("the token is not for --id {}", self.id)));
             }
             self.check(identity)?;
+
             candidate.join_once().await?;
             Ok(candidate.joined)
         };
+
         let late = |_| Err(JoinError::Failed("no orchestrator answered in time".to_owned()));
         match tokio::time::timeout(REJOIN_TIMEOUT, join).await.unwrap_or_else(late) {
             Ok(joined) => {
@@ -180,15 +192,17 @@ impl JoinFlags {
         Ok(Candidate::new(self.complete(joined, Some(&token)), token, self.data.clone()))
     }
 
-    /// Adds the token, and the orchestrators that the flags and the token name.
+    /// Adds the token to a membership, and the orchestrators from the flags and the token.
     fn complete(&self, mut joined: Joined, token: Option<&SignedToken>) -> Joined {
         joined.token.clone_from(&self.token);
         joined.first_token = token.cloned();
+
         // A node with a certificate uses TLS, whatever the scheme.
         let given = self.orchestrators.iter().map(|url| url.replacen("https://", "http://", 1));
         let token = token.filter(|token| token.cluster() == joined.identity.cluster);
         let of_token = token.into_iter().flat_map(|token| token.content.addresses());
         let of_token = of_token.map(|address| format!("http://{address}"));
+
         let stored = std::mem::take(&mut joined.orchestrators);
         for url in given.chain(stored).chain(of_token) {
             if !joined.orchestrators.contains(&url) {
@@ -202,6 +216,7 @@ impl JoinFlags {
     fn check(&self, node: &Identity) -> Result<(), JoinError> {
         let Some(group) = node.group() else { return Ok(()) };
         let JoinFlags { id, region, .. } = self;
+
         if !id.is_empty() && *id != node.name {
             return Err(JoinError::Conflict(format!(
                 "--id {id}: a node of group {} gets its name from its key; remove --id, or use a \
@@ -209,6 +224,7 @@ impl JoinFlags {
                 group.name
             )));
         }
+
         if !region.is_empty() && *region != node.region {
             let fixed = match node.region.as_str() {
                 "" => "has no region".to_owned(),
@@ -224,8 +240,10 @@ impl JoinFlags {
     }
 }
 
-/// Whether a membership from another machine is a copy. A node with a name of its own may have been
-/// moved with its disk, unless it is given the token of another node.
+/// Whether a membership that was written on another machine is a copy.
+///
+/// A group member's always is. A named node may have moved with its disk, so its membership is a
+/// copy only if it is given another node's token.
 fn is_copy(member: &Joined, token: Option<&SignedToken>) -> bool {
     let is_for_another = |token: &SignedToken| {
         !token.has_expired() && token.identity(&[]).name != member.identity.name
@@ -233,14 +251,14 @@ fn is_copy(member: &Joined, token: Option<&SignedToken>) -> bool {
     member.identity.group().is_some() || token.is_some_and(is_for_another)
 }
 
-/// Whether a token was made for the name of this node after its certificate.
+/// Whether the token is for this node's name and was issued after the node's certificate.
 fn is_replacement(token: &SignedToken, node: &Identity) -> bool {
     let new = token.identity(&[]);
     new.cluster == node.cluster && new.name == node.name && new.issued > node.issued
 }
 
-/// Whether the node could join anew with this token. The token that it has joined with is no
-/// alternative: `revoke NODE` would otherwise end with the next restart.
+/// Whether the node may join again with this token. Its original token does not qualify, because a
+/// restart would otherwise undo `revoke NODE`.
 fn is_alternative(token: &SignedToken, member: &Joined) -> bool {
     let own = &member.identity;
     if token.cluster() != own.cluster {
@@ -249,16 +267,19 @@ fn is_alternative(token: &SignedToken, member: &Joined) -> bool {
         let certified = member.tls.validity().map_or(0, |(from, _)| from + SKEW.as_secs());
         return token.created().0 / 1_000 >= certified;
     }
+
     let is_of_other_group = token.group().is_some() && !token.is_for(own);
     is_of_other_group || token.identity(&[]).issued > own.issued
 }
 
-/// Asks the orchestrators by renewing the certificate. If that succeeds, the next start need not ask.
+/// Whether the orchestrators no longer accept the member's certificate. Finds out by renewing it,
+/// so that after a success the next start need not ask again.
 async fn is_unusable(member: &Joined, token: &SignedToken) -> bool {
     let is_other_cluster = token.cluster() != member.identity.cluster;
     let shown = if member.group().is_some() && !is_other_cluster { &token.text } else { "" };
     let targets = orchestrators::configured(member);
     let renewal = orchestrators::renew(member, &targets, shown, member.key);
+
     match tokio::time::timeout(VERDICT_TIMEOUT, renewal).await {
         Ok(Ok(())) => false,
         Ok(Err(CallError::Revoked(_))) => true,
@@ -272,7 +293,7 @@ async fn is_unusable(member: &Joined, token: &SignedToken) -> bool {
     }
 }
 
-/// Logs that the token of a member is of no use.
+/// Warns if a member's token is ignored, or if a group member has no valid token for renewals.
 fn warn_of_token(member: &Joined, token: &Result<SignedToken, String>) {
     let own = &member.identity;
     match token {

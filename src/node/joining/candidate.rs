@@ -1,4 +1,4 @@
-//! A node that has a token and has not started yet: it joins at an orchestrator, or at a seed.
+//! Joins a node to its fleet before it starts, through an orchestrator or through a seed.
 //!
 //! Invariant: the data directory is not changed before the token was accepted.
 
@@ -15,19 +15,19 @@ use crate::joined::{Chain, Joined};
 use crate::peers::seed_client::{SeedClient, SeedError};
 use crate::subscriber::joining::CallError;
 
-/// For how long a node of a group tries the orchestrators alone. A seed is the second choice, because a
-/// provisional node has no neighbours, relays or cache.
+/// How long a group member tries only the orchestrators before it also asks seeds. A seed is the
+/// second choice, because a provisional node has no neighbours, relays or cache.
 const SEED_DELAY: Duration = Duration::from_secs(5);
-/// Between two searches for a seed.
+/// The pause between two searches for a seed.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the node compares the token with its own clock. An orchestrator has this long to answer
-/// first, because its clock takes precedence.
+/// How often the node checks the token's expiry by its own clock. The first check also waits this
+/// long, so that an orchestrator, whose clock takes precedence, can respond first.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const EXPIRED: &str = "the token has expired by the clock of this machine";
 
 /// A node that wants to join.
 pub struct Candidate {
-    /// Provisional and not on the disk, until the node has joined.
+    /// The membership, which is provisional and unstored until the node has joined.
     pub joined: Joined,
     token: CurrentToken,
     data: PathBuf,
@@ -40,12 +40,12 @@ impl Candidate {
         Candidate { token: CurrentToken::new(&joined, token), joined, data, is_copy: false }
     }
 
-    /// The same for a directory that was copied from another machine.
+    /// Marks the data directory as copied from another machine, so that joining resets it.
     pub(super) fn on_copied_disk(self) -> Candidate {
         Candidate { is_copy: true, ..self }
     }
 
-    /// Tries each orchestrator once.
+    /// Tries to join at each orchestrator once.
     pub async fn join_once(&self) -> Result<(), JoinError> {
         self.finish(orchestrators::join(&self.joined, &self.token, None).await)
     }
@@ -75,6 +75,7 @@ impl Candidate {
             CallError::Unavailable(why) => JoinError::Failed(why),
             refusal => JoinError::Refused(refusal.to_string()),
         })?;
+
         self.prepare_directory()?;
         let joined = &self.joined;
         joined.certify(&joined.key_pair(), chain, joined.key).map_err(JoinError::Failed)?;
@@ -82,11 +83,13 @@ impl Candidate {
         Ok(())
     }
 
-    /// Resolves when a seed has accepted or refused the token; never for a node without a group.
+    /// Resolves when a seed has accepted or refused the token. Never resolves for a node without a
+    /// group or without seeds.
     async fn ask_seeds(&self, urls: &[String], progress: &Progress) -> Result<(), JoinError> {
         if urls.is_empty() || self.joined.group().is_none() {
             return std::future::pending().await;
         }
+
         tokio::time::sleep(SEED_DELAY).await;
         let client = SeedClient::new(self.joined.tls.clone());
         loop {
@@ -108,8 +111,8 @@ impl Candidate {
         }
     }
 
-    /// Comes before the new membership is written: after a crash in between, the directory is still
-    /// recognized as a copy.
+    /// Resets a copied data directory. This must happen before the new membership is written, so
+    /// that the directory is still recognised as a copy after a crash between the two steps.
     fn prepare_directory(&self) -> Result<(), JoinError> {
         if !self.is_copy {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The token of a node that has no certificate yet. An operator may replace its file meanwhile.
+//! Tracks the join token while a node waits for its certificate, since an operator may replace the
+//! token file.
 
 use std::sync::Mutex;
 
@@ -22,8 +23,8 @@ impl CurrentToken {
         CurrentToken { source, node, last: Mutex::new(first) }
     }
 
-    /// Reads the source again. Gives the previous token while the file is missing or half written, or
-    /// if it has a token that would give the node another name or region.
+    /// Reads the token again. Returns the previous token if the file is missing or half written, or
+    /// if the new token would change the node's name or region.
     pub(super) fn read(&self) -> SignedToken {
         let mut last = self.last.locked();
         if let Some(source) = &self.source

@@ -1,13 +1,12 @@
 //! Why a node does not join.
 
-/// A node has not joined. Its data directory was not changed, except after `Failed`.
+/// Why a node has not joined. Only `Failed` may leave the data directory changed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// `--join` is no join token, and names no file with one. The file may still be written.
+    /// `--join` is neither a join token nor a file with one. The file may appear later.
     #[error("{0}")]
     NoToken(String),
-    /// The token is refused, or a membership needs one that is missing. Another attempt would end in
-    /// the same way.
+    /// The token was refused, or the membership needs a token and has none. Retrying cannot help.
     #[error("{0}")]
     Refused(String),
     /// A flag contradicts the token.

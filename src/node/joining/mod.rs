@@ -1,9 +1,17 @@
 //! How a node becomes a member of a cluster with a CA, and stays one.
 //!
-//! Before the node starts, `admission` decides between the membership on the disk and the token.
-//! A `candidate` then joins at one of the `orchestrators`, or provisionally at one of the `seeds`,
-//! while `waiting` answers health checks. In the running node, `provisional` follows a seed until an
-//! orchestrator is back, and `renewal` renews the certificate. The membership itself is `node::joined`.
+//! Before the node starts:
+//!
+//! - `admission` decides between the stored membership and the token.
+//! - `candidate` joins through `orchestrators`, or provisionally through `seeds`.
+//! - `waiting` answers health checks meanwhile.
+//!
+//! In the running node:
+//!
+//! - `provisional` follows a seed until an orchestrator is back.
+//! - `renewal` renews the certificate.
+//!
+//! The membership itself is in the `joined` module.
 
 pub mod admission;
 pub(crate) mod candidate;

@@ -1,8 +1,10 @@
-//! Asks several orchestrators for a certificate, so that none which is dead or frozen delays the others.
+//! Requests a certificate from several orchestrators, so that a dead or frozen one causes no delay.
 //!
-//! Connections are opened to all of them at once. Requests are sent one at a time, in the order in
-//! which the TLS handshakes end, because the token of one node works only once. Invariant: a token is
-//! sent only to a server with the certificate of an orchestrator of its cluster.
+//! Connections to all orchestrators are opened at once. Requests are sent one at a time, in the
+//! order in which the TLS handshakes finish, because a single node's token works only once.
+//!
+//! Invariant: a token is sent only to a server that presents an orchestrator certificate of the
+//! token's cluster.
 
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ use crate::subscriber::joining::{CallError, IdentityClient};
 /// the requests of many nodes when an orchestrator comes back.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
 
-/// The URL of an orchestrator, and what connects to it.
+/// The URL of an orchestrator, and the connector for it.
 pub(super) type Target = (String, Connector);
 
 enum Request<'a> {
@@ -30,18 +32,20 @@ enum Request<'a> {
     Renew { token: &'a str },
 }
 
-/// Connects to orchestrators of this node's cluster only.
+/// Returns a connector that accepts only orchestrators of this node's cluster.
 pub(super) fn connector(joined: &Joined) -> Connector {
     Connector::new(None).with_tls(Some(joined.tls.clone()), false).requiring(is_orchestrator)
 }
 
-/// The orchestrators that the flags, the token and the disk name.
+/// Returns the orchestrators from the flags, the token and the stored membership.
 pub(super) fn configured(joined: &Joined) -> Vec<Target> {
     joined.orchestrators.iter().map(|url| (url.clone(), connector(joined))).collect()
 }
 
-/// Gets the first certificate for the key of a provisional membership. With `progress` it tries until
-/// it has a verdict, and notes the failures there; otherwise it tries each orchestrator once.
+/// Requests the first certificate for the key of a provisional membership.
+///
+/// With `progress`, this retries until the token is accepted or refused, and records the failures
+/// there. Without it, each orchestrator is tried once.
 pub(super) async fn join(
     joined: &Joined,
     token: &CurrentToken,
@@ -61,6 +65,7 @@ pub(super) async fn renew(
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         .map_err(|error| CallError::Unavailable(error.to_string()))?;
     let chain = ask(joined, targets, Request::Renew { token }, pair.der_bytes(), None).await?;
+
     joined.certify(&pair, chain, cluster_key).map_err(CallError::Unavailable)?;
     tracing::info!("renewed the certificate of this node");
     Ok(())
@@ -81,9 +86,11 @@ async fn ask(
             (index, IdentityClient::connect(&url, connector, peer_port).await)
         }
     };
+
     let mut connecting: JoinSet<_> =
         (0..targets.len()).map(|index| connect(index, Duration::ZERO)).collect();
     let mut failures: Vec<Option<CallError>> = vec![None; targets.len()];
+
     while let Some(Ok((index, connected))) = connecting.join_next().await {
         let answer = match connected {
             Ok(client) => request.send(client, public_key).await,
@@ -93,6 +100,7 @@ async fn ask(
             Ok(_) | Err(CallError::Refused(_) | CallError::Revoked(_)) => return answer,
             Err(error) => failures[index] = Some(error),
         }
+
         if failures.iter().all(|failure| matches!(failure, Some(CallError::Incompatible(_)))) {
             return Err(CallError::Incompatible(summary(targets, &failures)));
         }
@@ -101,6 +109,7 @@ async fn ask(
             connecting.spawn(connect(index, rand::random_range(RETRY_PAUSE.0..RETRY_PAUSE.1)));
         }
     }
+
     Err(CallError::Unavailable(summary(targets, &failures)))
 }
 

@@ -1,11 +1,11 @@
-//! Why a node has no certificate yet, in words for its log and its health checks.
+//! Describes why a node has no certificate yet, for its log and its health checks.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tradewind_model::lock::Locked;
 
-/// How many different reasons of seeds get a warning of their own.
+/// The most distinct seed failures that are logged.
 const MAX_LOGGED_REASONS: usize = 32;
 
 /// The results of the latest attempts to join. Clones share them.
@@ -43,7 +43,7 @@ impl Progress {
         logged.len() < MAX_LOGGED_REASONS && logged.insert(why.to_owned())
     }
 
-    /// Both in one line.
+    /// Describes the latest attempts at orchestrators and at seeds in one line.
     pub(super) fn text(&self) -> String {
         let attempts = self.lock();
         let mut text = "no orchestrator has certified this node yet".to_owned();

@@ -1,7 +1,8 @@
 //! The task of a provisional node: it follows a seed, and joins as soon as an orchestrator answers.
 //!
-//! The engine verifies what a seed sends like anything else from a peer. Cost: two small requests a
-//! second to one seed, and about one connection attempt a second to each orchestrator.
+//! The engine verifies a seed's data like data from any other peer. The task sends two small
+//! requests a second to one seed, and makes about one connection attempt a second to each
+//! orchestrator.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,14 +27,14 @@ use crate::peers::seed_client::{SeedClient, SeedError, SeedStatus};
 use crate::subscriber::joining::CallError;
 use crate::view::View;
 
-/// How often the seed is asked for changes: as often as neighbours compare during an outage.
+/// How often the seed is polled for changes. Neighbours gossip at the same rate during an outage.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Between two searches for a seed.
+/// The pause between two searches for a seed.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a failure that the next attempt is likely to meet again.
+/// The pause after a failure that is likely to recur.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the task works with.
+/// The parts of a provisional node that its background task uses.
 pub(crate) struct Provisional {
     pub(crate) joined: Joined,
     /// The URLs of `--seed`.
@@ -43,7 +44,6 @@ pub(crate) struct Provisional {
     pub(crate) sealing_keys: SealingKeys,
 }
 
-/// The running task.
 struct Task {
     node: Provisional,
     token: CurrentToken,
@@ -61,6 +61,7 @@ impl Provisional {
              neighbours, uses no relays and takes no writes until an orchestrator has certified it"
         );
         service::notify("STATUS=provisional: no orchestrator has certified this node yet");
+
         let task = Task {
             token: CurrentToken::new(&self.joined, token),
             client: SeedClient::new(self.joined.tls.clone()),
@@ -73,6 +74,7 @@ impl Provisional {
             never = task.report() => match never {},
             _ = ended.wait_for(|ended| *ended) => return,
         };
+
         match outcome {
             Ok(()) => {
                 task.send(Message::input(Input::Certified)).await;
@@ -95,12 +97,13 @@ impl Task {
                     Ok(()) => return Ok(()),
                     Err(why) => why,
                 },
-                // A running node whose token has expired serves on, and waits for the next one.
+                // A running node whose token has expired keeps serving, and waits for a new token.
                 Err(CallError::Refused(why)) if !why.starts_with(BadToken::Expired.as_str()) => {
                     return Err(why);
                 }
                 Err(error) => error.to_string(),
             };
+
             if why != logged {
                 tracing::warn!(%why, "this node gets no certificate; it stays provisional");
                 logged.clone_from(&why);
@@ -110,12 +113,14 @@ impl Task {
         }
     }
 
-    /// Follows one seed after the other. Resolves only if a seed knows that the token is revoked.
+    /// Follows a seed, and finds another when it fails. Resolves only if a seed reports the token
+    /// as revoked.
     async fn follow_seeds(&self) -> String {
         if self.node.seeds.is_empty() {
             self.progress.at_seeds("there is no --seed to get rule changes from".to_owned());
             return std::future::pending().await;
         }
+
         let mut has_warned = false;
         loop {
             let token = self.token.read().text;
@@ -133,6 +138,7 @@ impl Task {
                 Err(SeedError::Revoked(why)) => return why,
                 Err(why) => why.to_string(),
             };
+
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(%why, "cannot follow a seed; the last known rules stay active");
             }
@@ -141,7 +147,7 @@ impl Task {
         }
     }
 
-    /// Takes over the changes of one seed, until that fails.
+    /// Polls one seed for changes until a request fails.
     async fn follow(&self, seed: PeerAddr) -> SeedError {
         let mut known = None;
         loop {
@@ -161,11 +167,13 @@ impl Task {
     ) -> Result<SeedStatus, SeedError> {
         let token = self.token.read().text;
         let status = self.client.status(seed, &token, self.position()).await?;
+
         // The keys come first, so that certificates are served as soon as their records arrive.
         if known.is_none_or(|known| known.sealing_keys != status.sealing_keys) {
             let keys = self.client.sealing_keys(seed, &token).await?;
             run_blocking(|| self.node.sealing_keys.replace(keys));
         }
+
         let is_behind = || self.position() < Some(status.position());
         if is_behind() || known.is_none_or(|known| known.overrides != status.overrides) {
             self.pull(seed, &token, self.position()).await?;
@@ -174,6 +182,7 @@ impl Task {
             // The engine has refused the changes. It may accept the whole ledger.
             self.pull(seed, &token, None).await?;
         }
+
         if is_behind() {
             tokio::time::sleep(RETRY_INTERVAL).await;
             return Err(SeedError::Unavailable("its ledger fails verification".to_owned()));
@@ -181,8 +190,8 @@ impl Task {
         Ok(status)
     }
 
-    /// Gives the engine the ledger and the overrides together, because an override may protect a rule
-    /// of the ledger. Returns when the rules are active.
+    /// Pulls the ledger and the overrides from a seed, and waits until the rules are active. The
+    /// engine receives both together, because an override may protect a rule of the ledger.
     async fn pull(
         &self,
         from: PeerAddr,
@@ -192,9 +201,10 @@ impl Task {
         let ledger = self.client.ledger(from, token, since).await?;
         let pulled = Pulled { overrides: self.client.overrides(from, token).await?, ..ledger };
         self.send(Message::input(Input::Seeded { from, pulled })).await;
+
         let (done, settled) = oneshot::channel();
         self.send(Message::Settled(done)).await;
-        // Fails only while the node ends.
+        // Waiting fails only while the node shuts down.
         let _ = settled.await;
         Ok(())
     }

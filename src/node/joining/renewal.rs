@@ -1,7 +1,13 @@
-//! Renews the certificate of a running node: after two thirds of its life, after the cluster key was
-//! replaced, when a node of a group has been given a newer token, and after a start at another address.
+//! Renews the certificate of a running node.
 //!
-//! A failure never ends the node. It serves on and tries again.
+//! A renewal is due:
+//!
+//! - after two thirds of the certificate's lifetime;
+//! - after the cluster key was replaced;
+//! - when a group member has been given a newer token;
+//! - after a start at another address.
+//!
+//! After a failure, the node keeps serving and tries again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,9 +25,9 @@ use crate::message::Message;
 use crate::subscriber::writes::Orchestrators;
 use crate::view::View;
 
-/// How often the keys of the cluster and the file of the token are checked.
+/// How often the cluster keys and the token file are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Over how long nodes renew their certificates after the cluster key was replaced.
+/// The period over which nodes spread their renewals after the cluster key was replaced.
 const RENEWAL_WINDOW: Duration = Duration::from_secs(10);
 /// How often the node checks whether its certificate is due for renewal.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -29,10 +35,10 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause before a certificate is renewed again because it is not valid yet.
 const NOT_YET_VALID_DELAY: Duration = Duration::from_secs(3_600);
-/// Between two warnings about the same failure.
+/// The shortest time between two warnings about the same failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What the task works with.
+/// The task that renews the node's certificate.
 pub(crate) struct Renewal {
     pub(crate) joined: Joined,
     pub(crate) orchestrators: Orchestrators,
@@ -40,14 +46,15 @@ pub(crate) struct Renewal {
     pub(crate) driver: mpsc::Sender<Message>,
 }
 
-/// What the task remembers between its checks.
+/// The state that the renewal task keeps between checks.
 struct Schedule {
     next: Instant,
     /// The newest cluster key.
     key: PublicKey,
     /// The content of the token's file.
     token: Option<String>,
-    /// Whether to ask for a certificate with the present address; unknown until the node follows.
+    /// Whether the node needs a certificate for a new address. `None` until the node is connected
+    /// to an orchestrator.
     has_moved: Option<bool>,
     renewed: Option<Instant>,
     warned: Option<(String, Instant)>,
@@ -59,8 +66,10 @@ impl Renewal {
         let (next, key) = (Instant::now(), self.joined.key);
         let mut schedule =
             Schedule { next, key, token: None, has_moved: None, renewed: None, warned: None };
+
         loop {
             self.observe(&mut schedule);
+
             let pause = POLL_INTERVAL.min(schedule.next.saturating_duration_since(Instant::now()));
             let check = async {
                 tokio::time::sleep(pause).await;
@@ -69,7 +78,8 @@ impl Renewal {
                 }
             };
             tokio::select! {
-                // First, because the membership belongs to the next process after a hand-over.
+                // The end takes priority, because after a hand-over the new process owns the
+                // membership.
                 biased;
                 _ = ended.wait_for(|ended| *ended) => return,
                 () = check => {}
@@ -77,17 +87,19 @@ impl Renewal {
         }
     }
 
-    /// Notices a new cluster key, a new token, and a revocation.
+    /// Checks for a new cluster key, token or address, and for a revocation.
     fn observe(&self, schedule: &mut Schedule) {
         let (joined, view) = (&self.joined, self.view.load());
+
         let keys = joined.counting_keys(&view);
         let newest = keys.last().copied().unwrap_or(schedule.key);
         joined.trust(keys);
         if newest != schedule.key {
             schedule.key = newest;
-            // All nodes learn of it at once.
+            // All nodes learn of the new key at once, so each waits for a random time.
             schedule.next = Instant::now() + RENEWAL_WINDOW.mul_f64(rand::random_range(0.0..1.0));
         }
+
         if joined.group().is_some() {
             let token = joined.token.as_ref().and_then(|source| source.text().ok());
             if token != schedule.token {
@@ -95,12 +107,14 @@ impl Renewal {
                 schedule.next = Instant::now();
             }
         }
+
         if schedule.has_moved.is_none() && view.orchestrator.is_some() {
             schedule.has_moved = Some(joined.lacks_own_address());
             if schedule.has_moved == Some(true) {
                 schedule.next = Instant::now();
             }
         }
+
         // Only an orchestrator that accepts the node ends a revocation.
         let stored = joined.revocation();
         let revocation =
@@ -117,11 +131,13 @@ impl Renewal {
         // A provisional node has no certificate to renew.
         let Some(validity) = self.joined.tls.validity() else { return };
         let now = Clock::new().wall().0 / 1_000;
+
         let token = self.group_token();
         let offered = token.as_ref().ok().and_then(|token| token.as_ref()?.group());
         let has_newer_token =
             offered.zip(self.joined.group()).is_some_and(|(offered, own)| is_newer(offered, &own));
-        // The orchestrator has to see these two changes, for `tradewind check`.
+        // After either change the node reconnects, so that `tradewind check` sees the new
+        // certificate.
         let is_outdated = has_newer_token || !self.joined.tls.is_certified_by(&schedule.key);
         let has_moved = schedule.has_moved.as_mut().is_some_and(std::mem::take);
         if !is_outdated
@@ -130,6 +146,7 @@ impl Renewal {
         {
             return;
         }
+
         let renewed = match token {
             Ok(token) => self.renew(token.as_ref(), schedule.key).await,
             Err(why) => Err(why),
@@ -144,7 +161,8 @@ impl Renewal {
                 }
             }
             Err(why) => {
-                // Without a valid certificate the node cannot follow.
+                // Without a valid certificate the node cannot follow an orchestrator, so it retries
+                // sooner.
                 let has_expired = now >= validity.1;
                 let pause =
                     if has_expired { EXPIRED_RETRY_INTERVAL } else { EXPIRY_CHECK_INTERVAL };
@@ -154,7 +172,7 @@ impl Renewal {
         }
     }
 
-    /// The token that the renewal needs; none for a node without a group.
+    /// Returns the token that a group member needs for a renewal, or `None` for any other node.
     fn group_token(&self) -> Result<Option<SignedToken>, String> {
         let Some(group) = self.joined.group() else { return Ok(None) };
         let token = self.joined.token.as_ref().map(TokenSource::read);
@@ -167,11 +185,13 @@ impl Renewal {
         Err(format!("it needs a valid token of group {}: {why}", group.name))
     }
 
-    /// At the configured orchestrators, and at those that they or the token have named since.
+    /// Renews the certificate. Tries the configured orchestrators, and any others learned from
+    /// orchestrators or from the token.
     async fn renew(&self, token: Option<&SignedToken>, key: PublicKey) -> Result<(), String> {
         let mut targets = orchestrators::configured(&self.joined);
         let connector =
             orchestrators::connector(&self.joined).for_named(self.orchestrators.are_on_loopback());
+
         let mut named: Vec<String> =
             self.orchestrators.known().iter().map(ToString::to_string).collect();
         let of_token = token.map(|token| token.content.addresses()).unwrap_or_default();
@@ -181,6 +201,7 @@ impl Renewal {
                 targets.push((url, connector.clone()));
             }
         }
+
         let token = token.map_or("", |token| &token.text);
         let renewed = orchestrators::renew(&self.joined, &targets, token, key).await;
         renewed.map_err(|error| error.to_string())
@@ -198,16 +219,19 @@ impl Schedule {
     }
 }
 
-/// Whether a certificate that is valid `from` and `to` these seconds since 1970 should be renewed.
+/// Whether a certificate should be renewed. Its validity `(from, to)` and `now` are Unix times in
+/// seconds.
 fn is_due((from, to): (u64, u64), now: u64, since_renewal: Option<Duration>) -> bool {
-    // The orchestrator's clock was ahead, or that of this machine is behind.
+    // A certificate is not valid yet if the orchestrator's clock was ahead, or this machine's is
+    // behind.
     let is_early = now < from && since_renewal.is_none_or(|ago| ago >= NOT_YET_VALID_DELAY);
     is_early || now >= from + to.saturating_sub(from) * 2 / 3
 }
 
 /// Whether a token should replace the one that the certificate was issued for.
 fn is_newer(offered: &GroupMembership, own: &GroupMembership) -> bool {
-    // Tokens from both sides of a key rotation have the same time if no record came between them.
+    // Tokens from before and after a key rotation have the same issue time if no record was
+    // committed between them.
     let has_other_key = offered.token_key != own.token_key;
     offered.token_issued > own.token_issued
         || offered.token_expires > own.token_expires

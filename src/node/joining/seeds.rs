@@ -1,8 +1,8 @@
 //! Finds a seed that accepts the token of a node's group.
 //!
-//! The name of a seed often stands for a whole group, so it may lead to machines that are gone, to
-//! provisional nodes, and to this node itself. Names are therefore resolved for each search, and all
-//! their addresses are tried, in random order and without waiting for each other.
+//! A seed's DNS name often covers a whole group, so it may resolve to machines that are gone, to
+//! provisional nodes, and to this node itself. Each search therefore resolves the names again, and
+//! tries their addresses concurrently, in random order.
 
 use std::time::Duration;
 
@@ -14,20 +14,20 @@ use tradewind_model::ledger::head::Position;
 use crate::peers::names;
 use crate::peers::seed_client::{SeedClient, SeedError};
 
-/// Between the attempts at two addresses of one name.
+/// The delay between the attempts at two addresses of one name.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(25);
-/// Addresses of one name that are tried in one search. The next search draws others.
+/// The most addresses of one name that a search tries. Each search takes a new random sample.
 const MAX_ADDRESSES: usize = 64;
-/// Failures that a message names.
+/// The most failures that an error message lists.
 const NAMED_FAILURES: usize = 4;
-/// For one lookup: a resolver that tries a second server takes 5 s.
+/// The timeout of a DNS lookup. A resolver takes 5 s to fall back to a second server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The end of one step of a search.
+/// The result of one DNS lookup or request during a search.
 enum Step {
     Resolved(Vec<PeerAddr>),
     Accepted(PeerAddr),
-    /// At this URL or address.
+    /// The lookup of this URL, or the request to this address, failed.
     Failed(String, SeedError),
 }
 
@@ -40,6 +40,7 @@ pub(super) async fn find(
 ) -> Result<PeerAddr, SeedError> {
     let mut steps: JoinSet<Step> = urls.iter().cloned().map(resolve).collect();
     let (mut failures, mut is_refused) = (Vec::new(), false);
+
     while let Some(Ok(step)) = steps.join_next().await {
         match step {
             Step::Accepted(seed) => return Ok(seed),
@@ -66,6 +67,7 @@ pub(super) async fn find(
             Step::Failed(seed, why) => failures.push(format!("seed {seed}: {why}")),
         }
     }
+
     if !is_refused {
         // The same failures give the same text, whichever seed answered first.
         failures.sort();
@@ -81,6 +83,7 @@ async fn resolve(url: String) -> Step {
     if let Some(literal) = PeerAddr::parse(&url) {
         return Step::Resolved(vec![literal]);
     }
+
     let lookup = names::look_up(names::authority(&url).unwrap_or_default().to_owned());
     let why = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
         Ok(Ok(mut found)) if !found.is_empty() => {

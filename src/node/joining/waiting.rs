@@ -1,4 +1,4 @@
-//! What a node shows while it waits to join: health checks, its log, and its state for systemd.
+//! Reports the state of a node that waits to join: to health checks, to the log and to systemd.
 //!
 //! The node has no rules and no certificate yet, so its traffic ports are closed and its peer port
 //! answers nothing but health checks.
@@ -27,20 +27,22 @@ use super::progress::Progress;
 use crate::disk;
 use crate::options::NodeOptions;
 
-/// When the peer port begins to answer. A node usually has its verdict by then, so scripts that take the
-/// first answer of `/livez` for a node that has joined keep working.
+/// The delay before the peer port answers health checks. Joining usually takes less time, so
+/// scripts can still treat the first response from `/livez` as a sign that the node has joined.
 const HEALTH_DELAY: Duration = Duration::from_secs(1);
-/// Between two notifications of systemd, and before the first warning.
+/// The time between two notifications to systemd, and before the first warning.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-/// Between two warnings in the log.
+/// The time between two warnings in the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// By how much each notification extends the start timeout of systemd.
 const START_EXTENSION: Duration = Duration::from_secs(30);
-/// How long a process tries that is to replace a running one: a reload has to end.
+/// How long a new process tries to join during a hand-over, so that a reload cannot hang.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Lets the candidate join, however long that takes. The peer port is taken from `sockets` or opened,
-/// and left there for the node, so that it refuses no connection in between.
+/// Waits until the candidate has joined, however long that takes.
+///
+/// The peer port is taken from `sockets` or opened. It is then left in `sockets` for the node, so
+/// that no connection is refused before the node starts.
 pub async fn join(
     candidate: &Candidate,
     options: &NodeOptions,
@@ -48,17 +50,21 @@ pub async fn join(
 ) -> Result<(), JoinError> {
     candidate.joined.set_peer_port(options.own_address(options.peer_listen, false));
     let progress = Progress::default();
+
     if disk::is_in_use(&options.data) {
-        // The running process answers health checks, and can do more than a provisional node.
+        // The running process answers health checks. Seeds are not asked, because a provisional
+        // node could do less than that process.
         let joined = tokio::time::timeout(HAND_OVER_TIMEOUT, candidate.join(&[], &progress)).await;
         return joined.unwrap_or_else(|_| Err(JoinError::Failed(progress.text())));
     }
+
     let mut joining = std::pin::pin!(candidate.join(&options.seeds, &progress));
     if let Ok(joined) = tokio::time::timeout(HEALTH_DELAY, &mut joining).await {
         return joined;
     }
+
     let (_waiting, ended) = watch::channel(false);
-    // If the port cannot be opened, the start of the node reports that.
+    // If the port cannot be opened, the error is reported later, when the node starts.
     if let Ok(listener) = open_peer_port(options, sockets) {
         let names = vec![options.id.to_string()];
         let access = Access::new(Token::new(None), options.peer_listen.ip(), names);
@@ -72,6 +78,7 @@ pub async fn join(
             ended,
         ));
     }
+
     let began = Instant::now();
     let joined = tokio::select! {
         joined = joining => joined,
@@ -89,13 +96,15 @@ fn open_peer_port(
 ) -> std::io::Result<tokio::net::TcpListener> {
     let address = options.peer_listen;
     if address.port() == 0 {
-        // Nobody could find the port.
+        // No health check could find a random port.
         return Err(std::io::ErrorKind::AddrNotAvailable.into());
     }
+
     let socket = match sockets.take(address)?.pop() {
         Some(socket) => socket,
         None => TcpListener::bind(address)?,
     };
+
     let second = socket.try_clone();
     sockets.extend(Inherited::new(vec![socket]));
     let second = second?;
@@ -108,6 +117,7 @@ async fn answer(State(state): State<Arc<(Access, Progress)>>, request: Request) 
     if let Err(refusal) = access.check_host(&request) {
         return problem::answer(&refusal);
     }
+
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     match request.uri().path() {
         "/livez" => "ok\n".into_response(),
@@ -128,6 +138,7 @@ async fn report(progress: &Progress) -> std::convert::Infallible {
         let status = why.replace('\n', " ");
         let extension = START_EXTENSION.as_micros();
         service::notify(&format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={extension}"));
+
         if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             warned = Some(Instant::now());
             tracing::warn!(%why, "cannot join the fleet yet; retrying");

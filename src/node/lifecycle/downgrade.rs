@@ -22,7 +22,8 @@ const FORMAT_OF_0_2: u32 = 6;
 /// How long a program may take to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why a process with this rule format, if it has stated one, and this id must not take over.
+/// Returns the reason if the process `pid` must not take over. `stated` is the rule format that the
+/// process has announced, if any.
 pub(super) async fn refusal(
     server: &PeerState,
     stated: Option<u32>,
@@ -31,11 +32,13 @@ pub(super) async fn refusal(
     if stated >= Some(RULE_FORMAT) {
         return None;
     }
+
     let (needed, rule) = run_blocking(|| newest_protection(server))?;
     let format = match stated {
         Some(format) => format,
         None => format_of_release(&version_of(pid).await.unwrap_or_default()),
     };
+
     (format < needed).then(|| {
         format!(
             "the new program is of an earlier release, which cannot enforce the protection of rule \
@@ -44,7 +47,8 @@ pub(super) async fn refusal(
     })
 }
 
-/// The highest format that a protecting rule for this node needs, and that rule.
+/// Returns the newest rule format that any protecting rule for this node needs, with that rule's
+/// id.
 fn newest_protection(server: &PeerState) -> Option<(u32, RuleId)> {
     let view = server.view.load_full();
     let set = &view.status.rule_set;
@@ -54,18 +58,21 @@ fn newest_protection(server: &PeerState) -> Option<(u32, RuleId)> {
         let outlines = protecting.iter().filter_map(|data| StoredRules.outline(data));
         Some((outlines.map(|outline| outline.format).max()?, id))
     };
+
     let rules = set.ids().into_iter().filter_map(needed);
     rules.filter(|(_, id)| !matches!(server.activator.rule_state(id), RuleState::NotHere)).max()
 }
 
-/// What the program of a process prints as its version. The process belongs to this user or to root.
+/// Runs the executable of process `pid` with `--version`, and returns its output. The process is
+/// already known to belong to this user or to root.
 async fn version_of(pid: Option<i32>) -> Option<String> {
     let mut command = Command::new(os::proc_path(&format!("{}/exe", pid?))?);
     let output = command.arg("--version").kill_on_drop(true).output();
     String::from_utf8(tokio::time::timeout(VERSION_TIMEOUT, output).await.ok()?.ok()?.stdout).ok()
 }
 
-/// Releases before 0.2.0 enforce no protection reliably, and neither may an unknown program.
+/// Infers the rule format from the output of `--version`. Returns 0 for an unknown program and for
+/// releases before 0.2.0, which cannot be relied on to enforce protection.
 fn format_of_release(version: &str) -> u32 {
     if version.starts_with("tradewind 0.2.") { FORMAT_OF_0_2 } else { 0 }
 }

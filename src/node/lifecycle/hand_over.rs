@@ -1,18 +1,26 @@
 //! Hands the listening sockets of a process over to its successor, without refusing a connection.
 //!
-//! The protocol over a Unix socket: the new process checks that it can serve and sends a greeting; the old one closes its
-//! database and sends its listening sockets; the new one reports that it serves; the old one
-//! confirms that it stops. Until then either side can give up, and the old process keeps serving. A new
-//! process without rules says so before it serves, and the old one stops only if it has none either.
-//! If the old process dies instead, the new one continues. A process that already shuts down hands
-//! over the sockets that it has not closed. Connections in the accept queue belong to both
-//! processes, so none is lost.
+//! The protocol runs over a Unix socket:
 //!
-//! The sockets of HTTP/3 are sent only to a process that asks for them with another greeting. With them come a
-//! secret and a bridge: connections of HTTP/3 stay with the old process, whose sockets the new one reads.
+//! 1. The new process checks that it can serve, and sends a greeting.
+//! 2. The old process closes its database and sends its listening sockets.
+//! 3. The new process reports that it serves.
+//! 4. The old process confirms that it stops.
 //!
-//! The greeting carries one end of a socket pair, which earlier releases discard. On it the new process
-//! states its rule format, and the old one says why it refuses the hand-over.
+//! Until the last step either side can give up, and the old process keeps serving. If the old
+//! process dies instead, the new one continues. Both processes share the accept queue, so no
+//! waiting connection is lost.
+//!
+//! A new process without rules reports this before it serves. The old process then stops only if it
+//! has no rules either. A process that is already shutting down hands over the sockets that it has
+//! not closed yet.
+//!
+//! A process requests the HTTP/3 sockets with a different greeting, and also receives a secret and
+//! a bridge. Existing HTTP/3 connections stay with the old process. The new process reads the
+//! sockets, and forwards the datagrams of those connections over the bridge.
+//!
+//! The greeting carries one end of a socket pair, which earlier releases discard. On this side
+//! channel, the new process states its rule format, and the old process explains a refusal.
 //!
 //! All calls block, each step with a deadline. Each side accepts only a process of the same user or
 //! of root.
@@ -40,7 +48,7 @@ use tradewind_platform::os;
 pub struct OldProcess {
     stream: UnixStream,
     path: PathBuf,
-    /// It has confirmed that it stops.
+    /// Whether the old process has confirmed that it stops.
     has_left: AtomicBool,
 }
 
@@ -48,7 +56,7 @@ pub struct OldProcess {
 pub(crate) struct NewProcess {
     pub(crate) stream: UnixStream,
     pub(crate) serves_http3: bool,
-    /// None for a release up to 0.2.0, which does not state it.
+    /// The rule format of the new process. Releases up to 0.2.0 do not state it.
     pub(crate) rule_format: Option<u32>,
     side_channel: Option<UnixStream>,
 }
@@ -68,23 +76,29 @@ impl From<io::Error> for TakeError {
     }
 }
 
-/// Receives the listening sockets of the process at `path`; none if no process listens there. `prepare`
-/// runs only where there is such a process, which keeps serving if it fails. The sockets of HTTP/3 are
-/// received only where that is served here, too.
+/// Receives the listening sockets of the process at `path`. Returns `None` if no process listens
+/// there.
+///
+/// `prepare` runs only if there is an old process. If `prepare` fails, the old process keeps
+/// serving. The HTTP/3 sockets are requested only if `http3` is set.
 pub fn take(
     path: &Path,
     mut http3: bool,
     prepare: impl FnOnce() -> Result<(), String>,
 ) -> Result<Option<(OldProcess, Inherited)>, TakeError> {
     let (mut attempts, mut prepare) = (1, Some(prepare));
+
     loop {
         let received = connect(path).map_err(TakeError::Io).and_then(|stream| {
-            // Once: it may take long, and a second attempt follows at once.
+            // `prepare` may be slow, so a retry does not repeat it.
             prepare.take().map_or(Ok(()), |prepare| prepare()).map_err(TakeError::Unprepared)?;
-            // An earlier release closes the connection then, and gets its own greeting next.
+
+            // An earlier release closes the connection on the HTTP/3 greeting, so a retry sends the
+            // plain greeting.
             let greeting = if std::mem::take(&mut http3) { GREETING_HTTP3 } else { GREETING };
             Ok(request(stream, path, greeting)?)
         });
+
         match received {
             Ok(received) => return Ok(Some(received)),
             Err(TakeError::Io(error)) if is_absent(&error) => return Ok(None),
@@ -109,6 +123,7 @@ fn request(
     side_channel.write_all(&RULE_FORMAT.to_be_bytes())?;
     send(&stream, &[other_end], greeting[0])?;
     stream.write_all(&greeting[1..])?;
+
     let (mut listeners, mut datagrams) = (Vec::new(), Datagrams::default());
     loop {
         let (marker, mut handles) =
@@ -124,6 +139,7 @@ fn request(
             _ => break,
         }
     }
+
     let mut inherited = Inherited::new(listeners);
     inherited.datagrams = datagrams;
     let has_left = AtomicBool::new(false);
@@ -137,7 +153,8 @@ fn refusal(side_channel: &UnixStream) -> Option<io::Error> {
 }
 
 impl OldProcess {
-    /// Reports that this process has no rules; true if the old one has none either, and stops.
+    /// Reports that this process has no rules. Returns true if the old process has none either, and
+    /// therefore stops.
     pub(crate) fn leaves_to_an_empty_one(&self) -> bool {
         let mut stream = &self.stream;
         let left = stream.write_all(EMPTY).and_then(|()| expect(&mut stream, STOPPING));
@@ -151,11 +168,13 @@ impl OldProcess {
         if self.has_left.load(Relaxed) {
             return Ok(());
         }
+
         let sent = self.stream.write_all(SERVING);
         let error = match sent.and_then(|()| expect(&mut self.stream, STOPPING)) {
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
+
         if !is_closed(&error) || is_running(&self.path) {
             return Err(error);
         }
@@ -164,14 +183,15 @@ impl OldProcess {
     }
 }
 
-/// Whether a process listens at `path`. The sockets of a killed process close one after the other,
-/// so the process must also keep the connection open.
+/// Whether a live process listens at `path`. A killed process closes its sockets one after the
+/// other, so connecting is not enough: the connection must also stay open.
 fn is_running(path: &Path) -> bool {
     for _ in 0..ATTEMPTS {
         let mut stream = match UnixStream::connect(path) {
             Ok(stream) => stream,
             Err(error) => return !is_absent(&error),
         };
+
         let kept = stream.set_read_timeout(Some(PROBE)).and_then(|()| stream.read(&mut [0]));
         if kept.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
             return true;
@@ -180,12 +200,12 @@ fn is_running(path: &Path) -> bool {
     true
 }
 
-/// No process listens there, though its socket file may still exist.
+/// Whether the error means that no process listens, although a socket file may still exist.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
 }
 
-/// The other side closed the connection.
+/// Whether the error means that the other process closed the connection.
 fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -206,10 +226,12 @@ impl HandoverSocket {
     /// Binds the socket under its temporary name. Fails if `path` can't be used.
     pub fn make(path: &Path) -> io::Result<HandoverSocket> {
         check_free(path)?;
+
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}", std::process::id()));
         let temporary = PathBuf::from(temporary);
-        // May exist from a killed process with the same id.
+
+        // A killed process with the same pid may have left this file behind.
         let _ = fs::remove_file(&temporary);
         let listener = Some(tokio::net::UnixListener::bind(&temporary)?);
         let handover = HandoverSocket { listener, temporary, path: path.to_owned() };
@@ -241,7 +263,7 @@ fn check_free(path: &Path) -> io::Result<()> {
 
 impl Drop for HandoverSocket {
     fn drop(&mut self) {
-        // Fails after `open`, which renamed it.
+        // After `open` the file has been renamed, so this fails harmlessly.
         let _ = fs::remove_file(&self.temporary);
     }
 }
@@ -258,15 +280,17 @@ impl NewProcess {
             GREETING_HTTP3 => true,
             _ => return Err(io::ErrorKind::InvalidData.into()),
         };
+
         let mut side_channel = handles.pop().map(UnixStream::from);
         let mut rule_format = None;
         if let Some(channel) = &mut side_channel {
-            // The format was written before the greeting.
+            // The format was written before the greeting, so reading it need not block.
             channel.set_nonblocking(true)?;
             let mut bytes = [0; size_of::<u32>()];
             channel.read_exact(&mut bytes)?;
             rule_format = Some(u32::from_be_bytes(bytes));
         }
+
         Ok(NewProcess { stream, serves_http3, rule_format, side_channel })
     }
 
@@ -280,8 +304,8 @@ impl NewProcess {
     }
 }
 
-/// A blocking stream with deadlines, if the process at its other end belongs to the same user or to
-/// root. Another user could pass on sockets of its own, or keep the ones that it receives.
+/// Checks that the other process belongs to the same user or to root, and returns a blocking stream
+/// with timeouts. Another user could inject sockets, or keep the sockets that it receives.
 fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
     let (own, other) = (rustix::process::geteuid().as_raw(), stream.peer_cred()?.uid());
     if other != own && other != 0 {
@@ -290,6 +314,7 @@ fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
+
     let stream = stream.into_std()?;
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(STEP))?;
@@ -297,8 +322,8 @@ fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
     Ok(stream)
 }
 
-/// Sends the sockets and waits until the new process serves, or says that it has no rules, which is
-/// enough if there are none here. After `Ok`, this process must stop.
+/// Sends the sockets, and waits until the new process serves. A new process without rules is
+/// accepted only if `has_rules` is false. After `Ok`, this process must stop.
 pub(crate) fn send_sockets(
     mut stream: UnixStream,
     sockets: &[TcpListener],
@@ -316,6 +341,7 @@ pub(crate) fn send_sockets(
         stream.write_all(state)?;
     }
     send::<TcpListener>(&stream, &[], LAST)?;
+
     stream.set_read_timeout(Some(START_DEADLINE))?;
     let mut said = [0; SERVING.len()];
     stream.read_exact(&mut said)?;
@@ -334,6 +360,7 @@ fn send<T: AsFd>(stream: &UnixStream, sockets: &[T], marker: u8) -> io::Result<(
     if !handles.is_empty() {
         control.push(SendAncillaryMessage::ScmRights(&handles));
     }
+
     rustix::net::sendmsg(stream, &[IoSlice::new(&[marker])], &mut control, SendFlags::empty())?;
     Ok(())
 }
@@ -346,11 +373,13 @@ fn receive(stream: &UnixStream) -> io::Result<(u8, Vec<OwnedFd>)> {
     let flags = os::CLOSE_RECEIVED_ON_EXEC;
     let received =
         rustix::net::recvmsg(stream, &mut [IoSliceMut::new(&mut marker)], &mut control, flags)?;
+
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(handles) = message {
             received_handles.extend(handles);
         }
     }
+
     if received.bytes == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -364,30 +393,31 @@ fn expect(stream: &mut impl Read, expected: &[u8]) -> io::Result<()> {
 }
 
 const GREETING: &[u8; 22] = b"tradewind hand-over 1\n";
-/// Of a process that takes over the sockets of HTTP/3, too.
+/// The greeting of a process that also takes over the HTTP/3 sockets.
 const GREETING_HTTP3: &[u8; 22] = b"tradewind hand-over 2\n";
 const SERVING: &[u8; 8] = b"serving\n";
-/// In place of it, from a process without rules. Earlier releases go on then.
+/// Sent instead of `SERVING` by a process without rules. An old process of an earlier release then
+/// keeps serving.
 const EMPTY: &[u8; 8] = b"norules\n";
 const STOPPING: &[u8] = b"leaving\n";
 /// Marks a message with sockets; another message follows.
 const MORE: u8 = b'+';
 /// Marks a message with sockets of HTTP/3.
 const DATAGRAMS: u8 = b'u';
-/// Marks the message with the bridge for its datagrams; the state follows.
+/// Marks the message with the bridge for HTTP/3 datagrams. The bridge's state follows.
 const BRIDGE: u8 = b'r';
 /// Marks the last message.
 const LAST: u8 = b'.';
 /// Sockets per message; the kernel allows 253.
 const PER_MESSAGE: usize = 64;
-/// Time for each step that needs no work.
+/// The timeout of each protocol step in which the other process has no real work to do.
 const STEP: Duration = Duration::from_secs(10);
-/// Time in which a killed process closes its connections.
+/// How long a killed process may take to close its connections.
 const PROBE: Duration = Duration::from_secs(1);
-/// Attempts to connect: the first connection may close with the process, and a later one then
-/// fails.
+/// How often to connect. If the old process is exiting, the first connection may succeed and then
+/// close. Only a later attempt shows that the process is gone.
 const ATTEMPTS: usize = 3;
-/// Time for a new process to load its rules and serve.
+/// How long a new process may take to load its rules and start serving.
 const START_DEADLINE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ impl Ports {
     ) -> Result<Ports, NodeError> {
         let address = options.peer_listen;
         let fail = |reason| NodeError::Listen { address, reason };
+
         let existing = passed.take(address).map_err(fail)?.pop();
         let inherited = existing.is_some();
         let socket = match existing {
@@ -40,9 +41,11 @@ impl Ports {
                 opened.map_err(fail)?
             }
         };
+
         let peer = socket.local_addr().map_err(fail)?;
         let peer_socket = socket.try_clone().map_err(fail)?;
         let listener = TcpListener::from_std(socket).map_err(fail)?;
+
         let listen = [&options.listen[..], &options.traffic.listeners()].concat();
         let sockets = Sockets::open_with_ports(
             &listen,
@@ -53,6 +56,7 @@ impl Ports {
         .map_err(NodeError::Traffic)?;
         let http3 = options.traffic.http3(&sockets.addresses, options.traffic_threads, &mut passed);
         let http3 = http3.map_err(NodeError::Traffic)?;
+
         for address in passed.left() {
             tracing::warn!(%address, "closed an inherited socket: no flag has its address");
         }
@@ -60,7 +64,7 @@ impl Ports {
     }
 }
 
-/// Whether a port takes IPv6 only. Where the system cannot say that it takes IPv4, too, it does not.
+/// Whether a socket accepts only IPv6. Assumes so for an IPv6 socket whose option cannot be read.
 pub(super) fn takes_only_v6(address: SocketAddr, socket: &impl AsFd) -> bool {
     address.is_ipv6() && SockRef::from(socket).only_v6().unwrap_or(true)
 }

@@ -1,4 +1,4 @@
-//! Sets up what serves clients: the route table, its activation, and the traffic threads' settings.
+//! Sets up the data plane: the route table, rule activation, and the traffic threads' settings.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -59,10 +59,12 @@ impl Serving {
         }
         let (published, auth_sources) = (state.published(), state.auth_sources());
         let routes = Arc::new(Mutex::new(state));
+
         let loopback = options.loopback_targets();
         let fleet = Arc::new(ArcSwap::from_pointee(fleet_addresses::configured(options)));
         let local_targets = options.local_targets.clone();
         let policy = Arc::new(AddressPolicy { loopback, local_targets, own: vec![peer], fleet });
+
         let node = LocalNode {
             id: options.id.clone(),
             region: options.region.clone(),
@@ -79,6 +81,7 @@ impl Serving {
         let (disk, state) = (disk.clone(), routes.clone());
         let activator = Activator::start(node, disk, state, fallback, active_at, activated)
             .map_err(NodeError::Thread)?;
+
         let shedding = options.traffic.ceilings.shedding();
         limit_dns_threads();
         Ok(Serving {
@@ -94,8 +97,8 @@ impl Serving {
         })
     }
 
-    /// The configuration of the traffic threads. Starts the memory watch and the upkeep of the
-    /// cache, which end when the returned sender is dropped.
+    /// Builds the configuration of the traffic threads. Also starts the memory watch and the cache
+    /// upkeep, which end when the returned sender is dropped.
     pub(super) fn proxy(
         &self,
         options: &NodeOptions,
@@ -111,6 +114,7 @@ impl Serving {
             last_served.clone(),
         ));
         background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served));
+
         let target_tls = options.traffic.target_tls()?;
         let resource = vec![
             ("service.name", "tradewind".to_owned()),
@@ -123,6 +127,7 @@ impl Serving {
         let tracer =
             traces.map(|traces| Tracer::start(traces, resource, clock, dropped)).transpose();
         let tracer = tracer.map_err(NodeError::Thread)?;
+
         let proxy = ProxyConfig {
             node: options.id.to_string(),
             tls: options.traffic.tls(&sockets.addresses),

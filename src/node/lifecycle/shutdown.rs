@@ -23,22 +23,26 @@ use crate::message::{End, Message};
 use crate::peer_server::PeerState;
 use crate::traffic::levels_file::LevelsFile;
 
-/// The times of a graceful end.
+/// The delays and timeouts of a graceful shutdown.
 #[derive(Clone, Copy, Debug)]
 pub struct DrainPace {
     /// How long the node reports itself as not ready before it refuses connections.
     pub delay: Duration,
-    /// How long requests in progress may then take.
+    /// How long requests in progress may take after the node has stopped accepting connections.
     pub shutdown: Duration,
-    /// The same after a hand-over, when nobody waits for this process.
+    /// How long requests in progress may take after a hand-over, when nothing waits for this
+    /// process to exit.
     pub hand_over: Duration,
 }
 
 impl Node {
-    /// Serves until `stopping`, then shuts down gracefully: reports itself as not ready,
-    /// accepts no more connections, and gives requests in progress time to end.
-    /// `hurry` cuts both waits short. A process that connects to `handover`, before or during the
-    /// shutdown, takes over from this node, which triggers `stopping` too.
+    /// Serves until `stopping` is cancelled, and then shuts down gracefully.
+    ///
+    /// The node reports itself as not ready, stops accepting connections after a delay, and waits
+    /// for requests in progress. `hurry` cuts both waits short.
+    ///
+    /// A process that connects to `handover`, before or during the shutdown, takes over from this
+    /// node. A hand-over also cancels `stopping`.
     pub async fn serve(
         self,
         handover: Option<&UnixListener>,
@@ -50,12 +54,14 @@ impl Node {
         let proxy = Mutex::new(Some(proxy));
         let levels = &*server.shared_limits.file;
         let resources = HandedOver { disk, levels, peer_socket, proxy: &proxy, server: &server };
+
         let replaced = async {
             match handover {
                 Some(handover) => resources.hand_over(handover).await,
                 None => std::future::pending().await,
             }
             tracing::info!("another process has taken over");
+
             // This process only finishes its requests; the other one does everything else.
             ended.send_replace(true);
             let (done, _) = oneshot::channel();
@@ -64,10 +70,12 @@ impl Node {
             stopping.cancel();
             std::future::pending::<()>().await;
         };
+
         let drained = async {
             stopping.cancelled().await;
             server.ended.store(true, Relaxed);
             let _ = messages.send(Message::input(Input::Drain(true))).await;
+
             let mut over = ended.subscribe();
             tokio::select! {
                 () = tokio::time::sleep(pace.delay) => {}
@@ -75,6 +83,7 @@ impl Node {
                 // After a hand-over, the other process answers the readiness probes.
                 _ = over.wait_for(|over| *over) => {}
             }
+
             let proxy = proxy.locked().take();
             if let Some(proxy) = proxy {
                 let (cause, patience) = if *over.borrow() {
@@ -85,10 +94,12 @@ impl Node {
                 proxy.drain(cause, patience, hurry.clone()).await;
             }
         };
+
         tokio::select! {
             () = drained => {}
             () = replaced => {}
         }
+
         levels.close().await;
         let (done, waiting) = oneshot::channel();
         if messages.send(Message::End(End::ForGood, done)).await.is_ok() {
@@ -118,7 +129,8 @@ struct HandedOver<'a> {
     disk: Disk,
     levels: &'a LevelsFile,
     peer_socket: TcpListener,
-    /// None after this node has closed its traffic sockets; the successor then opens its own.
+    /// The traffic threads, or `None` once their sockets are closed. A successor then opens its
+    /// own.
     proxy: &'a Mutex<Option<ProxyHandle>>,
     server: &'a PeerState,
 }
@@ -133,12 +145,14 @@ impl HandedOver<'_> {
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
+
             match self.give(stream).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::warn!(%error, "the hand-over failed; this process keeps serving")
                 }
             }
+
             self.disk.take_back();
             self.levels.reopen();
         }
@@ -150,10 +164,12 @@ impl HandedOver<'_> {
         if let Some(why) = downgrade::refusal(self.server, new.rule_format, pid).await {
             return Err(new.refuse(why));
         }
+
         let NewProcess { stream, serves_http3, .. } = new;
         self.levels.close().await;
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
+
         let (sockets, has_rules) = (self.sockets()?, !self.server.published.load().is_empty());
         let http3 = if serves_http3 { self.http3()? } else { None };
         let sending = move || hand_over::send_sockets(stream, &sockets, http3.as_ref(), has_rules);
@@ -172,5 +188,5 @@ impl HandedOver<'_> {
     }
 }
 
-/// Time for the disk to close its database.
+/// How long a hand-over waits for the database to close.
 const LEND_DEADLINE: Duration = Duration::from_secs(3);

@@ -59,9 +59,11 @@ impl Node {
         Node::start_with(options, Inherited::default(), None, async {}).await
     }
 
-    /// Starts a node with inherited listening sockets. Closes those for addresses that it does not
-    /// use. Fails without rules if the `old` process, which it would replace, has some. Clients wait
-    /// until `prepared` has ended, which begins when the node follows its fleet.
+    /// Starts a node with inherited listening sockets, and closes those that it does not need.
+    ///
+    /// Fails if the node has no rules while the `old` process, which it would replace, has some.
+    /// `prepared` is awaited once the control tasks run, and clients are served only after it
+    /// completes.
     pub async fn start_with(
         options: NodeOptions,
         inherited: Inherited,
@@ -85,12 +87,16 @@ impl Node {
     ) -> Result<Node, NodeError> {
         let Ports { listener, peer, peer_socket, sockets, http3, inherited } = ports;
         let (clock, disk, (ended, over)) = (Clock::new(), opened.disk, watch::channel(false));
+
         let [seeds, fixed] = [&options.seeds, &options.neighbours].map(|at| names::literals(at));
         let own = options.own_address(peer, takes_only_v6(peer, &peer_socket));
         options.joined.iter().for_each(|joined| joined.set_peer_port(own));
+
+        // Build the route table, the engine and the clients.
         let serving = Serving::start(&options, peer, &disk, opened.fallback, &messages)?;
         let policy = Arc::new(PeerPolicy::new(own, [&seeds[..], &fixed].concat()));
         let (metrics, (events, _)) = (Arc::<NodeMetrics>::default(), broadcast::channel(EVENTS));
+
         let config = engine_config(&options, own, opened.key, (seeds, fixed), &sockets);
         let (mut proxy, _served) = serving.proxy(&options, (sockets, http3), clock)?;
         let (limits, requests) = (&options.traffic.ceilings, serving.requests.clone());
@@ -99,6 +105,8 @@ impl Node {
         let engine = new_engine(&options, config, opened.state, clock);
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
+
+        // Gather the state that the peer port and the background tasks share.
         let (routes, relays) = (serving.published.clone(), clients.relays.clone());
         let page = FleetPage::new(&options, view.clone(), routes, relays, process, clock);
         let server = ErasedArc::new(peer_server::PeerState {
@@ -137,6 +145,8 @@ impl Node {
             shared_limits: clients.shared_limits.clone(),
             relays: clients.relays.clone(),
         });
+
+        // Start the control tasks.
         read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
         crate::readiness::start(&server, &over, old.is_some());
         let certificates = options.control_certificates.clone();
@@ -144,6 +154,8 @@ impl Node {
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = new_driver(&options, &server, engine, mailbox, clients);
         let driver = background::spawn(driver.run());
+
+        // Accept traffic only once the rules are active.
         let rules_active = rules_active(prepared, file_read, &messages, &server);
         open(inherited, peers, rules_active, old.zip(Some(&*server.published))).await?;
         let (purge_queue, purges) = PurgeQueue::new();
@@ -154,7 +166,7 @@ impl Node {
     }
 }
 
-/// The task that owns the engine. It shares the node's state with the peer port.
+/// Creates the driver, which owns the engine and shares the node's state with the peer port.
 fn new_driver(
     options: &NodeOptions,
     server: &peer_server::PeerState,
@@ -168,6 +180,7 @@ fn new_driver(
         // The peer port may answer a probe before the driver runs.
         server.view.store(Arc::new(View::of(&engine, server.clock.now())));
     }
+
     Driver {
         kept_drain,
         last_outage: LastOutage::read(&options.data),
@@ -198,9 +211,11 @@ fn new_driver(
     }
 }
 
-/// Starts the peer server and waits until the rules are active; fails if there are none, and the `old`
-/// process has some. During a hand-over the old process answers at the inherited port until then: if this start
-/// failed, accepted requests would be lost.
+/// Starts the peer server, and waits until the rules are active. Fails if there are no rules while
+/// the `old` process has some.
+///
+/// An inherited peer port is served only after the wait, and the old process answers on it
+/// meanwhile. Otherwise a failed start would lose the requests that it had accepted.
 async fn open(
     inherited: bool,
     peers: impl Future<Output = ()> + Send + 'static,
@@ -213,6 +228,7 @@ async fn open(
         background::spawn(peers);
         None
     };
+
     rules_active.await;
     if let Some((old, rules)) = old
         && !has_rules(rules).await
@@ -220,6 +236,7 @@ async fn open(
     {
         return Err(NodeError::NoRules);
     }
+
     waiting.map(background::spawn);
     Ok(())
 }
@@ -235,15 +252,18 @@ async fn rules_active(
     prepared.await;
     // Without a rules file the sender is already dropped.
     let _ = file_read.await;
+
     let (done, settled) = oneshot::channel();
     if messages.send(Message::Settled(done)).await.is_ok() {
-        // Fails only while the node ends.
+        // Waiting fails only while the node shuts down.
         let _ = settled.await;
     }
+
     tokio::join!(first_results(&server.routes, FIRST_CHECKS), server.auth_sources.first_loads());
 }
 
-/// Whether requests find rules, waiting for those of the orchestrator or of a peer if there are none.
+/// Whether the route table has any rules. If it is empty, first waits a limited time for rules from
+/// an orchestrator or a peer.
 async fn has_rules(rules: &ArcSwap<Routes>) -> bool {
     let arrive = async {
         while rules.load().is_empty() {
@@ -312,9 +332,9 @@ async fn open_disk(
 
 /// Longest wait for the first results of health checks.
 const FIRST_CHECKS: Duration = Duration::from_secs(3);
-/// Longest wait for rules where the disk has none and another process is to be replaced.
+/// How long a new process without stored rules waits for rules during a hand-over.
 const ARRIVAL: Duration = Duration::from_secs(5);
 /// Capacity of the driver's mailbox.
 const MAILBOX: usize = 4_096;
-/// Events that a slow reader may lag behind.
+/// How many events a slow reader of the event stream may lag behind.
 const EVENTS: usize = 1_024;

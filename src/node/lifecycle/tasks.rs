@@ -34,8 +34,10 @@ use crate::traffic::path_prober::PathProber;
 use crate::traffic::{levels_file, options};
 use crate::{peer_server, rules_file};
 
-/// Keeps up to date what traffic threads need besides rules. Health checks end when `served` is
-/// dropped, so they continue while the node finishes its requests.
+/// Starts the tasks that supply the traffic threads with health checks, certificates,
+/// authentication data and relays.
+///
+/// Health checks end only when `served` is dropped, so they continue while the node drains.
 pub(super) fn read_for_traffic(
     options: &NodeOptions,
     server: &peer_server::PeerState,
@@ -53,12 +55,15 @@ pub(super) fn read_for_traffic(
         relaying: proxy.relaying.clone(),
     };
     prober.start(served.subscribe()).map_err(NodeError::Thread)?;
+
     options::watch_files(&options.traffic, &proxy.target_tls, over);
     follow_certificates(options, server, proxy, clients, over);
+
     let (policy, tls) = (proxy.policy.clone(), proxy.target_tls.clone());
     let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
     background::spawn(loader.run(over.clone()));
-    // Relays need certificates.
+
+    // Only a node with a certificate can use relays.
     if proxy.relaying.identity.is_some() {
         follow_relays(server, &clients.peers, over);
         let parents =
@@ -86,7 +91,8 @@ fn follow_relays(
     background::spawn(relay_hints::run(relays, view, peers.clone(), policy, over.clone()));
 }
 
-/// Learns and stores the list of the cache's parents, and returns the table that follows it.
+/// Starts the tasks that learn and store the list of cache parents. Returns the table that is built
+/// from that list.
 fn follow_parents(
     options: &NodeOptions,
     server: &peer_server::PeerState,
@@ -97,13 +103,15 @@ fn follow_parents(
     let parents = server.relays.parents.clone();
     let (relaying, store) = (proxy.relaying.clone(), proxy.cache_store.clone());
     let table = ParentTable::new(options.id.clone(), parents.clone(), relaying, store, proxy.clock);
+
     background::spawn(parents.clone().keep_stored(over.clone()));
     let (view, policy) = (server.view.clone(), server.policy.clone());
     background::spawn(parent_list::run(parents, view, peers.clone(), policy, over.clone()));
     table
 }
 
-/// Serves the certificates that the fleet has ordered, and answers for its names.
+/// Starts the tasks that load the fleet's certificates and ACME challenges, and that request
+/// on-demand certificates.
 fn follow_certificates(
     options: &NodeOptions,
     server: &peer_server::PeerState,
@@ -117,10 +125,12 @@ fn follow_certificates(
     if let Some(certificates) = &certificates {
         certificates.offer(demand.clone());
     }
+
     let (view, keys) = (server.view.clone(), server.sealing_keys.clone());
     let challenges = proxy.challenges.clone();
     let served = (certificates, demand.clone());
     let certificates = FleetCertificates::new(view, keys, challenges, served);
+
     let orchestrators = clients.orchestrators.clone();
     let sources = options
         .joined
@@ -141,6 +151,7 @@ pub(super) fn start_tasks(
 ) -> oneshot::Receiver<()> {
     let (read, file_read) = oneshot::channel();
     let (clock, messages) = (server.clock, server.notes.clone());
+
     if let Some(path) = options.rules.clone() {
         let (messages, state) = (messages.clone(), server.rules_file.clone());
         background::spawn(rules_file::watch_file(path, read, clock, messages, state, over.clone()));
@@ -154,6 +165,7 @@ pub(super) fn start_tasks(
         messages: messages.clone(),
     };
     background::spawn(configured.run(names::look_up, outputs, over.clone()));
+
     let addresses = FleetAddresses {
         orchestrators: server.orchestrators.clone(),
         peers: server.policy.clone(),
@@ -165,6 +177,7 @@ pub(super) fn start_tasks(
     let (view, routes) = (server.view.clone(), server.routes.clone());
     let active = server.active.clone();
     keep_membership(options, server, &over);
+
     let (page, orchestrators) = (server.page.clone(), server.orchestrators.clone());
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     background::spawn(server.page.clone().report_links(messages.clone(), over.clone()));
@@ -185,6 +198,7 @@ pub(super) fn start_tasks(
         messages.clone(),
         over.clone(),
     ));
+
     background::spawn(count_requests(server.requests.clone(), messages, over));
     file_read
 }
@@ -203,7 +217,7 @@ fn summarizer(server: &peer_server::PeerState, certificates: OwnCertificates) ->
     Summarizer::new(sources, RelayProblems::new(server.relay_access()), certificates)
 }
 
-/// Renews the certificate, and gets the first one for a provisional node.
+/// Starts certificate renewal and, at a provisional node, the task that gets the first certificate.
 fn keep_membership(
     options: &NodeOptions,
     server: &peer_server::PeerState,
@@ -217,6 +231,7 @@ fn keep_membership(
         driver: server.notes.clone(),
     };
     background::spawn(renewal.run(over.clone()));
+
     if joined.is_provisional() {
         let provisional = Provisional {
             joined: joined.clone(),
@@ -229,7 +244,7 @@ fn keep_membership(
     }
 }
 
-/// Tells the engine periodically how many requests were answered, for its reports.
+/// Periodically sends the number of answered requests to the engine, for its reports.
 async fn count_requests(
     requests: Arc<RequestMetrics>,
     messages: mpsc::Sender<Message>,
@@ -246,5 +261,4 @@ async fn count_requests(
     }
 }
 
-/// Interval between updates of the request count.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);

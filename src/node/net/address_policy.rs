@@ -15,13 +15,14 @@ use tradewind_model::ids::PeerAddr;
 #[derive(Debug)]
 pub(crate) struct PeerPolicy {
     own: OwnAddress,
-    /// Whether this node's peer port is on the loopback, or its machine in no network.
+    /// Whether this node's peer port is bound to loopback, or its machine has no network.
     on_loopback: bool,
     configured: ArcSwap<Vec<PeerAddr>>,
 }
 
 impl PeerPolicy {
-    /// For a node whose peer port is at `own`, with the peers that the operator configured.
+    /// Creates the policy for a node whose peer port is at `own`. The `configured` peers are always
+    /// allowed.
     pub(crate) fn new(own: OwnAddress, configured: Vec<PeerAddr>) -> PeerPolicy {
         let on_loopback = own.somewhere().ip().is_loopback();
         PeerPolicy { own, on_loopback, configured: ArcSwap::from_pointee(configured) }
@@ -48,6 +49,7 @@ impl PeerPolicy {
     /// Whether another node of the fleet can have this IP address.
     pub(crate) fn allows_host(&self, ip: IpAddr) -> bool {
         let configured = self.configured.load();
+
         // An IPv4-mapped IPv6 address reaches the same host as the IPv4 address.
         let ip = ip.to_canonical();
         let local = match ip {
@@ -55,7 +57,9 @@ impl PeerPolicy {
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
         };
         let unusable = ip.is_unspecified() || ip.is_multicast() || local;
-        // A port on all interfaces has peers on its own machine where the operator named one there.
+
+        // A node that listens on all interfaces allows loopback peers only if the operator has
+        // configured such a peer.
         let is_reached = match ip.is_loopback() {
             true => {
                 let here = |peer: &PeerAddr| peer.0.ip().to_canonical().is_loopback();

@@ -1,5 +1,4 @@
-//! The address of the peer port that this node reports to an orchestrator, which passes it on to
-//! others.
+//! The peer address that this node reports to orchestrators, which pass it on to other nodes.
 //!
 //! Peers in another network get a different address: see `peers/client.rs`.
 
@@ -13,12 +12,12 @@ use tradewind_model::protocol::follow::Hello;
 
 use super::address_policy::PeerPolicy;
 
-/// The address that orchestrators know.
+/// Chooses the peer address that this node reports to orchestrators.
 #[derive(Clone, Debug)]
 pub(crate) struct AnnouncedAddress {
     own: OwnAddress,
-    /// The last one that a connection showed. It is kept while this machine has it, so that all
-    /// orchestrators know the node under the same address.
+    /// The peer address derived from the local end of an earlier connection. It is kept while this
+    /// machine has it, so that all orchestrators know the node by the same address.
     shown: Arc<Mutex<Option<SocketAddr>>>,
 }
 
@@ -27,21 +26,24 @@ impl AnnouncedAddress {
         AnnouncedAddress { own, shown: Arc::default() }
     }
 
-    /// Which peers an orchestrator may name.
+    /// Returns the policy for peer addresses that come from an orchestrator.
     pub(crate) fn policy(&self) -> PeerPolicy {
         PeerPolicy::new(self.own, Vec::new())
     }
 
-    /// Completes what the node says to an orchestrator, over a connection that comes from `local`.
+    /// Sets the peer address in a `Hello`. `local` is the local address of the connection to the
+    /// orchestrator.
     pub(crate) fn complete(&self, hello: &mut Hello, local: Option<IpAddr>) {
         let mut shown = self.shown.locked();
         if self.own.varies() && shown.is_none_or(|at| !self.own.is_own(at)) {
             let local = local.filter(|ip| !ip.to_canonical().is_loopback());
             *shown = local.and_then(|ip| self.own.at(ip));
         }
+
         match *shown {
             Some(at) => hello.peer_address = Some(PeerAddr(at)),
-            // An orchestrator on this machine is where the node is, and others know where that is.
+            // If the orchestrator runs on this machine, peers can use its address to reach the
+            // node.
             None => hello.beside_orchestrator = self.own.varies(),
         }
     }

@@ -24,10 +24,11 @@ use super::any_address;
 use super::observed::{Observed, Seen};
 use super::revocable::Revocable;
 
-/// One-way distance to `host:port`, for demonstrations.
+/// Returns the simulated one-way delay to a `host:port`, for demonstrations.
 pub(crate) type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
-/// Says why a server with a certificate of the cluster is not the right one.
+/// A further check of a server that has a valid cluster certificate. Returns the reason if it is
+/// the wrong server.
 pub(crate) type ServerCheck = fn(&Peer) -> Result<(), &'static str>;
 
 /// Opens control connections.
@@ -37,11 +38,12 @@ pub struct Connector {
     tls: Option<Arc<ControlTls>>,
     /// Whether a server without TLS is accepted, too.
     takes_plain: bool,
-    /// Whether the server was named by another one, and may be on the loopback then.
+    /// `Some` if the server's URL was learned rather than configured. The value is whether the URL
+    /// may resolve to loopback.
     named: Option<bool>,
     seen: Option<Seen>,
     check: ServerCheck,
-    /// Knows which certificates are revoked.
+    /// The source of certificate revocations, if connections are checked against them.
     revocations: Option<Token>,
 }
 
@@ -61,18 +63,21 @@ impl Connector {
         }
     }
 
-    /// Opens connections with TLS. A fleet that migrates has nodes without it: `takes_plain`.
+    /// Enables TLS. With `takes_plain`, a failed handshake falls back to plain TCP, for a fleet
+    /// that is migrating to TLS.
     pub fn with_tls(self, tls: Option<Arc<ControlTls>>, takes_plain: bool) -> Connector {
         Connector { tls, takes_plain, ..self }
     }
 
-    /// For a server that another one named: with a certificate where this node has one, and at no
-    /// address that only an attacker would name. The loopback is a matter of the configuration.
+    /// Restricts the connector for a server whose URL was learned rather than configured.
+    ///
+    /// TLS is required if this node uses it. Addresses that no real server has, such as link-local
+    /// ones, are refused. Loopback is allowed only with `on_loopback`.
     pub(crate) fn for_named(self, on_loopback: bool) -> Connector {
         Connector { takes_plain: self.tls.is_none(), named: Some(on_loopback), ..self }
     }
 
-    /// Gives a TLS connection only if the certificate of the server passes this check.
+    /// Fails a TLS connection unless the server's certificate passes `check`.
     pub(crate) fn requiring(self, check: ServerCheck) -> Connector {
         Connector { check, ..self }
     }
@@ -82,7 +87,7 @@ impl Connector {
         Connector { revocations: Some(token), ..self }
     }
 
-    /// Tells what its connection shows.
+    /// Records observations about the connection in `seen`.
     pub(crate) fn showing(self, seen: Seen) -> Connector {
         Connector { seen: Some(seen), ..self }
     }
@@ -98,6 +103,7 @@ impl Connector {
     async fn open_line(&self, uri: &Uri) -> io::Result<Line> {
         let line = self.open_plain(uri).await?;
         let Some(tls) = &self.tls else { return Ok(line) };
+
         match stream::connect(line, tls).await {
             Ok((stream, server)) => {
                 (self.check)(&server).map_err(io::Error::other)?;
@@ -106,7 +112,7 @@ impl Connector {
                     None => Ok(Box::new(stream)),
                 }
             }
-            // What was sent is no secret: a client's hello.
+            // The failed handshake has sent only a ClientHello, which holds no secret.
             Err(_) if self.takes_plain => self.open_plain(uri).await,
             Err(error) => Err(error),
         }
@@ -116,19 +122,22 @@ impl Connector {
         let (addresses, delay) = self.look_up(uri).await?;
         let stream = reach(addresses, delay).await?;
         stream.set_nodelay(true)?;
+
         if let (Some(seen), Ok(own)) = (&self.seen, stream.local_addr()) {
             seen.local.get_or_init(|| own.ip());
         }
+
         Ok(match delay {
             Duration::ZERO => Box::new(stream),
             delay => Box::new(Delayed::new(stream, delay)),
         })
     }
 
-    /// The time to connect, without the look-up of the name. Sends nothing.
+    /// Measures the time to connect, excluding the DNS lookup. Sends no data.
     pub(crate) async fn measure(&self, url: &str) -> io::Result<Duration> {
         let uri = url.parse::<Uri>().map_err(|_| io::ErrorKind::InvalidInput)?;
         let (addresses, delay) = self.look_up(&uri).await?;
+
         let begin = Instant::now();
         reach(addresses, delay).await?;
         Ok(begin.elapsed())
@@ -143,7 +152,9 @@ impl Connector {
             .distance
             .as_ref()
             .map_or(Duration::ZERO, |distance| distance(&format!("{host}:{port}")));
-        // Not below the deadline here: a resolver that tries a second server takes 5 s.
+
+        // The connect timeout excludes the lookup, because a resolver takes 5 s to try a second
+        // server.
         let mut addresses = any_address::look_up(&host, port).await?;
         if let Some(on_loopback) = self.named {
             addresses.retain(|address| is_plausible(address.ip().to_canonical(), on_loopback));
@@ -190,7 +201,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Longer than a TCP handshake takes between any two regions.
+/// The connect timeout, which is longer than a TCP handshake between any two regions.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use tradewind_platform::delegate_writes;
 pub(crate) struct Seen {
     /// Bytes received.
     pub(crate) received: Arc<AtomicU64>,
-    /// The address of this end.
+    /// The local IP address of the connection.
     pub(crate) local: Arc<OnceLock<IpAddr>>,
     /// Whether the server refused the CA of this node's certificate. In TLS 1.3 that alert comes
     /// after the handshake, and a call that has not been sent by then only fails as "canceled".
@@ -39,6 +39,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
         let before = buffer.filled().len();
         let result = ready!(Pin::new(&mut self.line).poll_read(cx, buffer));
         self.seen.received.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+
         let cause = result.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref());
         if cause == Some(&rustls::Error::AlertReceived(AlertDescription::UnknownCA)) {
             self.seen.unknown_ca.store(true, Relaxed);

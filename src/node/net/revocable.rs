@@ -1,7 +1,8 @@
 //! A connection to another node that fails once that node's certificate is revoked.
 //!
-//! The peer port refuses a revoked node as a client. Without this, the node would still be a server to
-//! its neighbours, and could keep their places while it has no new rules to give.
+//! The peer port already refuses requests from a revoked node. Without this check, its neighbours
+//! would still send requests to it, and it would occupy their neighbour slots although it receives
+//! no new rules.
 
 use std::io;
 use std::pin::Pin;
@@ -12,11 +13,12 @@ use tradewind_control::port::token::Token;
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use tradewind_platform::identity::tls::Peer;
 
-/// Sends nothing more after the revocation, so no further request is answered.
+/// A stream whose writes fail once the server's certificate is revoked, which stops further
+/// requests.
 pub(super) struct Revocable<S> {
     pub(super) stream: S,
     pub(super) server: Peer,
-    /// Knows the revocations in this node's ledger.
+    /// Looks up revocations in this node's ledger.
     pub(super) token: Token,
 }
 

@@ -1,8 +1,8 @@
-//! Responses to writes with an `Idempotency-Key`: a repeat gets the first one.
+//! Remembers the responses to writes with an `Idempotency-Key`, and replays them for retries.
 //!
-//! Covers writes that go through an orchestrator, which keeps keys of its own, as well as those made
-//! here. A key stands for what is written; conditions and named versions are not compared, because a
-//! repeat may know the outcome of the first attempt.
+//! This covers local writes as well as writes through an orchestrator, which also remembers keys
+//! itself. A retry must have the same content. Its preconditions and explicit versions are not
+//! compared, because the client may have updated them after the first attempt.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use tradewind_model::ids::WriteId;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 
-/// What is known of a write with a key.
+/// An idempotency key, with the hash and the state of its write.
 pub(crate) struct Remembered {
     key: WriteId,
     write: blake3::Hash,
@@ -23,42 +23,43 @@ pub(crate) struct Remembered {
 }
 
 enum State {
-    /// Another request makes it now.
+    /// A request is performing the write.
     UnderWay,
-    /// It may or may not have been made.
+    /// The write may or may not have been applied.
     Unknown,
-    /// It was made.
+    /// The write was applied, and this was the response.
     Done(StatusCode, Value),
 }
 
-/// What a request with a key finds.
+/// The result of looking up an idempotency key.
 pub(super) enum Lookup<'a> {
-    /// Nothing that stands in the way: the write is to be made.
+    /// The caller should perform the write, because the key is new or its last outcome is unknown.
     New(Attempt<'a>),
-    /// It was made before; this was the response.
+    /// The write was already applied, and this was the response.
     Done(StatusCode, Value),
-    /// Another request with this key makes the same write now.
+    /// Another request with this key is performing the same write.
     UnderWay,
     /// The key was used for another write.
     OtherWrite,
 }
 
-/// A write that is being made. Dropped without a result, its outcome is unknown.
+/// A write in progress. Dropping it without a result records the outcome as unknown.
 pub(super) struct Attempt<'a> {
     answers: &'a Mutex<VecDeque<Remembered>>,
     key: WriteId,
-    /// Whether an earlier attempt may have made the write.
+    /// Whether an earlier attempt may have applied the write.
     repeats: bool,
     is_over: bool,
 }
 
-/// What is written, as a hash; `overlay` is the time to live of one.
+/// Hashes the content of a write. `overlay` is the time to live, if the write sets overlays.
 pub(super) fn hash(writes: &[OverrideWrite], overlay: Option<Duration>) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     let mut part = |bytes: &[u8]| {
         hasher.update(&(bytes.len() as u64).to_le_bytes());
         hasher.update(bytes);
     };
+
     part(&overlay.map_or(0, |ttl| ttl.as_millis()).to_le_bytes());
     for write in writes {
         part(write.id.as_str().as_bytes());
@@ -68,7 +69,7 @@ pub(super) fn hash(writes: &[OverrideWrite], overlay: Option<Duration>) -> blake
     hasher.finalize()
 }
 
-/// Looks a key up, and notes that its write is being made where there is nothing yet.
+/// Looks up an idempotency key. If the result is `Lookup::New`, the write is marked as in progress.
 pub(super) fn look_up<'a>(
     answers: &'a Mutex<VecDeque<Remembered>>,
     key: &WriteId,
@@ -86,6 +87,7 @@ pub(super) fn look_up<'a>(
             }
         };
     }
+
     if known.len() >= ANSWERS {
         known.pop_front();
     }
@@ -94,21 +96,23 @@ pub(super) fn look_up<'a>(
 }
 
 impl Attempt<'_> {
-    /// The write was made, and this is the response.
+    /// Records that the write was applied, and keeps its response for retries.
     pub(super) fn made(mut self, status: StatusCode, body: &Value) {
         self.end(Some(State::Done(status, body.clone())));
     }
 
-    /// The write was refused: the key may be used again, also for a corrected one.
+    /// Records that the write was refused. The key is then free for a corrected write, unless an
+    /// earlier attempt has an unknown outcome.
     pub(super) fn refused(mut self) {
         self.end(self.repeats.then_some(State::Unknown));
     }
 
-    /// Changes what is known of the key; with nothing, it is forgotten.
+    /// Sets the state of the key, or forgets the key if `state` is `None`.
     fn end(&mut self, state: Option<State>) {
         self.is_over = true;
+
         let mut known = self.answers.locked();
-        // Many later writes may have taken its place.
+        // Later writes may have evicted the entry.
         let Some(at) = known.iter().position(|one| one.key == self.key) else { return };
         match state {
             Some(state) => known[at].state = state,
@@ -125,7 +129,7 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// Responses that are kept.
+/// How many idempotency keys are remembered. The oldest key is evicted first.
 const ANSWERS: usize = limits::WRITE_IDS / 10;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! GET configuration: JSON for people and programs, pull frames for peers.
+//! Serves reads of `/v1/configuration`: JSON for API clients, and protobuf pull frames for peers.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -36,7 +36,8 @@ use super::preconditions::{is_known, rule_tag};
 use super::state::PeerState;
 use crate::peers::client::PROTOBUF;
 
-/// GET /v1/configuration.
+/// `GET /v1/configuration`: returns all rules, the rules in `?rule=`, or the changes `?since=` a
+/// position.
 pub(super) async fn many(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
@@ -47,15 +48,19 @@ pub(super) async fn many(
         Ok(selection) => selection,
         Err(document) => return problem::answer(&document),
     };
+
     let view = server.view.load_full();
     let protobuf =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == PROTOBUF.as_bytes());
+
+    // Passwords cannot be removed from signed data without breaking its signature.
     let is_signed = protobuf || selection.since.is_some();
     if is_signed && server.make(|| hides_something(&view, &caller)).await {
         let detail = "this form of the rules has passwords: it is for nodes, and for those who may \
                       write these rules";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
+
     match (selection.since, protobuf) {
         (Some(since), true) => frames(since_frames(&view, since)),
         (None, true) => frames(override_frames(&view, &selection.rules)),
@@ -70,7 +75,7 @@ pub(super) async fn many(
     }
 }
 
-/// GET /v1/configuration/{rule}.
+/// `GET /v1/configuration/{rule}`: returns one rule, with its overlay if it has one.
 pub(super) async fn one(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
@@ -82,6 +87,7 @@ pub(super) async fn one(
     let Some(id) = RuleId::parse(&rule).filter(|id| id.kind() != RecordKind::Certificate) else {
         return problem::answer(&no_such_rule(&rule));
     };
+
     let now = server.clock.now();
     let Some(effective) = set.effective(&id) else {
         return match overlay_json(set, &id, now) {
@@ -97,16 +103,18 @@ pub(super) async fn one(
             no_such_rule(&rule).with("version", effective.version.get()).with("retired", true);
         return problem::answer(&document);
     }
+
     let overlay = overlay_json(set, &id, now).map(|overlay| overlay.to_string());
     let tag = rule_tag(&effective, overlay.as_deref());
     if is_known(&headers, &tag) {
         return not_modified(&tag);
     }
+
     let entry = entry_json(set, &effective, (&server.node, &server.region), now);
     with_tag(problem::json(StatusCode::OK, &visible(entry, set, &id, &caller)), &tag)
 }
 
-/// The entry of a rule without the passwords that a caller may not see.
+/// Hides the passwords in a rule's JSON entry, unless the caller may see them.
 fn visible(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Value {
     let stored = set.effective(id).and_then(|effective| effective.body.data().cloned());
     let overlay = set.overlays.get(id).map(|overlay| &overlay.data);
@@ -123,13 +131,15 @@ fn hides_something(view: &View, caller: &Caller) -> bool {
     let records = records.map(|record| (&record.id, &record.body));
     let overrides = set.overrides.iter().map(|held| (&held.id, &held.body));
     let rules = records.chain(overrides).filter(|(id, _)| id.kind() == RecordKind::Rule);
+
     let mut rules = rules.filter_map(|(id, body)| Some((id.as_str(), body.data()?)));
     rules.any(|(id, data)| !caller.sees(id, data) && has_secrets(data))
 }
 
-/// The parameters of a query.
+/// The query parameters of `GET /v1/configuration`.
 struct Selection {
     rules: Vec<RuleId>,
+    /// The position in `?since=`, if given. `Some(None)` requests the whole ledger.
     since: Option<Option<Position>>,
 }
 
@@ -141,6 +151,7 @@ impl Selection {
             let document = problem::of(StatusCode::BAD_REQUEST, "bad_query", what);
             Box::new(document.error(format!("?{name}"), "invalid", detail))
         };
+
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             match name {
@@ -161,11 +172,12 @@ impl Selection {
                 other => return Err(bad(other, "this parameter is not known")),
             }
         }
+
         Ok(selection)
     }
 }
 
-/// `EPOCH:REVISION`; `0:0` asks for everything.
+/// Parses `EPOCH:REVISION`. A client sends `0:0` to request the whole ledger.
 pub(super) fn parse_position(text: &str) -> Option<Position> {
     let text = percent_decode_str(text).decode_utf8_lossy();
     let (epoch, revision) = text.split_once(':')?;
@@ -173,6 +185,7 @@ pub(super) fn parse_position(text: &str) -> Option<Position> {
     Some(Position { epoch: Epoch(number(epoch)?), revision: Revision(number(revision)?) })
 }
 
+/// Builds the response to a ledger pull: the key links, the newest beacon, and the changes.
 pub(super) fn since_frames(view: &View, since: Option<Position>) -> Vec<PullFrame> {
     let mut frames: Vec<PullFrame> = view.links.iter().copied().map(PullFrame::Link).collect();
     frames.extend(view.beacon.map(PullFrame::Beacon));
@@ -198,23 +211,26 @@ fn override_frames(view: &View, ids: &[RuleId]) -> Vec<PullFrame> {
     frames
 }
 
-/// Streams the frames: each is encoded when the one before was sent.
+/// Builds a streaming response. Each frame is encoded only after the previous one was sent.
 pub(super) fn frames(frames: Vec<PullFrame>) -> Response {
     let chunks = frames.into_iter().flat_map(|frame| {
         pull_frame_chunks(&frame)
             .map(|chunk| Ok::<_, Infallible>(chunk.freeze()))
             .collect::<Vec<_>>()
     });
+
     let mut response = Body::from_stream(tokio_stream::iter(chunks)).into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(PROTOBUF));
     response
 }
 
-/// A delta as JSON: `raw` is what was signed, `data` shows it.
+/// Responds with the ledger's changes as JSON. For each rule, `raw` has the signed bytes, and
+/// `data` has their readable form.
 fn since_json(view: &View, since: Option<Position>) -> Response {
     let Some(delta) = changes(view, since) else {
         return problem::json(StatusCode::OK, &json!({ "current": true }));
     };
+
     let mut rules = Map::new();
     for record in &delta.records {
         let mut entry = json!({
@@ -232,6 +248,7 @@ fn since_json(view: &View, since: Option<Position>) -> Response {
         }
         rules.insert(record.id.to_string(), entry);
     }
+
     let head = delta.to.head;
     let body = json!({
         "replace": delta.is_replace(),
@@ -250,6 +267,7 @@ fn since_json(view: &View, since: Option<Position>) -> Response {
     problem::json(StatusCode::OK, &body)
 }
 
+/// Responds with the rules in `only` as JSON, or with all rules if `only` is empty.
 fn whole_json(
     view: &View,
     only: &[RuleId],
@@ -262,6 +280,7 @@ fn whole_json(
     if is_known(headers, &tag) {
         return not_modified(&tag);
     }
+
     let ids = if only.is_empty() { set.ids() } else { only.to_vec() };
     let mut rules = Map::new();
     for id in ids.into_iter().filter(|id| id.kind() != RecordKind::Certificate) {
@@ -278,6 +297,7 @@ fn whole_json(
             }
         }
     }
+
     with_tag(problem::json(StatusCode::OK, &Value::Object(rules)), &tag)
 }
 
@@ -292,6 +312,7 @@ fn entry_json(set: &RuleSet, effective: &Effective, here: Here<'_>, now: Moment)
         .data()
         .map_or(Value::Null, |data| rule_data_to_json(data).unwrap_or(Value::Null));
     let mut entry = json!({ "version": effective.version.get(), "origin": origin, "data": data });
+
     if let Some(rollout) = effective.body.data().and_then(rollout_of) {
         entry["rollout"] = rollout_json(&rollout);
         entry["rollout"]["usesNew"] = rollout.includes(here.0, here.1).into();
@@ -311,15 +332,17 @@ fn overlay_json(set: &RuleSet, id: &RuleId, now: Moment) -> Option<Value> {
     Some(json!({ "ttl": show_duration(left(overlay, now)), "data": data }))
 }
 
-/// What is left of its life, in whole seconds.
+/// Returns the remaining lifetime of an overlay, in whole seconds and at least one.
 fn left(overlay: &Overlay, now: Moment) -> Duration {
     Duration::from_secs(overlay.until.since(now).as_secs().max(1))
 }
 
-/// The tag of all rules. The one of the rule set covers what nodes agree on.
+/// Computes the ETag of the list of rules. It extends the rule set's tag with the versions from the
+/// rules file and the remaining lifetimes of overlays.
 fn whole_tag(set: &RuleSet, now: Moment) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(set.tag().as_bytes());
+
     for (id, rule) in &set.file {
         let line = format!("{id} {} {}\n", rule.version.get(), rule.created.0);
         hasher.update(line.as_bytes());
@@ -327,6 +350,7 @@ fn whole_tag(set: &RuleSet, now: Moment) -> String {
     for (id, overlay) in &set.overlays {
         hasher.update(format!("{id} {}\n", left(overlay, now).as_secs()).as_bytes());
     }
+
     format!("\"{}\"", &hasher.finalize().to_hex()[..24])
 }
 

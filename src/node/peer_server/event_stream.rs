@@ -1,4 +1,4 @@
-//! The streams of server-sent events of a node, which begin with a comment.
+//! Builds the responses that stream server-sent events.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,8 @@ use bytes::Bytes;
 use tokio_stream::{Stream, StreamExt};
 use tradewind_control::port::event_stream::response;
 
-/// Server-sent events, each with the empty line after it.
+/// Streams `events` after an opening comment. Each item must end with the blank line that
+/// terminates an event.
 pub(super) fn event_stream(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let hello = tokio_stream::once(Bytes::from_static(b": events of this node\n\n"));
     let events = hello.chain(events).map(Ok::<_, Infallible>);

@@ -1,4 +1,4 @@
-//! GET /v1/explain: what this node would do with a request, and the state of the rule's targets.
+//! Explains what this node would do with a request, and shows the state of the rule's targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,7 @@ use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::state::PeerState;
 
+/// `GET /v1/explain`: explains the request that the query describes, such as
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201`.
 pub(super) async fn explain(
     State(server): State<ErasedArc<PeerState>>,
@@ -50,12 +51,14 @@ pub(super) async fn explain(
     }
 }
 
-/// A note if this node lacks the request's port. Fails if no rule names that port either.
+/// Returns a note if this node lacks the request's named port. Fails if no rule uses that port
+/// either.
 fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<String>, String> {
     let is_missing = |name: &&str| !server.traffic.ports.iter().any(|own| own.has_name(name));
     let Some(port) = port_of(request.extensions()).filter(is_missing) else {
         return Ok(None);
     };
+
     if server
         .published
         .load()
@@ -88,6 +91,7 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
             .filter(|tls| is_named || !tls.addresses.is_empty())
             .map(|tls| &*tls.certificates),
     };
+
     let routes = server.published.load_full();
     let mut found = explain::explain(&routes, request, Some(node));
     if let Some(rule) = &found.rule {
@@ -96,6 +100,7 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
             found.block_by_relays();
         }
     }
+
     let view = server.view.load();
     let level = |id: &RuleId| {
         let data = view.status.rule_set.effective(id)?.body.data()?.clone();
@@ -104,6 +109,7 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     };
     let mut body = explanation_document(&found, level);
     body.node = Some(server.node.as_str().to_owned());
+
     if let Some(rule) = &found.rule {
         let route = routes.route(rule).filter(|_| !found.targets.is_empty());
         body.places = route.map_or_else(Vec::new, |it| places::of_rule(it, server.clock.now()));
@@ -111,27 +117,34 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
         let place_of: BTreeMap<&String, usize> =
             urls.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
         let place = |it: &ExplainedTarget| place_of.get(&it.address.to_string()).copied();
+
+        // The sorts are stable, so the targets are ordered by level, then place, then cost.
         let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
         targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
         targets.sort_by_cached_key(|it| (it.level, place(it).unwrap_or(usize::MAX)));
+
         body.sets_out = Some(sets_out(&targets).into_iter().collect());
         body.relay_problems = Some(relay_problems(server, rule, &found.targets));
         body.targets = Some(targets.into_iter().map(|it| target_entry(server, rule, it)).collect());
     }
+
     body
 }
 
-/// The sets without a usable target, whose share the other sets take over.
+/// Returns the target sets that have no usable target, and whose traffic goes to the other sets.
 fn sets_out(targets: &[&ExplainedTarget]) -> BTreeSet<String> {
-    // A standby or a leaving target has no share to give away.
+    // Standby and leaving targets that are not in use are ignored, because they have no share to
+    // lose.
     let rank =
         |one: &ExplainedTarget| one.level.and_then(Result::ok).map(|it| (it.leaving, it.priority));
     let last_in_use = targets.iter().filter(|one| one.now.share > 0.0).map(|one| rank(one)).max();
+
     let sets = |has_share: bool| {
         let in_use = targets.iter().filter(|one| Some(rank(one)) <= last_in_use);
         let such = in_use.filter(move |one| (one.now.share > 0.0) == has_share);
         such.filter_map(|one| one.set.clone())
     };
+
     let served: BTreeSet<String> = sets(true).collect();
     sets(false).filter(|set| !served.is_empty() && !served.contains(set)).collect()
 }
@@ -147,6 +160,7 @@ fn relay_problems(
         targets.filter_map(|target| relay_problem(server, rule, target)).collect();
     problems.sort_by(|a, b| (&a.region, a.fault).cmp(&(&b.region, b.fault)));
     problems.dedup_by(|later, first| later.region == first.region);
+
     let shown = |problem: &RelayProblem| {
         let text = problem.text(server.node.as_str(), &problem.cause());
         RelayProblemEntry { region: Some(problem.region.clone()), text, next: problem.next_step() }
@@ -165,7 +179,7 @@ fn relay_problem(
     server.relay_access().problem(&target.region, rule, target.is_refused_by_relays)
 }
 
-/// Whether no relay leads to a target of another region.
+/// Whether a target in another region is unreachable because no relay can carry its requests.
 fn is_blocked(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> bool {
     relay_problem(server, rule, target).is_some_and(|problem| problem.fault.blocks_requests())
 }
@@ -179,7 +193,7 @@ fn relay_entry(relay: &RelayStatus, target: &ExplainedTarget) -> RelayEntry {
     }
 }
 
-/// Says so if a target fails its health check at some reachable relays, and not at others.
+/// Returns a note if a target fails its health check at only some of the reachable relays.
 fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String> {
     let reachable = relays.iter().filter(|relay| relay.is_reachable);
     let (failing, others): (Vec<_>, Vec<_>) =
@@ -187,6 +201,7 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
     if failing.is_empty() || others.is_empty() {
         return None;
     }
+
     let names = |relays: &[&RelayStatus]| {
         relays.iter().map(|relay| relay.name.node.as_str()).collect::<Vec<_>>().join(", ")
     };
@@ -218,6 +233,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         in_flight,
         ..TargetEntry::default()
     };
+
     match target.level {
         Some(Ok(level)) => {
             entry.priority = Some(level.priority);
@@ -231,6 +247,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         }
         None => {}
     }
+
     if !target.address.is_reached_from(&server.region) {
         entry.relays = Some(server.relays.count(&target.region));
         entry.behind_relay_ms = Some(target.behind_relay_ms.map(round));
@@ -239,6 +256,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         entry.blocked_by_relays = Some(is_blocked(server, rule, target));
         entry.relays_disagree = disagreement(&relays, &target.failing_at_relays);
     }
+
     if let Some((pool, added_by)) = &target.added_by {
         entry.pool = Some(pool.as_str().to_owned());
         entry.added_by = Some(added_by.as_str().to_owned());
@@ -249,6 +267,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
     if !target.addresses.is_empty() {
         entry.addresses = Some(target.addresses.iter().map(address).collect());
     }
+
     entry
 }
 

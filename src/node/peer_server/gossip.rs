@@ -1,4 +1,5 @@
-//! The requests that nodes send each other regularly: digests, neighbours, relays, latency.
+//! Answers the requests that nodes regularly send each other: digests, rate limit usage, and the
+//! lists of neighbours, relays, cache parents and latencies.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,8 @@ use super::super::message::Message;
 use super::state::PeerState;
 use crate::peers::client::PROTOBUF;
 
-/// POST configuration-update: a digest; the response says what each side lacks.
+/// `POST /v1/configuration-update`: compares a peer's digest with this node's rules, and reports
+/// what each side lacks.
 pub(super) async fn update(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
@@ -41,6 +43,7 @@ pub(super) async fn update(
             return problem::answer(&document);
         }
     };
+
     if !caller.has(Right::Node) {
         let reply = comparison(&server.view.load().status.rule_set, &digest);
         return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
@@ -49,6 +52,7 @@ pub(super) async fn update(
         let detail = "the address in `from` is not one that a peer of this node can have";
         return problem::response(StatusCode::BAD_REQUEST, "bad_digest", detail);
     }
+
     let (reply, waiting) = oneshot::channel();
     let message = Message::Digest { digest: Box::new(digest.clone()), details, reply };
     let sent = tokio::time::timeout(TIMES.answer_digest, server.notes.send(message)).await;
@@ -56,19 +60,22 @@ pub(super) async fn update(
         Ok(Ok(())) => tokio::time::timeout(TIMES.answer_digest, waiting).await,
         _ => return busy(),
     };
+
     match answered {
         Ok(Ok((reply, details))) => json_bytes(json::reply_to_json(reply, &details, &digest)),
         _ => busy(),
     }
 }
 
-/// The reply to a person, who is no peer: the engine does not hear of it, so nothing is pulled.
+/// Answers a digest from a caller that is not a node. The engine never receives this digest, so it
+/// causes no pull.
 fn comparison(set: &RuleSet, digest: &Digest) -> DigestReply {
     let mut reply = DigestReply {
         head: set.ledger.as_ref().map(|ledger| *ledger.signed()),
         overrides: Some(set.overrides.summary()),
         ..DigestReply::default()
     };
+
     for (id, theirs) in &digest.versions {
         match set.effective(id).map(|rule| rule.version) {
             Some(own) if own > *theirs => reply.newer.push((id.clone(), own)),
@@ -84,7 +91,8 @@ fn busy() -> Response {
     problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", detail)
 }
 
-/// POST usage: what clients have used of shared rate limits at nodes without an orchestrator.
+/// `POST /v1/usage`: exchanges usage reports of shared rate limits with a node that has no
+/// orchestrator.
 pub(super) async fn usage(State(server): State<ErasedArc<PeerState>>, body: Bytes) -> Response {
     match usage_proto::decode(&body) {
         Ok(reports) => {
@@ -98,7 +106,8 @@ pub(super) async fn usage(State(server): State<ErasedArc<PeerState>>, body: Byte
     }
 }
 
-/// GET usage: the levels of the buckets of shared rate limits, for a node that has missed reports.
+/// `GET /v1/usage`: returns the bucket levels of shared rate limits, for a node that has missed
+/// usage reports.
 pub(super) async fn levels(State(server): State<ErasedArc<PeerState>>) -> Response {
     let encode = || {
         let mut levels = server.shared_limits.limiter.levels(server.clock.now());
@@ -108,7 +117,8 @@ pub(super) async fn levels(State(server): State<ErasedArc<PeerState>>) -> Respon
     ([(CONTENT_TYPE, PROTOBUF)], server.make(encode).await).into_response()
 }
 
-/// GET neighbours. With `?short=true` it has only what other nodes read.
+/// `GET /v1/neighbours`: lists this node's neighbours. `?short=true` omits the fields that other
+/// nodes do not need.
 pub(super) async fn neighbours(
     State(server): State<ErasedArc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,
@@ -124,30 +134,32 @@ pub(super) async fn neighbours(
     json_bytes(json::neighbour_list_to_json(&list.collect::<Vec<_>>()))
 }
 
-/// GET relays.
+/// `GET /v1/relays`: lists the relays that this node shares with its neighbours.
 pub(super) async fn relays(State(server): State<ErasedArc<PeerState>>) -> Response {
     let relays = server.relays.for_neighbours();
     json_bytes(json::relays_with_detours_to_json(&relays, |it| server.relays.reached_through(it)))
 }
 
-/// GET parents.
+/// `GET /v1/parents`: lists the cache parents that this node knows.
 pub(super) async fn parents(State(server): State<ErasedArc<PeerState>>) -> Response {
     json_bytes(json::relay_list_to_json(&server.relays.parents.list().unwrap_or_default()))
 }
 
-/// GET latency-info, of all targets or of those in `?target=`. With `?places=true` it is for
-/// people, and also has the places of the rules.
+/// `GET /v1/latency-info`: returns the latencies of all targets, or of the targets in `?target=`.
+/// For operators, `?places=true` adds the places that each rule compares by latency.
 pub(super) async fn latency_info(
     State(server): State<ErasedArc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
     let has_places = is_set(&query, "places");
     let named: BTreeSet<_> = query.iter().filter(|it| it.0 == "target").map(|it| &it.1).collect();
+
     let rows = || {
         let routes = server.routes.locked();
         let now = server.clock.now();
         (routes.latency_rows(now), routes.address_rows(now), routes.handicaps(now))
     };
+
     let json = || {
         let (mut rows, addresses, handicaps) = rows();
         rows.retain(|row| named.is_empty() || named.contains(&row.target));

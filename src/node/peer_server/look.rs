@@ -1,4 +1,4 @@
-//! Status, events, health and metrics of a node; and taking it out of service.
+//! The endpoints for operating a node: status, events, health checks, metrics and draining.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -34,12 +34,13 @@ use crate::peers::client::{PROTOBUF, SUMMARY_HEADER};
 use crate::reports::{cache_summary, readiness};
 use crate::traffic::limits;
 
-/// GET /v1/status: the state of this node.
+/// `GET /v1/status`: returns the state of this node.
 pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Response {
     let view = server.view.load();
     let status = &view.status;
     let now = server.clock.now();
     let since = now.since(view.at);
+
     let (active, not_here, rejected) = server.activator.counts();
     let head = status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
     let behind = if status.behind.is_zero() { 0 } else { millis(status.behind + since) };
@@ -48,8 +49,9 @@ pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Respon
         url: url.to_string(),
         connect_ms: time.map(|time| time.as_secs_f64() * 1e3),
     });
-    // Unlike a report, it has the whole reason.
+    // Unlike a report to the orchestrator, the status includes the full reason for a rejection.
     let rejection = |one: &RejectedRule| RejectedJson { why: one.why.clone(), ..one.to_wire() };
+
     let body = StatusDocument {
         node: server.node.to_string(),
         region: server.region.clone(),
@@ -88,7 +90,7 @@ pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Respon
     problem::json(StatusCode::OK, &json!(body))
 }
 
-/// An event as a line of the event stream.
+/// Serialises an engine event for `GET /v1/events`.
 pub(crate) fn event_json(event: &Event) -> String {
     let body = match event {
         Event::Applied { position: at, rules, path, replaced } => json!({
@@ -116,15 +118,15 @@ pub(crate) fn event_json(event: &Event) -> String {
     body.to_string()
 }
 
-/// GET /v1/traffic: what the last requests were like, for the pages of neighbours.
+/// `GET /v1/traffic`: returns the latest traffic summary, for the dashboards of neighbours.
 pub(super) async fn traffic(State(server): State<ErasedArc<PeerState>>) -> Response {
     let (number, summary) = server.page.own_summary();
     let headers = [(CONTENT_TYPE.as_str(), PROTOBUF), (SUMMARY_HEADER, &number.to_string())];
     (headers, traffic_proto::encode(&summary)).into_response()
 }
 
-/// GET /v1/events: all events from now on, as server-sent events. A slow reader gets the number of
-/// events that it missed.
+/// `GET /v1/events`: streams the engine's events as server-sent events. A reader that falls behind
+/// receives the number of events that it missed.
 pub(super) async fn events(State(server): State<ErasedArc<PeerState>>) -> Response {
     let lines = BroadcastStream::new(server.events.subscribe()).map(|line| {
         let line = match line {
@@ -138,7 +140,8 @@ pub(super) async fn events(State(server): State<ErasedArc<PeerState>>) -> Respon
     event_stream(lines)
 }
 
-/// POST /v1/drain, /v1/undrain.
+/// `POST /v1/drain` and `POST /v1/undrain`: takes the node out of service, or puts it back. With
+/// `?keep`, a drain persists across restarts.
 pub(super) async fn set_draining(
     State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
@@ -148,30 +151,36 @@ pub(super) async fn set_draining(
         .unwrap_or_default()
         .split('&')
         .any(|pair| matches!(pair, "keep" | "keep=true" | "keep=1"));
+
     if !draining && is_drained_by_revocation(&server, &server.view.load()) {
         let detail = "the node stays drained, because `revoke --drain` has taken it out of service; \
                       let it join again with a new token";
         return problem::response(StatusCode::CONFLICT, "revoked", detail);
     }
-    // It fails only while the node is ending.
+
+    // Sending fails only while the node shuts down.
     let _ = server.notes.send(Message::input(Input::Drain(draining))).await;
+
     let mut body = json!({ "draining": draining });
     if draining && keep {
         let (done, settled) = tokio::sync::oneshot::channel();
         let _ = server.notes.send(Message::KeepDrain).await;
-        // The caller may restart the node as soon as it has the response.
+        // The drain must be stored first, because the caller may restart the node right after the
+        // response.
         let _ = server.notes.send(Message::Settled(done)).await;
         body["kept"] = settled.await.is_ok().into();
     }
+
     problem::json(StatusCode::OK, &body)
 }
 
-/// GET /livez: the process answers.
+/// `GET /livez`: the liveness check, which always succeeds.
 pub(super) async fn livez() -> Response {
     "ok\n".into_response()
 }
 
-/// GET /readyz, /healthz: a first rule set is active and the node is in service.
+/// `GET /readyz` and `GET /healthz`: the readiness check, which succeeds if a first rule set is
+/// active and the node is in service.
 pub(super) async fn readyz(
     State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
@@ -179,6 +188,7 @@ pub(super) async fn readyz(
     let view = server.view.load();
     let checks = readiness_checks(&server, &view);
     let ready = checks.iter().all(|(_, fine, _)| *fine);
+
     let mut text = String::new();
     if query.as_deref().is_some_and(|query| query.contains("verbose")) || !ready {
         for (name, fine, what) in checks {
@@ -188,6 +198,7 @@ pub(super) async fn readyz(
         write_warnings(&server, &view, &mut text);
     }
     text.push_str(if ready { "ready\n" } else { "not ready\n" });
+
     let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, text).into_response()
 }
@@ -201,11 +212,13 @@ fn readiness_checks<'v>(server: &PeerState, view: &'v View) -> [(&'static str, b
     let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
     let has_rules = loaded && missing.is_none();
     let has_sources = !has_rules || server.auth_sources.has_started();
+
     let service = if is_drained_by_revocation(server, view) {
         ("service", false, "this node was revoked with --drain, and has to join again")
     } else {
         ("service", !status.draining && !server.ended.load(Relaxed), "not draining")
     };
+
     [
         ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
         ("authentication", has_sources, "the first load of password files and keys has ended"),
@@ -231,16 +244,18 @@ pub(crate) fn not_ready_cause(server: &PeerState) -> Option<NotReadyCause> {
     causes.max()
 }
 
-/// What is wrong with a node and does not make it unready.
+/// Appends a line for each problem that does not affect readiness.
 fn write_warnings(server: &PeerState, view: &View, text: &mut String) {
     let status = &view.status;
     let mut warn = |line: String| text.push_str(&format!("[!] {line}\n"));
+
     if let Some(why) = &view.not_following {
         warn(format!("orchestrator: {why}"));
     }
     if !status.alarm.is_empty() {
         warn(format!("alarm: {}", status.alarm));
     }
+
     for one in status.rejected.iter().take(REJECTED_SHOWN) {
         warn(format!("rule {}: version {} is not active: {}", one.id, one.version.get(), one.why));
     }
@@ -248,23 +263,26 @@ fn write_warnings(server: &PeerState, view: &View, text: &mut String) {
     for problem in auth_problems.iter().take(REJECTED_SHOWN) {
         warn(format!("authentication: {problem}"));
     }
+
     for (url, why) in server.unresolved.load().iter() {
         warn(format!("name: {url}: {why}"));
     }
     if let Some(why) = server.disk.trouble() {
         warn(format!("disk: the state can't be stored: {why}"));
     }
+
     let certificates = server.traffic.certificates.iter();
     let now = std::time::SystemTime::now();
     for line in certificates.flat_map(|all| all.warnings(now)).take(CERTIFICATES_SHOWN) {
         warn(format!("certificate: {line}"));
     }
+
     if !status.behind.is_zero() {
         warn(String::from("stale: a newer revision is known than the one held"));
     }
 }
 
-/// GET /metrics.
+/// `GET /metrics`: returns the node's Prometheus metrics.
 pub(super) async fn metrics(
     State(server): State<ErasedArc<PeerState>>,
     headers: HeaderMap,
@@ -279,34 +297,40 @@ fn scrape(server: &PeerState) -> String {
         let budgets = routes.retry_budgets(RULES_SHOWN, now);
         (routes.latency_rows(now), budgets, routes.verdicts(), routes.ejected(now))
     };
+
     let mut text = String::new();
     write_process(server, &mut text);
     server.requests.write(&mut text);
     cache_summary::write_metrics(server.cache_store.statistics(), &mut text);
     server.shared_limits.write_metrics(&mut text);
     readiness::write_metrics(&server.published.load(), &mut text);
+
     let verdicts = verdicts.into_iter().map(|(target, check, well)| {
         (format!("target=\"{target}\",check={check:?}"), u8::from(well))
     });
     let help = "1 for a target that passes its health check.";
     samples("tradewind_target_healthy", "gauge", help, verdicts, &mut text);
+
     let ejected = ejected.into_iter().map(|target| (format!("target=\"{target}\""), 1));
     let help = "1 for a target that is ejected, or on trial after that.";
     samples("tradewind_target_ejected", "gauge", help, ejected, &mut text);
+
     let budgets = budgets.into_iter().map(|(rule, left)| (format!("rule=\"{rule}\""), left));
     let help = "What is left of the repeats that a rule may make.";
     samples("tradewind_retry_budget_remaining_ratio", "gauge", help, budgets, &mut text);
+
     server.metrics.write(&server.view.load(), &server.activator, &rows, now, &mut text);
     text
 }
 
-/// Writes who the node is, and how its process is.
+/// Writes the metrics for the node's identity, memory, disk, access log and certificates.
 fn write_process(server: &PeerState, text: &mut String) {
     let (node, region, commit) =
         (&server.node, &server.region, release::commit_of(server.release).unwrap_or(""));
     let labels =
         format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
     samples("tradewind_node_info", "gauge", "Who the node is; always 1.", [(labels, 1)], text);
+
     let limit = server.traffic.ceilings.memory_limit();
     let lost = server.access_log.as_ref().map(|log| log.dropped());
     let failing = u64::from(server.disk.trouble().is_some());
@@ -323,16 +347,18 @@ fn write_process(server: &PeerState, text: &mut String) {
             value(name, kind, help, reading, text);
         }
     }
+
     let expiries = server.traffic.certificates.iter().flat_map(|all| all.expiries());
     let expiries =
         expiries.map(|(file, expiry)| (format!("file={:?}", file.display().to_string()), expiry));
     let help = "When the certificate of a file expires, since 1970.";
     samples("tradewind_certificate_expiry_timestamp_seconds", "gauge", help, expiries, text);
+
     let own = server.tls.as_ref().and_then(|tls| tls.validity());
     own_expiry(own.map(|(_, expires)| expires), text);
 }
 
-/// GET /version.
+/// `GET /version`: returns the program's version and commit.
 pub(super) async fn version(State(server): State<ErasedArc<PeerState>>) -> Response {
     problem::json(
         StatusCode::OK,
@@ -340,11 +366,12 @@ pub(super) async fn version(State(server): State<ErasedArc<PeerState>>) -> Respo
     )
 }
 
-/// Rejected rules that the health page names.
+/// The most rejected rules, and the most authentication problems, that `/readyz` lists.
 const REJECTED_SHOWN: usize = 10;
-/// Certificates that the health page warns of.
+/// The most certificate warnings that `/readyz` lists.
 const CERTIFICATES_SHOWN: usize = 10;
-/// Rules with a series of their own for the retry budget.
+/// The most rules that get their own series in the retry budget metric.
 const RULES_SHOWN: usize = 100;
-/// The view is published with every input of the engine, which has one every few seconds at least.
+/// The age of the view at which the engine is considered stalled. A new view is published after
+/// each input, and a healthy engine has an input every few seconds at least.
 const STALLED: std::time::Duration = std::time::Duration::from_secs(10);

@@ -1,7 +1,18 @@
 //! The peer port: the HTTP API of a node, for other nodes, people and programs.
 //!
-//! Reads are served from the published view; writes and digests go to the engine's mailbox. Every
-//! request is checked before its body is read, and every body has a limit.
+//! Begin with `router`, which lists the endpoints. Their middleware, `guard`, authenticates a
+//! request before its body is read, and limits the body's size and the time to respond.
+//!
+//! Handlers share a `PeerState`, and never call the engine directly. Reads use the snapshot (the
+//! *view*) that the driver publishes. Writes and digests go to the driver's mailbox.
+//!
+//! - `configuration` reads rules.
+//! - `write` changes rules, with the help of `preconditions` (ETags), `answers` (idempotency keys),
+//!   `protection` (checks without an orchestrator) and `refusals` (error responses).
+//! - `gossip` and `sealing_keys` serve other nodes, and `seed` serves provisional nodes.
+//! - `purges` issues and lists cache purges.
+//! - `look` serves status, health checks, metrics and draining.
+//! - `explain` and `tap` help operators to debug requests.
 
 mod answers;
 mod configuration;
@@ -104,7 +115,8 @@ async fn not_found(uri: Uri) -> Response {
     problem::no_endpoint(Port::Peer, "no_such_path", &detail)
 }
 
-/// Serves the peer port until `ended` says so.
+/// Serves the peer port until `ended` becomes true. `files` holds the operator's certificates for
+/// browsers and other clients.
 pub(crate) async fn serve(
     listener: TcpListener,
     server: ErasedArc<PeerState>,
@@ -116,20 +128,24 @@ pub(crate) async fn serve(
     connections::serve(listener, router(server), PortBounds::default(), tls, ended).await;
 }
 
-/// Checks a request before its body is read.
+/// The middleware around the API's handlers. Checks a request before its body is read, and adds the
+/// node's name and region to the response.
 async fn guard(
     State(server): State<ErasedArc<PeerState>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    // What only nodes send.
+    // Digests and usage reports come from other nodes, and have tighter size and time limits.
     let is_digest = matches!(request.uri().path(), "/v1/configuration-update" | "/v1/usage");
     let accept_signature = server.access.accept_signature(&request);
+
     let mut response = match check(&server, is_digest, &request) {
         Ok((caller, signed)) => {
             let head = request.method().is_safe().then(|| head_of(&request));
             request.extensions_mut().insert(caller);
             let response = answer(&server, is_digest, signed, request, next).await;
+
+            // A streaming response must end when the reader's credential is no longer valid.
             match head {
                 Some(head) => server.access.end_with_credential(head, response),
                 None => response,
@@ -137,6 +153,7 @@ async fn guard(
         }
         Err(problem) => refused(&problem),
     };
+
     accept_signature.apply(&mut response);
     let out = response.headers_mut();
     if let Ok(node) = HeaderValue::from_bytes(server.node.as_str().as_bytes()) {
@@ -148,7 +165,8 @@ async fn guard(
     response
 }
 
-/// Returns the digest that the body must have, where the request is signed.
+/// Authenticates a request and validates its head. Returns the caller and, for a signed request,
+/// the content digest that the body must match.
 fn check(
     server: &PeerState,
     is_digest: bool,
@@ -156,6 +174,7 @@ fn check(
 ) -> Result<(Caller, Option<ContentDigest>), Box<ProblemDocument>> {
     let (headers, path) = (request.headers(), request.uri().path());
     server.access.check_host(request)?;
+
     let is_open = matches!(path, "/livez" | "/readyz" | "/healthz" | "/version" | "/openapi.json");
     let proved = if is_open {
         (Caller::Trusted, None)
@@ -165,21 +184,24 @@ fn check(
     } else {
         server.access.check_signature_or_token(request, is_digest)?
     };
+
     Access::check_post(request)?;
     if headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
         let (status, detail) =
             (StatusCode::UNSUPPORTED_MEDIA_TYPE, "the body must not be compressed");
         return Err(Box::new(problem::of(status, "encoded", detail)));
     }
+
     let declared =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     if declared.is_some_and(|declared: usize| declared > most(is_digest)) {
         return Err(Box::new(too_large(most(is_digest))));
     }
+
     Ok(proved)
 }
 
-/// The most bytes in a body.
+/// Returns the size limit of a request body.
 fn most(is_digest: bool) -> usize {
     if is_digest { DIGEST_BYTES } else { CONFIGURATION_BYTES }
 }
@@ -200,6 +222,7 @@ async fn answer(
     let bytes = &server.metrics.peer_bytes;
     let path = request.uri().path().to_owned();
     let request = request.map(|body| bytes.watch(&path, Direction::In, body));
+
     let answering = async {
         match read_body(server, is_digest, signed, request).await {
             Ok((request, _held)) => next.run(request).await,
@@ -208,6 +231,7 @@ async fn answer(
     };
     let deadline = if is_digest { DIGEST_DEADLINE } else { ANSWER_DEADLINE };
     let answered = tokio::time::timeout(deadline, answering).await;
+
     let watched = answered.map(|r| r.map(|body| bytes.watch(&path, Direction::Out, body)));
     watched.unwrap_or_else(|_| {
         let detail = "the request was not received and processed in time";
@@ -215,7 +239,8 @@ async fn answer(
     })
 }
 
-/// Gives a request whose body is in memory, for as long as `HeldBody` lives.
+/// Buffers the body of a POST or of a signed request, and verifies a signed content digest. The
+/// body is charged to the port's memory budget until the `HeldBody` is dropped.
 async fn read_body(
     server: &PeerState,
     is_digest: bool,
@@ -225,6 +250,7 @@ async fn read_body(
     if request.method() != Method::POST && signed.is_none() {
         return Ok((request, None));
     }
+
     let Bodies { digests, configurations, .. } = &server.bodies;
     let memory = if is_digest { digests } else { configurations };
     let (head, body) = request.into_parts();
@@ -236,6 +262,7 @@ async fn read_body(
         };
         Box::new(problem::of(status, code, &error.to_string()))
     })?;
+
     if signed.is_some_and(|signed| !signed.matches(&body)) {
         let detail = "the body is not the one that was signed";
         return Err(Box::new(problem::of(StatusCode::BAD_REQUEST, "altered", detail)));
@@ -243,7 +270,7 @@ async fn read_body(
     Ok((Request::from_parts(head, Body::from(body)), Some(held)))
 }
 
-/// From a request's head to the head of its response, slow bodies included.
+/// The longest time from a request's head to the head of its response, including reading the body.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
-/// The time from the head of a request for a digest to the head of its response.
+/// The longest time from the head of a digest or usage request to the head of its response.
 const DIGEST_DEADLINE: Duration = Duration::from_secs(5);

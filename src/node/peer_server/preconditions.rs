@@ -1,17 +1,17 @@
-//! Entity tags of rules, and the conditions that requests make with them (RFC 9110, section 13).
+//! The ETags of rules, and conditional requests (RFC 9110, section 13).
 //!
-//! A condition on a write that is malformed or not supported is an error: ignoring it would make a
-//! write that the client wanted to prevent. On a read it is ignored; the response is complete then.
+//! A malformed or unsupported condition on a write is an error, because ignoring it could apply a
+//! write that the client wanted to prevent. On a read it is ignored, and the full response is sent.
 
 use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use tradewind_engine::port::Expected;
 use tradewind_model::ids::{NodeId, Version};
 use tradewind_model::ledger::rule_set::{Effective, Origin};
 
-/// The tag of a rule's version: `"v7"`, or `"v8.fra2"` for an override.
+/// Returns the ETag of a rule: `"v7"`, or `"v8.fra2"` for an override.
 ///
-/// What follows a `~` covers the rest of the representation: the overlay, and for a rule of the
-/// rules file, whose versions begin again with each process, when it was read.
+/// Suffixes that start with `~` cover what the version does not. An overlay adds its hash. A rule
+/// from the rules file adds the time it was read, because its versions restart with each process.
 pub(super) fn rule_tag(effective: &Effective, overlay: Option<&str>) -> String {
     let version = effective.version.get();
     let mut tag = match &effective.origin {
@@ -19,6 +19,7 @@ pub(super) fn rule_tag(effective: &Effective, overlay: Option<&str>) -> String {
         Origin::Ledger => format!("\"v{version}"),
         Origin::File => format!("\"v{version}~{:x}", effective.created.0),
     };
+
     if let Some(overlay) = overlay {
         tag.push('~');
         tag.push_str(&blake3::hash(overlay.as_bytes()).to_hex()[..16]);
@@ -27,11 +28,11 @@ pub(super) fn rule_tag(effective: &Effective, overlay: Option<&str>) -> String {
     tag
 }
 
-/// Whether If-None-Match names this tag.
+/// Whether `If-None-Match` matches `tag`, which means that the client's copy is current.
 pub(super) fn is_known(headers: &HeaderMap, tag: &str) -> bool {
     match read_list(headers, &IF_NONE_MATCH) {
         Ok(Some(Tags::Any)) => true,
-        // The weak comparison.
+        // `If-None-Match` uses the weak comparison, which ignores `W/`.
         Ok(Some(Tags::List(tags))) => tags.iter().any(|one| one.trim_start_matches("W/") == tag),
         Ok(None) | Err(_) => false,
     }
@@ -40,26 +41,28 @@ pub(super) fn is_known(headers: &HeaderMap, tag: &str) -> bool {
 /// The condition under which a rule may be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Condition {
-    /// None.
+    /// The write is unconditional.
     Nothing,
-    /// There is no such rule: `If-None-Match: *`.
+    /// The rule must not exist (`If-None-Match: *`).
     Absent,
-    /// There is one: `If-Match: *`.
+    /// The rule must exist (`If-Match: *`).
     Present,
-    /// It has one of these versions, of the ledger or of an override by this node.
+    /// The rule must have one of these versions. The version of an override comes with the node
+    /// that wrote it.
     OneOf(Vec<(Version, Option<NodeId>)>),
 }
 
-/// A header with a condition that is not accepted, and why.
+/// The name of an invalid conditional header, and the reason.
 pub(super) type BadCondition = (&'static str, String);
 
 impl Condition {
-    /// Of a write with these headers.
+    /// Parses the conditional headers of a write.
     pub(super) fn read(headers: &HeaderMap) -> Result<Condition, BadCondition> {
         if headers.contains_key(IF_UNMODIFIED_SINCE) {
             let detail = "not supported; use If-Match with the ETag of the rule";
             return Err(("If-Unmodified-Since", detail.to_owned()));
         }
+
         let given = read_list(headers, &IF_MATCH).map_err(|detail| ("If-Match", detail))?;
         let refused = read_list(headers, &IF_NONE_MATCH);
         match (given, refused.map_err(|detail| ("If-None-Match", detail))?) {
@@ -80,15 +83,17 @@ impl Condition {
         }
     }
 
-    /// The condition for one rule as the engine checks it. None where it does not hold.
+    /// Translates the condition for one rule into the form that the engine checks. Returns `None`
+    /// if the condition is already known to fail.
     pub(super) fn expected(&self, current: Option<&Effective>) -> Option<Expected> {
         let current = current.filter(|rule| !rule.body.is_retired());
-        // The engine and orchestrators don't count what only the rules file has.
+        // The engine and orchestrators treat a rule that is only in the rules file as absent.
         let in_file = current.is_some_and(|rule| rule.origin == Origin::File);
         let version = |rule: &Effective| match &rule.origin {
             Origin::Override(node) => (rule.version, Some(node.clone())),
             Origin::Ledger | Origin::File => (rule.version, None),
         };
+
         match (self, current.map(version)) {
             (Condition::Nothing, _) => Some(Expected::Anything),
             (Condition::Absent, _) => (!in_file).then_some(Expected::Absent),
@@ -99,7 +104,7 @@ impl Condition {
             (Condition::Present, Some(_)) if in_file => Some(Expected::Absent),
             (Condition::Present, Some((version, node))) => Some(Expected::Version(version, node)),
             (Condition::OneOf(versions), current) => {
-                // This node may not have the newest version yet: then the condition names it.
+                // If no version matches, this node may be behind, so the highest one is passed on.
                 let named = versions.iter().find(|named| current.as_ref() == Some(named));
                 let (version, node) = named.or(versions.iter().max())?.clone();
                 Some(Expected::Version(version, node))
@@ -110,13 +115,13 @@ impl Condition {
 
 /// The value of If-Match or If-None-Match.
 enum Tags<'h> {
-    /// `*`.
+    /// The wildcard `*`.
     Any,
-    /// At least one, with quotes and maybe `W/`.
+    /// One or more entity tags, including their quotes and any `W/` prefix.
     List(Vec<&'h str>),
 }
 
-/// All lines of a header as one list. None where it is not there.
+/// Parses all lines of a header as one list of entity tags. Returns `None` if the header is absent.
 fn read_list<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<Tags<'h>>, String> {
     let mut tags = Vec::new();
     let mut any = false;
@@ -129,6 +134,7 @@ fn read_list<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<Tag
             rest = after;
         }
     }
+
     match (any, tags.is_empty()) {
         (true, true) => Ok(Some(Tags::Any)),
         (false, false) => Ok(Some(Tags::List(tags))),
@@ -137,11 +143,12 @@ fn read_list<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<Tag
     }
 }
 
-/// The first entity tag of a list, and what follows its comma.
+/// Splits a list into its first entity tag and the text after the comma.
 fn split_tag(list: &str) -> Option<(&str, &str)> {
     let opaque = list.strip_prefix("W/").unwrap_or(list).strip_prefix('"')?;
     let length = list.len() - opaque.len() + opaque.find('"')? + 1;
     let (tag, rest) = list.split_at(length);
+
     let rest = rest.trim_start();
     match rest.strip_prefix(',') {
         Some(rest) => Some((tag, rest.trim_start())),
@@ -159,6 +166,7 @@ fn read_version(tag: &str) -> Result<(Version, Option<NodeId>), BadCondition> {
         };
         Some((Version::new(number.parse().ok()?)?, node))
     };
+
     read().ok_or_else(|| {
         let detail = match tag.strip_prefix("W/") {
             Some(strong) => format!("{tag} is a weak tag, which never matches; use {strong}"),

@@ -1,4 +1,4 @@
-//! What a node checks about protection, readiness and ports when it writes rules itself, without an orchestrator.
+//! Checks a write's effect on protection, readiness and ports when no orchestrator is reachable.
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
@@ -24,6 +24,7 @@ pub(super) fn prepare_overrides(
     let is_quick = writes.len() + set.overrides.len() <= QUICK_RULES;
     let mut order = || order_overrides(writes, set, &StoredRules);
     if is_quick { order() } else { run_blocking(order) }?;
+
     let is_relevant = |write: &&OverrideWrite| {
         let (before, after) = (data(set, &write.id), write.body.data());
         before.as_ref() != after && before.iter().chain(after).any(|it| StoredRules.protects(it))
@@ -32,7 +33,8 @@ pub(super) fn prepare_overrides(
     if relevant.is_empty() {
         return Ok(Vec::new());
     }
-    // It may look at all rules.
+
+    // Computing the warnings may scan all rules.
     Ok(run_blocking(|| warnings(&relevant, writes, set)))
 }
 
@@ -48,7 +50,7 @@ pub(super) fn check_ready_rules(
     check_health_checks(&written, &held, |id| data(set, id))
 }
 
-/// The conflict that the writes would cause at a port with a TCP rule.
+/// Returns the conflict that the writes would cause at a port with a TCP rule, if any.
 pub(super) fn port_conflict(writes: &[OverrideWrite], set: &RuleSet) -> Option<PortConflict> {
     let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
     let claim = |id: RuleId| PortClaim::of(&id, &data(set, &id)?);
@@ -57,7 +59,8 @@ pub(super) fn port_conflict(writes: &[OverrideWrite], set: &RuleSet) -> Option<P
     })
 }
 
-/// `writes` are those of `all` that change protection.
+/// Returns the warnings about protection for a request. `all` holds all of its writes, and `writes`
+/// only the writes that change a protecting rule.
 fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> Vec<Warning> {
     let change = |write: &&OverrideWrite| RuleChange {
         id: write.id.clone(),
@@ -65,6 +68,8 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
         after: write.body.data().and_then(|data| StoredRules.outline(data)),
     };
     let changes: Vec<RuleChange> = writes.iter().map(change).collect();
+
+    // Warn about hosts that lose protection.
     let mut sites: Vec<(RuleId, Outline)> = Vec::new();
     if changes.iter().any(|change| change.loosened().is_some()) {
         sites.extend(set.ids().into_iter().filter_map(|id| {
@@ -81,6 +86,8 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
     };
     let sites = sites.iter().map(|(id, site)| (id, site));
     let mut warnings = removed_protection(&changes, sites, served);
+
+    // Warn about problems with the auth services that the rules use.
     let outline_of = |id: &RuleId| match all.iter().find(|write| write.id == *id) {
         Some(write) => StoredRules.outline(write.body.data()?),
         None => StoredRules.outline(&data(set, id)?),
@@ -88,7 +95,8 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
     warnings.extend(changes.iter().filter_map(|change| {
         Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))
     }));
-    // One such warning is enough for the whole write.
+
+    // Warn once for the whole write that older nodes may not enforce the new protection.
     let protecting = changes.iter().find(|one| one.after.as_ref().is_some_and(Outline::protects));
     warnings.extend(protecting.map(|change| (change.id.clone(), UNCHECKED.to_owned())));
     warnings
@@ -100,5 +108,5 @@ fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
 
 const UNCHECKED: &str = "no orchestrator has checked that all nodes understand the protection in this \
                          write: a node of an earlier release may serve its hosts without it";
-/// So many rules are compared within a millisecond.
+/// The most writes and overrides that are ordered without `run_blocking`, in under a millisecond.
 const QUICK_RULES: usize = 200;

@@ -1,8 +1,9 @@
-//! Purges at a node: `POST /v1/purge`, the `PURGE` of clients, and `GET /v1/purges` for people and for
-//! other nodes.
+//! Issues and lists cache purges: `POST /v1/purge`, clients' `PURGE` requests, and `GET
+//! /v1/purges`.
 //!
-//! A purge goes through an orchestrator if one takes it; otherwise this node issues it in its own log.
-//! A purge that is issued twice does no harm, so an orchestrator that does not answer needs no care.
+//! A purge goes through an orchestrator if one accepts it. Otherwise this node issues the purge in
+//! its own log. That is safe even if the orchestrator merely failed to respond, because a duplicate
+//! purge does no harm.
 
 use std::time::Duration;
 
@@ -37,10 +38,10 @@ use crate::message::Message;
 use crate::peers::client::PROTOBUF;
 use crate::peers::purge_progress::Search;
 
-/// How long the response waits until a purge has come back from the orchestrator to this node.
+/// How long a response waits for this node to apply a purge that went through an orchestrator.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// POST purge.
+/// `POST /v1/purge`: purges cached responses across the fleet.
 pub(super) async fn purge(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
@@ -50,6 +51,7 @@ pub(super) async fn purge(
         Ok(request) => request,
         Err(response) => return *response,
     };
+
     let refuse = |code, why: PurgeRefused| {
         problem::response(StatusCode::SERVICE_UNAVAILABLE, code, &why.to_string())
     };
@@ -83,6 +85,7 @@ async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Fa
                 "the URL or a tag is too long or not valid for a purge",
             ));
         }
+
         if let Err(error) = issue(server, request).await {
             tracing::warn!(%error, "cannot issue the purge of a PURGE request");
             return Err(Failure::PurgeUnavailable);
@@ -91,6 +94,7 @@ async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Fa
     Ok(())
 }
 
+/// Issues purges through an orchestrator, or else at this node.
 async fn issue(server: &PeerState, mut request: PurgeRequest) -> Result<Purged, PurgeRefused> {
     let began = server.clock.now();
     match server.orchestrators.purge(&request).await {
@@ -109,10 +113,12 @@ async fn issue(server: &PeerState, mut request: PurgeRequest) -> Result<Purged, 
 async fn wait_until_applied(server: &PeerState, receipt: Receipt) {
     let mut applied = server.purge_progress.subscribe();
     let waiting = applied.wait_for(|applied| applied.positions.get(receipt.log) >= receipt.number);
-    // The orchestrator has the purge, so it also arrives if this takes longer.
+    // A timeout is no error: the orchestrator has accepted the purge, so it will arrive later.
     drop(timeout(APPLY_TIMEOUT, waiting).await);
 }
 
+/// Issues purges in this node's own log. If the request asks to wait, also tracks their progress at
+/// other nodes.
 async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged, PurgeRefused> {
     let (reply, issued) = oneshot::channel();
     let PurgeRequest { purges, wait } = request;
@@ -120,6 +126,7 @@ async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged,
     let message = Message::Purge { purges, is_awaited: wait.is_some(), reply };
     server.notes.send(message).await.map_err(|_| PurgeRefused::TooMany)?;
     let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)??;
+
     let Some(wait) = wait else { return Ok(Purged { receipt, progress: None, warnings }) };
     let view = server.view.load_full();
     let search = Search {
@@ -139,7 +146,8 @@ pub(super) struct ListQuery {
     since: Option<String>,
 }
 
-/// GET purges: the recent ones as JSON, or for a node the batches beyond its positions.
+/// `GET /v1/purges`: lists recent purges as JSON. With `?since=`, a node instead receives the
+/// batches after its positions in the purge logs.
 pub(super) async fn list(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
@@ -154,7 +162,8 @@ pub(super) async fn list(
         Ok(Some(since)) => parse_positions(&since),
         Err(_) => None,
     };
-    // Batches have the queries of URLs, which the list hides.
+
+    // Only nodes may read batches, because they contain the query strings that the list hides.
     if !caller.has(Right::Node) {
         let detail = format!("{caller} may list purges only without a query");
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
@@ -162,7 +171,9 @@ pub(super) async fn list(
     let Some(since) = since else {
         return problem::bad_query("the query takes since=LOG:NUMBER,LOG:NUMBER");
     };
-    // The view can be ahead of the cache for a moment, and those who wait rely on these positions.
+
+    // Callers that wait for a purge rely on these positions, so they come from the cache. The view
+    // can briefly be ahead of the cache.
     let positions = Some(server.purge_progress.current().positions.clone());
     let update = PurgeUpdate { batches: view.purges.page_after(&since), positions };
     ([(CONTENT_TYPE, PROTOBUF)], encode_update(&update)).into_response()

@@ -1,4 +1,4 @@
-//! Refused writes as problem documents.
+//! Turns refused writes into problem documents (RFC 9457).
 
 use axum::response::Response;
 use http::StatusCode;
@@ -12,7 +12,7 @@ use tradewind_rules::wire::by_id::ReadError;
 
 use super::super::subscriber::writes::{Refusal, RefusalKind};
 
-/// Why a body was not read as rules.
+/// Describes why a request body could not be parsed as rules.
 pub(super) fn unreadable(error: &ReadError) -> Box<ProblemDocument> {
     let bad = StatusCode::BAD_REQUEST;
     Box::new(match error {
@@ -27,12 +27,11 @@ pub(super) fn unreadable(error: &ReadError) -> Box<ProblemDocument> {
     })
 }
 
-/// A body that is no JSON text.
 pub(super) fn not_json(why: &str) -> ProblemDocument {
     problem::of(StatusCode::BAD_REQUEST, "not_json", &format!("the body is not JSON: {why}"))
 }
 
-/// A write that this node refused.
+/// Builds the response to a write that this node refused.
 pub(super) fn refuse(refused: &WriteRefused) -> Response {
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     let (status, code, detail) = match refused {
@@ -68,6 +67,7 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
             (StatusCode::INSUFFICIENT_STORAGE, "not_stored", NOT_STORED.to_owned())
         }
     };
+
     let mut document = problem::of(status, code, &detail);
     if let WriteRefused::Precondition(_, current)
     | WriteRefused::VersionTooLow(_, current)
@@ -78,7 +78,8 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
     problem::answer(&document)
 }
 
-/// A write of a rule that the certificate of this node does not allow, whoever asks for it.
+/// Builds the response for a rule that this node's certificate does not allow it to write,
+/// regardless of the caller's rights.
 pub(super) fn not_allowed_here(node: &NodeId, id: &RuleId) -> Response {
     let prefix = if is_drain_rule_id(id.as_str()) { DRAIN_PREFIX } else { id.as_str() };
     let detail = format!(
@@ -89,7 +90,7 @@ pub(super) fn not_allowed_here(node: &NodeId, id: &RuleId) -> Response {
     problem::response(StatusCode::FORBIDDEN, "node_not_allowed", &detail)
 }
 
-/// A write that an orchestrator refused.
+/// Builds the response to a write that an orchestrator refused.
 pub(super) fn refused_by_orchestrator(refusal: &Refusal) -> Response {
     let (status, code) = match refusal.kind {
         RefusalKind::Invalid => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_rule"),
@@ -99,6 +100,7 @@ pub(super) fn refused_by_orchestrator(refusal: &Refusal) -> Response {
         RefusalKind::Forbidden => (StatusCode::BAD_GATEWAY, "orchestrator_refused"),
         RefusalKind::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
     };
+
     let mut document = problem::of(status, code, &refusal.message);
     for (field, what) in &refusal.fields {
         document = document.error(field.clone(), "invalid", what.clone());

@@ -1,5 +1,6 @@
-//! The keys that open the private keys of the fleet's certificates, for another node: it may have an empty
-//! disk while no orchestrator runs.
+//! Shares the sealing keys, which decrypt the private keys of the fleet's certificates.
+//!
+//! A node that starts with an empty disk while no orchestrator runs can only get them from a peer.
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -10,7 +11,7 @@ use tradewind_control::port::problem;
 
 use super::state::PeerState;
 
-/// GET sealing-keys.
+/// `GET /v1/sealing-keys`: returns the sealing keys to a node that presents its certificate.
 pub(super) async fn all(State(server): State<ErasedArc<PeerState>>, request: Request) -> Response {
     if !server.access.is_certified_node(&request) {
         let detail = "only nodes that show their certificate get these keys";
@@ -19,7 +20,7 @@ pub(super) async fn all(State(server): State<ErasedArc<PeerState>>, request: Req
     response(&server)
 }
 
-/// The keys, for a caller that may have them.
+/// Builds the response with the sealing keys. The request must already be authorised.
 pub(super) fn response(server: &PeerState) -> Response {
     let keys = server.sealing_keys.all().into_iter().map(|key| Value::from(key.to_hex()));
     problem::json(StatusCode::OK, &Value::Array(keys.collect()))

@@ -1,8 +1,9 @@
-//! The endpoints under /v1/seed/: what a provisional node reads with the token of its group.
+//! The endpoints under `/v1/seed/`, from which a provisional node reads rules and keys with its
+//! group's token.
 //!
-//! The token opens these endpoints and no others, and it is checked with every request. The seed keeps
-//! no state about its readers, so they are not its neighbours. Refusing a token costs one signature
-//! check, as refusing any other token does.
+//! The token is valid only for these endpoints, and is checked with every request. A seed keeps no
+//! state about its readers, so they do not become its neighbours. Refusing a group token costs one
+//! signature check, like any other token.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -29,22 +30,26 @@ use super::sealing_keys;
 use super::state::PeerState;
 use crate::peers::seed_client::{NO_SEED, SeedStatus, TOKEN_REFUSED, TOKEN_REVOKED, TOKEN_UNKNOWN};
 
-/// What the paths of these endpoints begin with.
+/// The path prefix of the seed endpoints.
 pub(super) const PREFIX: &str = "/v1/seed/";
-/// Between two log messages about refused tokens.
+/// The shortest time between two log messages about refused tokens.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Refuses a request unless it has a valid token of a group, and this node can judge that.
+/// Checks that a request has a valid group token. Also refuses the request if this node could have
+/// missed the token's revocation.
 pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<ProblemDocument>> {
     let refuse = |status, code, detail: &str| Box::new(problem::of(status, code, detail));
     let unknown = |detail| refuse(StatusCode::UNAUTHORIZED, TOKEN_UNKNOWN, detail);
+
     let ends = request.extensions().get::<Addresses>().filter(|ends| ends.is_tls);
     let (Some(joined), Some(ends)) = (&server.joined, ends) else {
         return Err(unknown("this endpoint requires TLS, and the token of a group"));
     };
+
     let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = authorization.and_then(|value| GroupToken::parse(value.strip_prefix("Bearer ")?));
     let token = token.ok_or_else(|| unknown("this endpoint requires the token of a group"))?;
+
     let view = server.view.load();
     let ledger = view.status.rule_set.ledger.as_ref();
     let written = |id: &RuleId| Some(ledger?.record(id)?.created);
@@ -62,6 +67,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
             GroupRefusal::Token(_) => refuse(StatusCode::UNAUTHORIZED, TOKEN_UNKNOWN, &detail),
         });
     }
+
     // In each of these cases the token may be revoked without this node knowing it.
     let why = if view.revocation.or(joined.revocation()).is_some() {
         "the certificate of this seed was revoked, so it no longer learns of revocations"
@@ -75,15 +81,18 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
     Err(refuse(StatusCode::SERVICE_UNAVAILABLE, NO_SEED, why))
 }
 
-/// GET /v1/seed/status: a provisional node polls this, and reads what has changed.
+/// `GET /v1/seed/status`: returns the ledger position and hashes of the overrides and sealing keys.
+/// A provisional node polls this endpoint to detect changes.
 pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Response {
     let view = server.view.load();
     let position = view.status.accepted;
+
     let mut keys = blake3::Hasher::new();
     for key in server.sealing_keys.all() {
         keys.update(&key.id().0);
     }
     let overrides = blake3::Hash::from(view.status.rule_set.overrides.summary().hash);
+
     let status = SeedStatus {
         epoch: position.map_or(0, |at| at.epoch.0),
         revision: position.map_or(0, |at| at.revision.0),
@@ -93,18 +102,19 @@ pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Respon
     problem::json(StatusCode::OK, &serde_json::json!(status))
 }
 
-/// GET /v1/seed/ledger?since=EPOCH:REVISION: the frames of a pull.
+/// `GET /v1/seed/ledger?since=EPOCH:REVISION`: returns the ledger's changes as pull frames.
 pub(super) async fn ledger(
     State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let since = query.as_deref().and_then(|query| parse_position(query.strip_prefix("since=")?));
     let Some(since) = since else { return problem::bad_query("expected ?since=EPOCH:REVISION") };
+
     let since = if since.epoch.0 == 0 { None } else { Some(since) };
     frames(since_frames(&server.view.load(), since))
 }
 
-/// GET /v1/seed/overrides?after=ID: one page of the overrides, in the order of their ids.
+/// `GET /v1/seed/overrides?after=ID`: returns one page of the overrides, ordered by id.
 pub(super) async fn overrides(
     State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
@@ -116,7 +126,8 @@ pub(super) async fn overrides(
     frames(page(&server.view.load().status.rule_set.overrides, after.flatten().as_ref()))
 }
 
-/// GET /v1/seed/sealing-keys. The log is the only trace that these keys were handed out.
+/// `GET /v1/seed/sealing-keys`: returns the sealing keys. Each request is logged, because nothing
+/// else records who received the keys.
 pub(super) async fn sealing_keys(
     State(server): State<ErasedArc<PeerState>>,
     Extension(ends): Extension<Addresses>,

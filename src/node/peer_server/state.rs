@@ -1,4 +1,4 @@
-//! What the handlers of the peer port share: the parts of the node, and the limits of requests.
+//! The state that the handlers of the peer port share, and their resource limits.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
@@ -40,17 +40,22 @@ use crate::traffic::options::TrafficOptions;
 use crate::traffic::relays::FleetRelays;
 use crate::traffic::shared_limits::SharedLimits;
 
-/// What all handlers share.
+/// Handles to the parts of a node, shared by the peer port's handlers and the background tasks.
 pub(crate) struct PeerState {
     pub(crate) release: &'static str,
     pub(crate) node: NodeId,
     pub(crate) region: String,
+    /// The latest snapshot of the engine's state, which the driver publishes.
     pub(crate) view: Arc<ArcSwap<View>>,
+    /// The driver's mailbox.
     pub(crate) notes: mpsc::Sender<Message>,
+    /// The mutable routing state, from which route tables are built.
     pub(crate) routes: Arc<Mutex<RoutesState>>,
+    /// The route table that requests currently use.
     pub(crate) published: Arc<ArcSwap<Routes>>,
     pub(crate) auth_sources: Arc<AuthSources>,
     pub(crate) activator: Activator,
+    /// The ledger position whose rules are active.
     pub(crate) active: watch::Receiver<Option<Position>>,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<NodeMetrics>,
@@ -59,44 +64,47 @@ pub(crate) struct PeerState {
     pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) policy: Arc<PeerPolicy>,
     pub(crate) access: Access,
+    /// The engine's events as JSON, for `GET /v1/events`.
     pub(crate) events: broadcast::Sender<Arc<str>>,
     pub(crate) orchestrators: Orchestrators,
     pub(crate) peers: PeerClient,
     pub(crate) purge_progress: PurgeProgress,
     pub(crate) cache_store: Arc<CacheStore>,
     pub(crate) disk: Disk,
+    /// The status of the rules file: `none`, `ok`, or why it cannot be loaded.
     pub(crate) rules_file: Arc<ArcSwap<String>>,
     pub(crate) unresolved: Unresolved,
+    /// Whether the node has begun to shut down.
     pub(crate) ended: Arc<AtomicBool>,
     pub(crate) bodies: Bodies,
     pub(crate) page: Arc<FleetPage>,
-    /// Of a cluster with a CA.
+    /// The node's certificate and trusted keys, if the cluster has a CA.
     pub(crate) tls: Option<Arc<ControlTls>>,
     pub(crate) joined: Option<Joined>,
-    /// When a refusal at the endpoints of a seed was logged last.
+    /// When a refused token at the seed endpoints was last logged.
     pub(crate) seed_refusal_logged: Mutex<Option<Instant>>,
     pub(crate) sealing_keys: SealingKeys,
     pub(crate) shared_limits: SharedLimits,
     pub(crate) relays: FleetRelays,
 }
 
-/// What the requests of this port may take of memory and processors.
+/// Bounds the memory and processor time that requests to the peer port may use.
 pub(crate) struct Bodies {
     pub(super) digests: BodyMemory,
     pub(super) configurations: BodyMemory,
-    /// Responses about all rules or targets that are being made.
+    /// Limits how many expensive responses, such as lists of all rules, are built at once.
     large: Semaphore,
-    /// Of writes with an Idempotency-Key.
+    /// The recent writes that had an `Idempotency-Key`.
     pub(super) answers: Mutex<VecDeque<answers::Remembered>>,
 }
 
 impl Default for Bodies {
     fn default() -> Self {
         Bodies {
-            // More than one source may have connections, so none can take it all.
+            // This exceeds the connection limit per source, so one source cannot use it all.
             digests: BodyMemory::new(384, DIGEST_BYTES),
             configurations: BodyMemory::new(4, CONFIGURATION_BYTES),
-            // Large responses take one processor from traffic, not all.
+            // Large responses may take only one processor away from traffic.
             large: Semaphore::new(1),
             answers: Mutex::default(),
         }
@@ -104,13 +112,14 @@ impl Default for Bodies {
 }
 
 impl PeerState {
-    /// What decides whether this node can use the relays of other regions.
+    /// Returns the state that decides whether this node can use the relays of other regions.
     pub(crate) fn relay_access(&self) -> RelayAccess {
         let (region, relays) = (self.region.clone(), self.relays.clone());
         RelayAccess { region, relays }
     }
 
-    /// Makes a response that may take long; one at a time.
+    /// Builds an expensive response without stalling the control tasks. Only one is built at a
+    /// time.
     pub(super) async fn make<T>(&self, response: impl FnOnce() -> T) -> T {
         // The semaphore is never closed.
         let _turn = self.bodies.large.acquire().await;
@@ -118,7 +127,7 @@ impl PeerState {
     }
 }
 
-/// The largest digest.
+/// The size limit for the body of a digest or a usage report.
 pub(super) const DIGEST_BYTES: usize = 1 << 20;
-/// The largest configuration in one request.
+/// The size limit for request bodies other than digests and usage reports.
 pub(super) const CONFIGURATION_BYTES: usize = 64 << 20;

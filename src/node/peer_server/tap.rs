@@ -1,4 +1,4 @@
-//! GET /v1/requests: finished requests as they come, as server-sent events.
+//! Streams a live sample of this node's access log.
 
 use std::sync::Arc;
 
@@ -16,8 +16,10 @@ use tradewind_platform::telemetry::tap::TapFilter;
 
 use super::event_stream::event_stream;
 
-/// `?rule=shop&host=shop.example&client=10.0.0.0/8&status=5xx&rate=20`: lines of the access log, at
-/// most so many a second, and `{"skipped":7}` for the others.
+/// `GET /v1/requests`: streams the access log lines of finished requests as server-sent events.
+///
+/// The query is a filter, such as `?rule=shop&host=shop.example&client=10.0.0.0/8&status=5xx`.
+/// `rate` limits the lines per second. Lines above the limit are only counted: `{"skipped":7}`.
 pub(super) async fn requests(
     State(log): State<Option<Arc<AccessLog>>>,
     RawQuery(query): RawQuery,
@@ -30,6 +32,7 @@ pub(super) async fn requests(
         let why = "this node does not record requests";
         return problem::response(StatusCode::NOT_FOUND, "no_requests", why);
     };
+
     let lines = ReceiverStream::new(log.tap.watch(filter));
     event_stream(lines.map(|line| Bytes::from([b"data: ", &line[..], b"\n\n"].concat())))
 }
@@ -40,6 +43,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
         let wrong = || format!("{name}={value} is not understood");
+
         match name {
             "rule" => filter.rule = Some(value),
             "host" => filter.host = Some(value),
@@ -54,7 +58,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
     Ok(filter)
 }
 
-/// Lines a second, where nothing is said.
+/// The lines per second if the query has no `rate`.
 const RATE: u32 = 20;
 /// The most lines a second that a client can ask for.
 const MAX_RATE: u32 = 1_000;

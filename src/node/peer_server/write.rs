@@ -1,8 +1,13 @@
-//! Writes at a node: POST and DELETE under /v1/configuration.
+//! Handles rule writes at a node: `POST` and `DELETE` under `/v1/configuration`.
 //!
-//! Everything is checked before anything is changed. A write goes through an orchestrator if one can
-//! be reached; otherwise this node writes overrides itself. The response comes when the rules are
-//! active here, or says why they are not.
+//! Every handler calls `respond`, which checks the whole write before anything changes. The write
+//! then takes one of three paths:
+//!
+//! - It is forwarded to an orchestrator, if one is reachable.
+//! - Otherwise this node stores it as *overrides*, which spread by gossip.
+//! - With `?scope=node`, it sets *overlays*, which apply only at this node and expire.
+//!
+//! The response is sent once the rules are active at this node, or reports why they are not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,35 +55,35 @@ use super::protection::{check_ready_rules, port_conflict, prepare_overrides};
 use super::refusals::{not_allowed_here, not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 
-/// How a write is to be made.
+/// The options of a write, from the request's query and headers.
 pub(super) struct Options {
     pub dry_run: bool,
-    /// For this node only, for so long.
+    /// The time to live, if the write sets overlays (`?scope=node`).
     overlay: Option<Duration>,
     condition: Condition,
-    /// The client's Idempotency-Key, or a random one.
+    /// The client's `Idempotency-Key`, or a random id if it sent none.
     id: WriteId,
-    /// Whether it is the client's.
+    /// Whether the client sent an `Idempotency-Key`.
     has_key: bool,
-    /// Who writes, and why.
+    /// The author and the message of the commit.
     note: CommitNote,
     caller: Caller,
-    /// Of the request.
+    /// The request's `Authorization` header, whose token may sign overrides.
     authorization: Option<HeaderValue>,
 }
 
-/// What a write that was not made leads to.
+/// A write that did not succeed, with the response for the client.
 enum NotMade {
     /// Nothing was changed.
     Refused(Response),
-    /// It may have been made.
+    /// The orchestrator did not respond, so the write may still have been applied.
     Unknown(Response),
 }
 
-/// The status and body of the response to a write that was made.
+/// The status and body of the response to a successful write.
 type Made = (StatusCode, Value);
 
-/// POST /v1/configuration: all or nothing.
+/// `POST /v1/configuration`: writes several rules atomically.
 pub(super) async fn many(
     State(server): State<ErasedArc<PeerState>>,
     options: Options,
@@ -90,7 +95,7 @@ pub(super) async fn many(
     }
 }
 
-/// POST /v1/configuration/{rule}.
+/// `POST /v1/configuration/{rule}`: writes one rule.
 pub(super) async fn one(
     State(server): State<ErasedArc<PeerState>>,
     Path(rule): Path<String>,
@@ -107,7 +112,7 @@ pub(super) async fn one(
     }
 }
 
-/// DELETE /v1/configuration/{rule}.
+/// `DELETE /v1/configuration/{rule}`: retires one rule.
 pub(super) async fn delete(
     State(server): State<ErasedArc<PeerState>>,
     Path(rule): Path<String>,
@@ -117,6 +122,7 @@ pub(super) async fn delete(
         let detail = format!("no rule with the id {rule:?} is in force here");
         return problem::response(StatusCode::NOT_FOUND, "no_such_rule", &detail);
     };
+
     let write = OverrideWrite {
         id,
         body: Body::Retired,
@@ -148,6 +154,7 @@ impl Options {
             let document = problem::of(StatusCode::BAD_REQUEST, "bad_request", &what);
             Box::new(document.error(name, "invalid", detail))
         };
+
         let mut dry_run = false;
         let mut ttl = None;
         let mut node_only = false;
@@ -166,16 +173,19 @@ impl Options {
                 (name, _) => return Err(bad(&format!("?{name}"), "not known, or a wrong value")),
             }
         }
+
         let overlay = match (node_only, ttl) {
             (true, Some(ttl)) if !ttl.is_zero() && ttl <= limits::OVERLAY_TTL => Some(ttl),
             (true, _) => return Err(bad("?ttl", "scope=node needs a ttl of at most 720h")),
             (false, Some(_)) => return Err(bad("?ttl", "a ttl goes with scope=node")),
             (false, None) => None,
         };
+
         let condition = Condition::read(headers).map_err(|(name, detail)| bad(name, &detail))?;
         if overlay.is_some() && condition != Condition::Nothing {
             return Err(bad("?scope", "scope=node can't be combined with conditions"));
         }
+
         let keys: Vec<_> = headers.get_all("idempotency-key").iter().collect();
         let random = format!("{:032x}", rand::rng().random::<u128>());
         let key = match keys[..] {
@@ -185,13 +195,15 @@ impl Options {
         };
         let id = WriteId::parse(key)
             .ok_or_else(|| bad("Idempotency-Key", "1 to 128 visible ASCII characters"))?;
+
         let (has_key, said) = (!keys.is_empty(), note_from_headers(headers));
         let note = caller.sign_at_node(said);
         let authorization = headers.get(AUTHORIZATION).cloned();
         Ok(Options { dry_run, overlay, condition, id, has_key, note, caller, authorization })
     }
 
-    /// Signs for the holder of the token that the request was admitted with.
+    /// Returns the key that signs overrides in the caller's name, if the caller's token contains
+    /// one.
     fn writer(&self) -> Option<WriterKey> {
         let Caller::Known(identity) = &self.caller else { return None };
         let (_, token) = self.authorization.as_ref()?.to_str().ok()?.split_once(' ')?;
@@ -199,7 +211,7 @@ impl Options {
     }
 }
 
-/// The state for reading a write to the rules of this node.
+/// Creates the parser state for a write, which can recognise rule data that this node already has.
 fn read_state(server: &PeerState) -> ReadState {
     let view = server.view.load_full();
     ReadState::of_write(Arc::new(move |id, data| {
@@ -207,27 +219,31 @@ fn read_state(server: &PeerState) -> ReadState {
     }))
 }
 
-/// Reads a body as rules, on another thread where that takes long.
+/// Parses a request body as rules. Uses `run_blocking` if parsing may be slow.
 fn read(
     body: &[u8],
     reading: impl FnOnce(&str) -> Result<Vec<OverrideWrite>, ReadError>,
 ) -> Result<Vec<OverrideWrite>, Box<ProblemDocument>> {
     let text = std::str::from_utf8(body).map_err(|error| Box::new(not_json(&error.to_string())))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    // A short expression may take milliseconds to compile.
+
+    // Even a short regular expression may take milliseconds to compile.
     let is_quick = text.len() <= QUICK_BYTES && !text.contains("regex");
     let read = if is_quick { reading(text) } else { run_blocking(|| reading(text)) };
     read.map_err(|error| unreadable(&error))
 }
 
-/// Why the caller may not write rules for these hosts.
+/// Checks the writes of a caller whose token is limited to some hosts. Returns the reason if they
+/// must be refused.
 fn refused_hosts(server: &PeerState, writes: &[OverrideWrite], caller: &Caller) -> Option<String> {
     let identity = caller.limited_to_hosts()?;
     let changes = writes.iter().map(|write| (write.id.clone(), write.body.data().cloned()));
     let changes: Vec<_> = changes.collect();
+
     let view = server.view.load_full();
     let set = &view.status.rule_set;
-    // Not the routes: rules that are rejected here, or are for other nodes, have their hosts, too.
+    // The route table would not do here: it lacks rejected rules and rules for other nodes, which
+    // also own hosts.
     run_blocking(|| {
         let stored = set.ids().into_iter().filter_map(|id| {
             let data = set.effective(&id)?.body.data()?.clone();
@@ -249,7 +265,8 @@ fn override_write(parsed: ParsedRule) -> OverrideWrite {
     }
 }
 
-/// Makes the writes, once for each Idempotency-Key.
+/// Authorises and performs a write, and builds its response. A retry with the same
+/// `Idempotency-Key` receives the original response.
 async fn respond(
     server: &ErasedArc<PeerState>,
     writes: Vec<OverrideWrite>,
@@ -274,10 +291,13 @@ async fn respond(
     {
         return not_allowed_here(&server.node, &refused.id);
     }
+
     if options.dry_run {
         let ids: Vec<&str> = writes.iter().map(|write| write.id.as_str()).collect();
         return problem::json(StatusCode::OK, &json!({ "dryRun": true, "valid": ids }));
     }
+
+    // Claim the idempotency key, unless an earlier request has used it.
     let mut attempt = None;
     if options.has_key {
         let hash = answers::hash(&writes, options.overlay);
@@ -296,6 +316,7 @@ async fn respond(
             }
         }
     }
+
     let made = match options.overlay {
         Some(ttl) => set_overlays(server, writes, ttl).await,
         None => {
@@ -304,6 +325,8 @@ async fn respond(
             made.map(|(status, body)| (status, note_ended_rollouts(body, &in_rollouts)))
         }
     };
+
+    // Record the outcome for retries.
     match (made, attempt) {
         (Ok((status, body)), attempt) => {
             if let Some(attempt) = attempt {
@@ -315,12 +338,12 @@ async fn respond(
             attempt.refused();
             response
         }
-        // Without a result, the outcome of the attempt counts as unknown.
+        // Dropping the attempt records its outcome as unknown.
         (Err(NotMade::Refused(response) | NotMade::Unknown(response)), _) => response,
     }
 }
 
-/// Those of these rules that are in a rollout.
+/// Returns the ids of the written rules that are currently in a rollout.
 fn in_rollouts(server: &PeerState, writes: &[OverrideWrite]) -> Vec<RuleId> {
     let set = &server.view.load().status.rule_set;
     let ids = writes.iter().map(|write| &write.id);
@@ -328,7 +351,7 @@ fn in_rollouts(server: &PeerState, writes: &[OverrideWrite]) -> Vec<RuleId> {
     ids.filter(|id| rollout(id).is_some()).cloned().collect()
 }
 
-/// Says which rollouts a write has ended.
+/// Sets `endedRollout` in the result of each rule whose rollout the write has ended.
 fn note_ended_rollouts(mut body: Value, in_rollouts: &[RuleId]) -> Value {
     for id in in_rollouts {
         if let Some(result) = body["results"].get_mut(id.as_str()) {
@@ -338,7 +361,7 @@ fn note_ended_rollouts(mut body: Value, in_rollouts: &[RuleId]) -> Value {
     body
 }
 
-/// Writes through an orchestrator, or here where none can be reached.
+/// Forwards the writes to an orchestrator, or stores them as overrides if none is reachable.
 async fn write(
     server: &ErasedArc<PeerState>,
     mut writes: Vec<OverrideWrite>,
@@ -353,10 +376,12 @@ async fn write(
             refusal(&WriteRefused::Precondition(write.id.clone(), current))
         })?;
     }
+
     let too_low = version_too_low(&writes, &set);
     if let (Some(refused), false) = (&too_low, options.has_key) {
         return Err(refusal(refused));
     }
+
     let forwarded = to_forward(&writes, &set);
     match server.orchestrators.apply(&forwarded, &options.id, &options.note).await {
         Forwarded::Done(result) => {
@@ -366,7 +391,7 @@ async fn write(
             Ok((status, with_warnings(body, result.warnings)))
         }
         Forwarded::Refused(refused) => Err(match too_low {
-            // It was no repeat of an earlier write.
+            // The write was not a retry, so its version really is too low.
             Some(too_low) if refused.kind == RefusalKind::Precondition => refusal(&too_low),
             _ => NotMade::Refused(refused_by_orchestrator(&refused)),
         }),
@@ -380,7 +405,7 @@ async fn write(
             Err(NotMade::Unknown(problem::answer(&document)))
         }
         Forwarded::Unreachable => {
-            // The attempt to connect may have taken seconds.
+            // The rules may have changed, because the connection attempt can take seconds.
             let set = server.view.load().status.rule_set.clone();
             if !options.note.is_forced() {
                 check_ready_rules(&writes, &set, &server.published.load()).map_err(|why| {
@@ -396,12 +421,14 @@ async fn write(
                     &detail,
                 )));
             }
+
             let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
             let written = write_overrides(server, writes, options.writer()).await;
             let rules = written.map_err(|refused| refusal(&refused))?;
             for (rule, warning) in &warnings {
                 tracing::warn!(%rule, "{warning}");
             }
+
             let (status, body) = in_force(server, &rules, None).await;
             Ok((status, with_warnings(body, warnings)))
         }
@@ -424,8 +451,8 @@ fn refusal(refused: &WriteRefused) -> NotMade {
     NotMade::Refused(refuse(refused))
 }
 
-/// A write that names a lower version than the current one. With an Idempotency-Key it may be the
-/// repeat of a write that was made: the orchestrator knows.
+/// Finds a write whose explicit version is lower than the current one. With an `Idempotency-Key`,
+/// such a write may be the retry of a successful one, which only the orchestrator can tell.
 fn version_too_low(writes: &[OverrideWrite], set: &RuleSet) -> Option<WriteRefused> {
     writes.iter().find_map(|write| {
         let current = set.effective(&write.id).map(|rule| rule.version);
@@ -443,6 +470,7 @@ fn to_forward(writes: &[OverrideWrite], set: &RuleSet) -> Vec<Intent> {
             Expected::Absent => Some(0),
             Expected::Version(version, _) => Some(version.get()),
         };
+
         let (id, body) = (write.id.clone(), write.body.clone());
         match write.version {
             Some(named) if Some(named) > current => {
@@ -467,11 +495,15 @@ async fn write_overrides(
     if server.notes.send(Message::Write { writes, writer, reply }).await.is_err() {
         return Err(WriteRefused::NotStored);
     }
+
     let written = waiting.await.map_err(|_| WriteRefused::NotStored)??;
     Ok(written.into_iter().map(|one| (one.id, one.version)).collect())
 }
 
-/// Waits until the rules are active here, or known not to be, and gives the state of each.
+/// Waits until this node has activated or rejected the rules, and reports the state of each.
+///
+/// `position` is the commit of a write through an orchestrator. The status is 202 if that commit is
+/// not active here in time.
 async fn in_force(
     server: &PeerState,
     rules: &[(RuleId, Version)],
@@ -486,6 +518,7 @@ async fn in_force(
         }
     };
     server.activator.settled().await;
+
     let mut results = Map::new();
     for (id, version) in rules {
         let entry = json!({ "version": version.get() });
@@ -496,6 +529,7 @@ async fn in_force(
         };
         results.insert(id.to_string(), entry);
     }
+
     let through = if position.is_some() { "orchestrator" } else { "override" };
     let mut body = json!({ "results": results, "through": through });
     if let Some(at) = position {
@@ -518,6 +552,7 @@ async fn set_overlays(
     let overlays: Vec<_> = writes.into_iter().map(overlay).collect();
     let ids: Vec<(RuleId, bool)> =
         overlays.iter().map(|(id, overlay)| (id.clone(), overlay.is_some())).collect();
+
     let (reply, waiting) = oneshot::channel();
     if server.notes.send(Message::Overlays { overlays, reply }).await.is_err() {
         return Err(refusal(&WriteRefused::NotStored));
@@ -525,6 +560,7 @@ async fn set_overlays(
     let set = waiting.await.unwrap_or(Err(WriteRefused::NotStored));
     set.map_err(|refused| refusal(&refused))?;
     server.activator.settled().await;
+
     let mut results = Map::new();
     for (id, set) in ids {
         let entry = json!({ "overlay": true });
@@ -537,12 +573,12 @@ async fn set_overlays(
     Ok((StatusCode::OK, json!({ "results": results, "through": "overlay" })))
 }
 
-/// The state of a rule, and why it is rejected if so.
+/// Adds the rule's state to its result, with the reason if the rule was rejected.
 fn with_rule_state(entry: Value, state: RuleState) -> Value {
     match state {
         RuleState::Active => with_state(entry, "active"),
         RuleState::NotHere => with_state(entry, "not_for_this_node"),
-        // It was set a moment ago, and has ended or was removed since.
+        // The overlay was set a moment ago, but has already expired or been removed.
         RuleState::Absent => with_state(entry, "ended"),
         RuleState::Rejected(why) => {
             let mut entry = with_state(entry, "rejected");
@@ -557,7 +593,8 @@ fn with_state(mut entry: Value, state: &str) -> Value {
     entry
 }
 
-/// Shorter texts without expressions are read within a millisecond.
+/// The largest body that is parsed without `run_blocking`. That takes under a millisecond if the
+/// body has no regular expressions.
 const QUICK_BYTES: usize = 16 << 10;
 /// How long a response waits for the rules to be active here.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! What a node reports of its response cache: a part of each traffic summary, and the store's metrics.
+//! Reports on the response cache, in traffic summaries and in metrics.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -11,17 +11,18 @@ use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::cache::store::Statistics;
 use tradewind_proxy::routes::active::ActiveRoute;
 
-/// Rules in a summary; fewer fit into a message.
+/// The most rules in a cache summary. A message has room for fewer than this.
 const RULES_MAX: usize = 64;
 
-/// What the cache did since the last summary; none if it is empty and had no requests. `busy` has all
-/// rules with requests in that time.
+/// Summarises the cache's activity since the last summary. `busy` holds all rules with requests in
+/// that time. Returns `None` if the cache is empty and had no requests.
 pub(super) fn summarize(
     busy: &[(Requests, &Arc<ActiveRoute>)],
     store: Statistics,
 ) -> Option<CacheSummary> {
     let size = CacheSize { bytes: store.bytes, limit_bytes: store.limit, entries: store.entries };
     let mut summary = CacheSummary { size, ..CacheSummary::default() };
+
     for (_, route) in busy {
         let Some(counters) = route.payload.stats.counters.used_cache() else { continue };
         let (requests, unstored) = counters.take();
@@ -31,6 +32,7 @@ pub(super) fn summarize(
             summary.rules.push(RuleCacheTraffic { rule: route.id.clone(), requests, unstored });
         }
     }
+
     let rules = &mut summary.rules;
     rules.sort_by_key(|rule| Reverse((rule.requests.hidden_failures, rule.requests.total())));
     rules.truncate(RULES_MAX);
@@ -47,6 +49,7 @@ pub(super) fn cookies(busy: &[(Requests, &Arc<ActiveRoute>)]) -> Vec<RuleCookies
             rules.push(RuleCookies { rule: route.id.clone(), misses, dropped });
         }
     }
+
     rules.sort_by_key(|rule| Reverse((rule.dropped.is_some(), rule.misses)));
     rules.truncate(RULES_MAX);
     rules
@@ -62,6 +65,7 @@ pub(crate) fn write_metrics(store: Statistics, out: &mut String) {
     for (name, value, help) in gauges {
         metric_text::value(name, "gauge", help, value, out);
     }
+
     let counters = [
         ("tradewind_cache_evictions_total", store.evictions, "Keys removed for lack of room."),
         ("tradewind_cache_purges_total", store.purges, "Purges that were applied."),

@@ -1,8 +1,11 @@
-//! What this node's page shows: the document of its orchestrator, or without one what the node and
-//! its neighbours know.
+//! Provides the fleet document for this node's dashboard.
 //!
-//! The orchestrator is asked every second while somebody reads the dashboard. Otherwise the node only
-//! keeps an outline. The first reader after a pause waits for a current document.
+//! The document comes from the orchestrator. Without one, the node builds it from its own state and
+//! from its neighbours' traffic summaries.
+//!
+//! While the dashboard has readers, the orchestrator is polled every second. Otherwise the node
+//! keeps only an outline of the fleet, so the first reader after a pause waits for a current
+//! document.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -70,7 +73,8 @@ pub(crate) struct FleetPage {
     node: NodeId,
     region: String,
     expects_orchestrator: bool,
-    /// `none`, `ok`, or why the rules file cannot be loaded, as `rulesFile` in the status.
+    /// The status of the rules file: `none`, `ok`, or why it cannot be loaded. `/v1/status` shows
+    /// it as `rulesFile`.
     pub(crate) rules_file: Arc<ArcSwap<String>>,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
@@ -88,11 +92,12 @@ pub(crate) struct FleetPage {
 struct State {
     /// The requests of this node, and of its neighbours while there is no orchestrator.
     traffic: FleetTraffic,
-    /// The last summary of this node, with its number.
+    /// This node's latest traffic summary, with its sequence number.
     summary: (u64, TrafficReport),
     received: Option<Received>,
     outline: Outline,
-    /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
+    /// Every neighbour since the orchestrator was last reachable. Lost neighbours are kept, so that
+    /// they are shown as missing.
     neighbours: BTreeMap<NodeId, Known>,
     /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
     orchestrator: Option<String>,
@@ -111,7 +116,7 @@ struct Received {
 struct Known {
     address: PeerAddr,
     region: String,
-    /// Since when it does not answer.
+    /// When the neighbour stopped responding.
     silent: Option<Moment>,
 }
 
@@ -127,6 +132,7 @@ impl FleetPage {
         let (node, region) = (options.id.clone(), options.region.clone());
         let listens = options.traffic.listen_relay.first().copied();
         let relay_address = options.traffic.relay_advertise.or(listens);
+
         Arc::new(FleetPage {
             release: options.release,
             node,
@@ -149,7 +155,7 @@ impl FleetPage {
         self.state.locked()
     }
 
-    /// Takes in what the requests of this node were like.
+    /// Records this node's latest traffic summary.
     pub(crate) fn note_own(&self, report: &TrafficReport) {
         let mut state = self.state();
         state.traffic.add_summary(
@@ -162,16 +168,18 @@ impl FleetPage {
         state.summary = (state.summary.0 + 1, report.clone());
     }
 
-    /// The last summary of this node, with its number.
+    /// Returns this node's latest traffic summary, with its sequence number.
     pub(crate) fn own_summary(&self) -> (u64, TrafficReport) {
         self.state().summary.clone()
     }
 
-    /// The document or one of its lists, as JSON text. This can block the thread for some seconds.
+    /// Returns the fleet document, or the selected list, as JSON. May block the thread for several
+    /// seconds.
     pub(crate) fn text(&self, selection: &Selection, orchestrators: &Orchestrators) -> Bytes {
         if selection.is_whole() {
             return self.document();
         }
+
         if self.without_orchestrator().is_none() {
             let text =
                 Handle::current().block_on(self.ask(orchestrators, selection, Wanted::Cached));
@@ -180,20 +188,23 @@ impl FleetPage {
                 return text.into();
             }
         }
+
         let document = self.own_document(&self.state(), selection, self.clock.now());
         selection.response(document).to_string().into()
     }
 
-    /// Fetches the document if it `is_read`, or else what has changed of the outline.
+    /// Fetches the whole document if `is_read`, and otherwise only the changes to the outline.
     async fn update(&self, orchestrators: &Orchestrators, is_read: bool) {
         let wanted =
             if is_read { Wanted::Cached } else { Wanted::Outline(self.state().outline.hashes) };
         let Some(text) = self.ask(orchestrators, &Selection::default(), wanted).await else {
             return;
         };
+
         let document = if is_read { serde_json::from_str(&text).ok() } else { None };
         let mut state = self.state();
-        // Otherwise each node would take two of the connections that an orchestrator accepts.
+        // Without readers the connection is closed, or every node would occupy two of the
+        // orchestrator's connections.
         state.channel.take_if(|_| !is_read);
         state.outline.update(&text);
         state.received = document.map(|document| Received { at: self.clock.now(), document });
@@ -218,7 +229,8 @@ impl FleetPage {
         Arc::new(links(&self.view.load(), &self.routes.load(), summary, detours, process, now))
     }
 
-    /// Gives the driver the links for its reports, until the node ends.
+    /// Periodically sends the node's links to the driver for its reports, until the node shuts
+    /// down.
     pub(crate) async fn report_links(
         self: Arc<FleetPage>,
         driver: mpsc::Sender<Message>,
@@ -230,6 +242,7 @@ impl FleetPage {
                 () = ticks::sleep(interval * SUMMARIES_PER_LINKS) => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
+
             let links = self.links(&self.state());
             if driver.send(Message::Links(links)).await.is_err() {
                 return;
@@ -239,6 +252,7 @@ impl FleetPage {
 
     fn document(&self) -> Bytes {
         self.readers.wait_until_current(self.clock.now(), UPDATE_TIMEOUT);
+
         let now = self.clock.now();
         let without = self.without_orchestrator();
         let state = self.state();
@@ -253,6 +267,7 @@ impl FleetPage {
                 serde_json::from_value(json!(own)).unwrap_or_default()
             }
         };
+
         if let Some(why) = without {
             document.detached = Some(why);
             document.changes = state.outline.changes.clone().or(document.changes);
@@ -272,7 +287,7 @@ impl FleetPage {
         }
     }
 
-    /// Why there is no orchestrator, if so.
+    /// Returns the reason if the node follows no orchestrator.
     fn without_orchestrator(&self) -> Option<String> {
         let view = self.view.load();
         match &view.not_following {
@@ -289,18 +304,22 @@ impl FleetPage {
         let routes = self.routes.load();
         let (overview, rules, rules_total) =
             selected_rules(&routes, &state.traffic, selection, now);
+
         let mut problems = relay_problems(&state.traffic, None, now);
         let own = NodeLinks { detours: self.relays.detours(), ..NodeLinks::default() };
         add_detours(&mut problems, [(&*self.region, &own)].into_iter());
+
         problems.extend(auth_problems(&state.traffic, now));
         problems.extend(traffic_problems(&overview, &state.traffic, &rules, &Versions::new(), now));
         problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
         problems.extend(refused_clients(&state.traffic, now));
         problems.extend(own_problems(&view, &self.rules_file.load()));
+
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));
         let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
         problems.extend(drain_notices(&drains, &overview, uncounted, now, self.clock.wall()));
+
         assess(
             &mut problems,
             &Circumstances {
@@ -331,13 +350,14 @@ impl FleetPage {
             nodes: self.node_rows(&view, state, now),
             changes: Vec::new(),
         });
+
         add_readiness(&mut document, &drains, &state.traffic, now);
         document.purges = list_json(&view.purges, DASHBOARD_PURGES);
         self.sites.of(&routes).add_to(&mut document, &rules, selection);
         document
     }
 
-    /// This node, its neighbours, and the others that the orchestrator knew.
+    /// Builds the rows for this node, its neighbours, and the other nodes in the last outline.
     fn node_rows(&self, view: &View, state: &State, now: Moment) -> Vec<NodeEntry> {
         let heard: BTreeMap<&NodeId, Moment> =
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
@@ -350,6 +370,7 @@ impl FleetPage {
             relay_address: state.relay_address(name).map(|address| address.to_string()),
             ..NodeEntry::default()
         };
+
         let own = NodeEntry {
             feed: Some(self.own_feed(view).as_str().to_owned()),
             reported_links: Some((now, self.links(state))),
@@ -360,6 +381,7 @@ impl FleetPage {
             addresses: Some(self.process.addresses.clone()),
             ..row(&self.node, &self.region, own_state(view), "this node")
         };
+
         let neighbours = state.neighbours.iter().map(|(name, known)| {
             if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
                 let next = "check its process and its network".to_owned();
@@ -369,10 +391,11 @@ impl FleetPage {
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
             row(name, &known.region, if is_heard { "live" } else { "unknown" }, "a neighbour")
         });
+
         let others = state.outline.nodes.iter().flatten().filter_map(|node| {
             let name = NodeId::parse(&node.name)?;
             let is_other = name != self.node && !state.neighbours.contains_key(&name);
-            // Without an orchestrator, nobody says whether it runs.
+            // Without an orchestrator, nothing reports whether such a node is running.
             let (state, detail) = match node.state.as_str() {
                 "gone" => ("gone", "before the orchestrator was lost"),
                 "shut_down" => ("shut_down", "before the orchestrator was lost"),
@@ -380,6 +403,7 @@ impl FleetPage {
             };
             is_other.then(|| row(&name, &node.region, state, detail))
         });
+
         std::iter::once(own).chain(neighbours).chain(others).collect()
     }
 
@@ -393,13 +417,15 @@ impl FleetPage {
         }
     }
 
-    /// Notes the neighbours; those before them only while there is no orchestrator that knows better.
+    /// Records the current neighbours. Former neighbours are forgotten unless `keep` is set, as it
+    /// is while the node has no orchestrator.
     fn note_neighbours(&self, keep: bool) {
         let view = self.view.load();
         let mut state = self.state();
         if !keep {
             state.neighbours.clear();
         }
+
         for neighbour in &view.neighbours {
             let Some(name) = neighbour.card.node.clone().filter(|name| *name != self.node) else {
                 continue;
@@ -412,7 +438,7 @@ impl FleetPage {
         }
     }
 
-    /// Keeps the documents coming until the node ends.
+    /// Keeps the dashboard's data up to date until the node shuts down.
     pub(crate) async fn run(
         self: Arc<FleetPage>,
         orchestrators: Orchestrators,
@@ -421,20 +447,24 @@ impl FleetPage {
     ) {
         let mut asked: Option<Moment> = None;
         let mut numbers: BTreeMap<PeerAddr, u64> = BTreeMap::new();
+
         loop {
             tokio::select! {
                 () = ticks::sleep(POLL_INTERVAL) => {}
                 () = self.readers.update_wanted() => {}
                 _ = ended.wait_for(|ended| *ended) => return,
             }
+
             let now = self.clock.now();
             let is_read = self.readers.are_present(now);
             let is_due = is_read || asked.is_none_or(|at| now.since(at) >= outline::INTERVAL);
             let is_followed = self.without_orchestrator().is_none();
+
             self.note_neighbours(!is_followed);
             if let Some(url) = orchestrators.followed() {
                 self.state().orchestrator = Some(url);
             }
+
             if is_followed {
                 if is_due {
                     asked = Some(now);
@@ -443,6 +473,7 @@ impl FleetPage {
             } else if is_read {
                 self.ask_neighbours(&peers, &mut numbers).await;
             }
+
             if is_read {
                 self.readers.note_update();
             }
@@ -460,15 +491,19 @@ impl FleetPage {
                 (address, node, region, answer)
             });
         }
+
         while let Some(answered) = asking.join_next().await {
             let Ok((address, node, region, answer)) = answered else { continue };
             let (mut state, now) = (self.state(), self.clock.now());
-            // A node of an earlier release may have no summaries.
+
+            // An error status also shows that the node runs: an earlier release may have no
+            // summaries.
             let runs = matches!(answer, Ok(Ok(_) | Err(PeerError::Status(_))));
             if let Some(known) = state.neighbours.get_mut(&node) {
                 known.silent = known.silent.or(Some(now)).filter(|_| !runs);
             }
-            // The same summary again is no news.
+
+            // A summary must not be added twice.
             if let Ok(Ok((number, report))) = answer
                 && numbers.insert(address, number) != Some(number)
             {
@@ -481,6 +516,7 @@ impl FleetPage {
                 );
             }
         }
+
         numbers.retain(|address, _| neighbours.values().any(|known| known.address == *address));
     }
 }
@@ -493,7 +529,8 @@ impl State {
     }
 }
 
-/// The rules to list with their traffic, and how many the selection includes.
+/// Returns the traffic overview, the rules to list, and the total number of rules that match the
+/// selection.
 fn selected_rules(
     routes: &Routes,
     traffic: &FleetTraffic,
@@ -507,11 +544,13 @@ fn selected_rules(
         selection.includes(route.id.as_str(), || search_text(&route.id, &route.rule))
     });
     let found: Vec<RuleId> = found.map(|route| route.id.clone()).collect();
+
     let listed = selection.candidates(&found, &traffic.rules(now)).into_iter().filter_map(|id| {
         let route = routes.route(id)?;
         Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
     });
     let rules: Rules = listed.collect();
+
     let mut overview = Overview::new(traffic, &rules, now);
     if selection.is_of_targets() {
         let idle = found.iter().filter(|id| !rules.contains_key(id));
@@ -522,7 +561,7 @@ fn selected_rules(
     (overview, rules, found.len())
 }
 
-/// The hosts of the rules for maintenance, with `*` for all.
+/// Returns the hosts of maintenance rules. `*` means all hosts.
 fn hosts_in_maintenance(routes: &Routes) -> BTreeSet<String> {
     let mut hosts = BTreeSet::new();
     for route in routes.routes().filter(|route| route.is_maintenance()) {
@@ -542,10 +581,11 @@ fn own_state(view: &View) -> &'static str {
     }
 }
 
-/// What this node says of itself.
+/// Returns the problems in this node's own status.
 fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
     let status = &view.status;
     let mut problems = Vec::new();
+
     if view.is_provisional {
         let text =
             "this node is provisional: it has no neighbours, uses no relays and takes no writes";
@@ -557,16 +597,19 @@ fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
             next.to_owned(),
         ));
     }
+
     if !matches!(rules_file, "none" | "ok") {
         let why = rules_file.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = format!("the rules file cannot be loaded; {why}");
         let next = "correct the file; its last valid rules stay in use".to_owned();
         problems.push(Finding::new(Severity::Warning, ProblemKind::RulesFileInvalid, text, next));
     }
+
     if !status.alarm.is_empty() {
         let text = format!("this node: {}", status.alarm);
         problems.push(Finding::new(Severity::Error, ProblemKind::Alarm, text, String::new()));
     }
+
     for one in status.rejected.iter().take(REJECTED) {
         let text = format!("rule {} v{} is rejected: {}", one.id, one.version.get(), one.why);
         let rule = Some(one.id.clone());
@@ -577,17 +620,18 @@ fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
     problems
 }
 
-/// A neighbour that is read each second and has said nothing for this long may not run.
+/// How long a neighbour may fail to respond to polls before it is shown as silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often the state behind the dashboard is updated.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The links are reported with every third summary, so less often in a large fleet.
 const SUMMARIES_PER_LINKS: u32 = 3;
-/// How long a reader waits for a current document. After that, `ageMs` says how old it is.
+/// How long a reader waits for a current document. It then gets the old one, with its age in
+/// `ageMs`.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Neighbours that are remembered, and asked for their traffic.
+/// The most neighbours that are remembered and polled for their traffic.
 const KNOWN: usize = 32;
-/// Time for their answers: one that hangs does not make the others seem silent.
+/// The timeout for polling a neighbour, so that a hanging one does not make the others seem silent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rejected rules that are named.
+/// The most rejected rules that are listed as problems.
 const REJECTED: usize = 20;

@@ -1,6 +1,7 @@
-//! Reports what clients have used of rate limits that the fleet shares.
+//! Reports how much of the fleet's shared rate limits this node's clients have used.
 //!
-//! Over the stream while the node follows an orchestrator, else over its neighbours, which pass the reports on.
+//! Reports go to the orchestrator while the node follows one. Otherwise they go to the neighbours,
+//! which pass them on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::message::Message;
 use crate::peers::client::PeerClient;
 use crate::traffic::shared_limits::SharedLimits;
 
-/// Reports until the node ends.
+/// Sends usage reports until the node shuts down.
 pub(crate) async fn run(
     limits: SharedLimits,
     peers: PeerClient,
@@ -27,24 +28,28 @@ pub(crate) async fn run(
         }
         tokio::time::sleep(REPORT_INTERVAL).await;
         while calls.try_join_next().is_some() {}
+
         let reports = limits.take_reports();
         if reports.is_empty() {
             continue;
         }
+
         if limits.follows() {
             // The driver may have ended.
             let _ = messages.send(Message::Usage(reports)).await;
             continue;
         }
+
         let reports = Arc::new(reports);
         for neighbour in &limits.view.load().neighbours {
             if calls.len() >= CALLS {
                 break;
             }
+
             let (at, own) = (neighbour.card.address, limits.clone());
             let (peers, reports) = (peers.clone(), reports.clone());
             calls.spawn(async move {
-                // It may be of an earlier release, or away.
+                // Errors are ignored, because the neighbour may be down or run an earlier release.
                 if let Ok(theirs) = peers.usage(at, &reports).await {
                     own.heard(theirs);
                 }
@@ -53,7 +58,6 @@ pub(crate) async fn run(
     }
 }
 
-/// The time between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// Calls to neighbours at a time; some may not answer.
+/// The limit on concurrent calls to neighbours, some of which may hang.
 const CALLS: usize = 64;

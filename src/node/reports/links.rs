@@ -18,7 +18,7 @@ use crate::view::View;
 
 const MAX_VISITED: usize = 1_000;
 
-/// The links as they are now. The targets of the rules in `summary` come first.
+/// Collects the node's current links. The targets of the rules in `summary` come first.
 pub(super) fn links(
     view: &View,
     routes: &Routes,
@@ -32,21 +32,25 @@ pub(super) fn links(
         let name = card.node.as_ref().map_or_else(|| card.address.to_string(), ToString::to_string);
         NeighbourLink { name, kind: neighbour.kind.as_str().to_owned(), rtt: neighbour.rtt }
     });
+
     let busy = summary.rules.iter().filter_map(|rule| routes.route(&rule.rule));
     let rules = busy.chain(routes.routes().take(MAX_VISITED)).map(|route| &route.payload);
     let used = rules.flat_map(|rule| rule.upstreams.iter().map(move |it| (rule, &it.known)));
     let mut seen = BTreeSet::new();
     let distinct = used.take(MAX_VISITED).filter(|(_, known)| seen.insert(&known.endpoint.address));
+
     let mut targets = distinct.map(|(rule, known)| {
         let url = known.endpoint.address.to_string();
         // A target that has never answered has no readings.
         let row = known.cell.readings(now).map(|readings| readings.row(url.clone()));
         let latency =
             row.as_ref().and_then(|it| Duration::try_from_secs_f64(it.latency_ms / 1e3).ok());
+
         let cells = rule.cells();
         let cell = cells.of(&known.cell);
         let handicap = Handicap::of_target(cell, now).map(|it| it.to_string());
         let failure = cell.is_failing().then(|| "its last attempt failed".to_owned());
+
         TargetLink {
             url,
             latency: latency.unwrap_or_default(),
@@ -55,6 +59,7 @@ pub(super) fn links(
             handicap: handicap.or(failure).unwrap_or_default(),
         }
     });
+
     detours.truncate(MAX_LINKS);
     NodeLinks {
         detours,

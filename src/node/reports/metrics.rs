@@ -44,7 +44,6 @@ impl Default for NodeMetrics {
 }
 
 impl NodeMetrics {
-    /// Counts an event.
     pub(crate) fn count(&self, event: &Event) {
         match event {
             Event::Applied { path, replaced, .. } => {
@@ -60,8 +59,8 @@ impl NodeMetrics {
         }
     }
 
-    /// Observes the propagation time of changes that became active since position `before`. Rules
-    /// that a node loads from its disk don't count.
+    /// Records the propagation time of the changes that became active after position `before`.
+    /// Rules loaded from disk are ignored.
     pub(crate) fn observe_propagation(
         &self,
         before: Option<Position>,
@@ -77,6 +76,7 @@ impl NodeMetrics {
         if before >= active || before.epoch != active.epoch {
             return;
         }
+
         let changed = status.rule_set.ledger.iter().flat_map(|l| l.changed_after(before.revision));
         for record in changed.take_while(|record| record.revision <= active.revision) {
             histogram.observe(Duration::from_millis(now.0.saturating_sub(record.changed.0)));
@@ -97,23 +97,29 @@ impl NodeMetrics {
             .iter()
             .map(|((path, result), count)| (format!("path=\"{path}\",result=\"{result}\""), count));
         samples("tradewind_deltas_total", "counter", "Changes of rules taken.", deltas, out);
+
         let refused = self.refused.locked();
         let refused = refused.iter().map(|(reason, count)| (format!("reason=\"{reason}\""), count));
         let help = "Changes of rules that were not believed.";
         samples("tradewind_verification_failures_total", "counter", help, refused, out);
+
         let help = "Time from writing a rule change to its activation here, by both clocks.";
         let series = [("path=\"stream\"", &self.by_stream), ("path=\"peer\"", &self.by_peer)];
         histogram::write("tradewind_rule_propagation_seconds", help, &series, out);
+
         let help = "Time to activate a change of one or many rules at this node.";
         let series = [("", &*activator.duration)];
         histogram::write("tradewind_apply_duration_seconds", help, &series, out);
+
         self.peer_bytes.write(out);
         write_rules(view, activator, now, out);
+
         let rtts = view.neighbours.iter().filter_map(|neighbour| {
             let node = neighbour.card.node.as_ref()?;
             Some((format!("peer=\"{node}\""), neighbour.rtt?.as_secs_f64()))
         });
         samples("tradewind_peer_rtt_seconds", "gauge", "Round trip to a neighbour.", rtts, out);
+
         let latencies = rows.iter().map(|row| {
             let source = row.source.as_str();
             (format!("target=\"{}\",source=\"{source}\"", row.target), row.latency_ms / 1e3)
@@ -126,22 +132,27 @@ impl NodeMetrics {
 fn write_rules(view: &View, activator: &Activator, now: Moment, out: &mut String) {
     let status = &view.status;
     let state = |state: &str| format!("state=\"{state}\"");
+
     let (active, elsewhere, rejected) = activator.counts();
     let rules = [("active", active), ("not_here", elsewhere), ("rejected", rejected)];
     let rules = rules.map(|(of, count)| (state(of), count));
     samples("tradewind_rules", "gauge", "Rules by their state here.", rules, out);
+
     let revisions = [("kind=\"active\"", status.active), ("kind=\"known\"", status.known)];
     let revisions = revisions.map(|(kind, at)| (kind, at.map_or(0, |at| at.revision.0)));
     let help = "The revision in force, and the newest one known.";
     samples("tradewind_ledger_revision", "gauge", help, revisions, out);
+
     let overrides = status.rule_set.overrides.len();
     value("tradewind_overrides", "gauge", "Rules written at nodes.", overrides, out);
+
     let behind = match status.behind {
         Duration::ZERO => Duration::ZERO,
         behind => behind + now.since(view.at),
     };
     let help = "Since when a newer revision is known.";
     value("tradewind_lag_seconds", "gauge", help, behind.as_secs_f64(), out);
+
     let feeds = [FeedState::Live, FeedState::Lagging, FeedState::Lost];
     let feeds = feeds.map(|feed| (state(feed.as_str()), u8::from(status.feed == feed)));
     samples("tradewind_feed_state", "gauge", "The stream from the orchestrator.", feeds, out);

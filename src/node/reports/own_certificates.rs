@@ -1,5 +1,5 @@
-//! The certificates of this node that have expired or should have been renewed, the names that its
-//! certificate files cover, and the hosts for which its certificates do not work.
+//! Reports on this node's certificates: which have expired or are overdue for renewal, which names
+//! the certificate files cover, and for which hosts TLS does not work.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use tradewind_proxy::routes::sites::Routes;
 
 use crate::traffic::options::TrafficOptions;
 
-/// Where they are, and what the last look at them has found.
+/// The node's certificates, and the results of their last check.
 pub(crate) struct OwnCertificates {
-    /// Those for clients.
+    /// The certificates of the traffic ports.
     for_clients: Option<Arc<Certificates>>,
-    /// Whether the node has `--listen-tls`, and its named ports.
+    /// Whether the node has `--listen-tls`.
     has_tls_port: bool,
     ports: Vec<NamedPort>,
     /// Whether plain HTTP is redirected to HTTPS.
     redirects: bool,
-    /// The one that the orchestrator issued.
+    /// The node's own certificate, which the orchestrator issued.
     own: Option<Arc<ControlTls>>,
     found: Option<(Moment, Vec<Expiry>)>,
     files: FileCertificates,
@@ -52,29 +52,32 @@ impl OwnCertificates {
         }
     }
 
-    /// Those that need attention, the first to expire first. Looks once in a minute.
+    /// Returns the certificates that need attention, the first to expire first. The result is
+    /// cached for a minute.
     pub(crate) fn expiring(&mut self, now: Moment, wall: WallTime) -> Vec<Expiry> {
         if let Some((at, found)) = &self.found
             && now.since(*at) < CHECK_INTERVAL
         {
             return found.clone();
         }
+
         let found = self.look(wall);
         self.found = Some((now, found.clone()));
         self.files = self.look_at_files(wall);
         found
     }
 
-    /// The names in the certificate files, as of the last look of `expiring`.
+    /// Returns the names in the certificate files, as of the last check by `expiring`.
     pub(crate) fn files(&self) -> FileCertificates {
         self.files.clone()
     }
 
-    /// The connections since the last call, with the hosts of these rules that lack a certificate or whose
-    /// clients reject it.
+    /// Summarises the connections since the last call. Also lists the hosts in `routes` that lack a
+    /// certificate, or whose clients reject it.
     pub(crate) fn connections(&self, metrics: &RequestMetrics, routes: &Routes) -> Connections {
         let (connections, names) = metrics.connection_outcomes.take();
         let Some(certificates) = &self.for_clients else { return connections };
+
         let (mut failing, mut uncovered) = (Vec::new(), Vec::new());
         let host = |name: &str, rule: &RuleId, counts: Handshakes| TlsHost {
             name: name.to_owned(),
@@ -83,6 +86,7 @@ impl OwnCertificates {
             handshakes: counts.all,
             failed: counts.failed,
         };
+
         for route in routes.routes().filter(|it| !it.is_site() && !it.rule.hosts.is_empty()) {
             for pattern in &route.rule.hosts {
                 if let HostPattern::Exact(name) = pattern
@@ -97,6 +101,7 @@ impl OwnCertificates {
                 }
             }
         }
+
         for (name, counts) in names {
             match routes.naming(&name) {
                 Some(route) => failing.push(host(&name, &route.id, counts)),
@@ -104,14 +109,15 @@ impl OwnCertificates {
             }
         }
         failing.sort_by_key(|host| std::cmp::Reverse(host.failed));
+
         let mut hosts = [failing, uncovered].concat();
         hosts.retain(|host| host.has_certificate || !certificates.are_on_demand());
         let redirects = self.redirects && !hosts.is_empty();
         Connections { hosts, redirects, ..connections }
     }
 
-    /// Whether this node needs a certificate for a host at a port. A named port for both protocols may get
-    /// only plain HTTP.
+    /// Whether this node needs a certificate for `host` at `port`. A named port that accepts both
+    /// protocols does not imply this, because it may receive only plain HTTP.
     fn expects_tls(&self, routes: &Routes, port: &str, host: &str) -> bool {
         let named = self.ports.iter().find(|own| own.has_name(port));
         let is_for_tls = named.map_or(port == DEFAULT_PORT && self.has_tls_port, |it| {
@@ -131,6 +137,7 @@ impl OwnCertificates {
             is_ending: is_ending(at(from), at(to), now),
         };
         let mut names: Vec<FileCertificate> = all.map(file).collect();
+
         names.sort_by_key(|file| file.ends);
         let is_partial = names.len() > MAX_NAMES;
         names.truncate(MAX_NAMES);
@@ -143,6 +150,7 @@ impl OwnCertificates {
             .map(|(path, from, to)| (format!("the certificate {}", path.display()), from, to));
         let own = self.own.iter().filter_map(|tls| tls.validity());
         let own = own.map(|(from, to)| ("the own certificate".to_owned(), from, to));
+
         let all = for_clients.chain(own).map(|(what, from, to)| (what, at(from), at(to)));
         let ending = all.filter(|(_, from, to)| is_ending(*from, *to, now));
         let mut ending: Vec<Expiry> = ending.map(|(what, _, to)| (what, to)).collect();
@@ -151,7 +159,8 @@ impl OwnCertificates {
     }
 }
 
-/// A client requests no name for an address. Markers of `sync` and auth services have hosts below `.invalid`.
+/// Whether clients can request this host by SNI. That excludes IP addresses, and the hosts under
+/// `.invalid` that `sync` markers and auth services use.
 fn needs_certificate(host: &str) -> bool {
     !host.ends_with(".invalid") && !host.starts_with('[') && host.parse::<IpAddr>().is_err()
 }
@@ -160,6 +169,6 @@ fn at(seconds: u64) -> WallTime {
     WallTime(seconds.saturating_mul(1_000))
 }
 
-/// More names do not fit into a summary.
+/// The most names that fit into a list of a summary.
 const MAX_NAMES: usize = 16;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

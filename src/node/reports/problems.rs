@@ -1,15 +1,16 @@
-//! Problems of a node that its engine does not know, for the log, the status and the orchestrator.
+//! Tracks a node's problems outside its engine, for the log, the status and the orchestrator.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 
-/// The current problems, and what was logged.
+/// The node's current problems, and the alarm that was logged last.
 pub(crate) struct Problems {
-    /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
+    /// Why the rules file has not been loaded yet. `None` once it is loaded, or if there is no
+    /// file.
     pub(crate) rules_missing: Option<Arc<str>>,
-    /// What the process around the node has reported.
+    /// The alarm that the process hosting the node has raised.
     pub(crate) of_process: Option<String>,
     /// Why the node has no certificate, while it is provisional.
     pub(crate) provisional: Option<Arc<str>>,
@@ -17,7 +18,6 @@ pub(crate) struct Problems {
 }
 
 impl Problems {
-    /// At the start of a node.
     pub(crate) fn new(has_rules_file: bool) -> Problems {
         let not_loaded = || Arc::from("the rules file is not loaded yet");
         Problems {
@@ -28,8 +28,8 @@ impl Problems {
         }
     }
 
-    /// Logs an alarm of the engine, and the same one again once a minute at most: the engine raises
-    /// it with every attempt to follow an orchestrator.
+    /// Logs an alarm of the engine. The same alarm is logged at most once a minute, because the
+    /// engine raises it on every attempt to follow an orchestrator.
     pub(crate) fn log_alarm(&mut self, alarm: &str, now: Moment) {
         let is_repeated =
             |(text, at): &(String, Moment)| text == alarm && now.since(*at) < LOG_INTERVAL;

@@ -1,7 +1,7 @@
-//! Whether somebody reads the fleet document at this node.
+//! Tracks whether the fleet document at this node has readers.
 //!
-//! The node keeps its view of the fleet current only while there are readers. So the first reader
-//! after a pause waits for an update, and so do those who come while that update is under way.
+//! The node keeps its view of the fleet current only while there are readers. The first reader
+//! after a pause therefore waits for an update, as does any reader that arrives during that update.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Readers {
         self.wanted.notified().await;
     }
 
-    /// Lets the readers go on after an update, also after one that has failed.
+    /// Wakes the waiting readers after an update, even a failed one.
     pub(super) fn note_update(&self) {
         self.state().is_outdated = false;
         self.updated.notify_all();
@@ -63,7 +63,7 @@ impl State {
     }
 }
 
-/// For how long after the last request the document is taken to have a reader.
+/// How long after its last request a reader is still considered present.
 const READER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

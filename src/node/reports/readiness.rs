@@ -16,7 +16,7 @@ pub(crate) fn write_metrics(routes: &Routes, text: &mut String) {
     samples("tradewind_ready", "gauge", "1 for a ready rule that answers 200.", series, text);
 }
 
-/// The drained regions, as this node knows them. It knows the author of an override only.
+/// Returns the drained regions. The author of a drain is known only if the drain is an override.
 pub(super) fn drained_regions(routes: &Routes, rules: &RuleSet) -> Vec<DrainedRegion> {
     let drains = routes.readiness_rules().filter_map(|route| {
         let Action::Drain(drain) = &route.rule.action else { return None };

@@ -1,8 +1,8 @@
-//! What the requests of each rule were like in the last minute or two: for rollouts that begin.
+//! Tracks each rule's requests of the last minute or two, as the baseline for a new rollout.
 //!
-//! Keeps two readings of the counters of each rule that ever had requests, without the zeros: about
-//! 250 bytes each. Of rules beyond `RULES` nothing is known: the orchestrator compares them with other
-//! nodes then.
+//! Two snapshots of the non-zero counters are kept for each rule that ever had requests, at about
+//! 250 bytes each. The number of rules is limited. A rule beyond the limit has no baseline, so the
+//! orchestrator compares it with other nodes instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,29 +17,30 @@ use tradewind_proxy::routes::sites::Routes;
 use crate::activation::Staged;
 use crate::blocking::run_blocking;
 
-/// The readings.
+/// The two latest snapshots of the rules' counters, taken a minute apart.
 #[derive(Default)]
 pub(crate) struct RecentFigures {
     older: Readings,
     newer: Readings,
     read: Option<Moment>,
-    /// The older readings of rules in a rollout, as they were when it began; none where it is unknown.
+    /// For each rule in a rollout, its older snapshot from when the rollout began. `None` if it had
+    /// none.
     kept: BTreeMap<RuleId, Option<Reading>>,
 }
 
 #[derive(Default)]
 struct Readings {
     rules: BTreeMap<RuleId, Reading>,
-    /// There were too many rules with requests.
+    /// Whether rules were left out because too many had requests.
     is_partial: bool,
 }
 
-/// The counters that were not 0, by their index among all.
+/// The non-zero counters of one rule, each with its index.
 #[derive(Clone, Debug, Default)]
 struct Reading(Box<[(u8, u64)]>);
 
 impl RecentFigures {
-    /// Reads the counters if it is time to.
+    /// Keeps the baselines of the `staged` rules, and takes a new snapshot once a minute.
     pub(crate) fn update(&mut self, routes: &Routes, staged: &[(RuleId, Staged)], now: Moment) {
         for (id, _) in staged {
             if !self.kept.contains_key(id) {
@@ -47,6 +48,7 @@ impl RecentFigures {
             }
         }
         self.kept.retain(|id, _| staged.binary_search_by(|(staged, _)| staged.cmp(id)).is_ok());
+
         if self.read.is_none_or(|read| now.since(read) >= MINUTE) {
             let newest = if routes.len() > MANY {
                 run_blocking(|| Readings::of(routes))
@@ -58,7 +60,7 @@ impl RecentFigures {
         }
     }
 
-    /// The figures of a rule between the last two readings; none where they are not known.
+    /// Returns a rule's figures between the last two snapshots, or zeros if they are unknown.
     pub(crate) fn last_minute(&self, rule: &RuleId) -> Observed {
         match (self.older.get(rule), self.newer.get(rule)) {
             (Some(older), Some(newer)) => newer.figures().since(&older.figures()),
@@ -66,7 +68,7 @@ impl RecentFigures {
         }
     }
 
-    /// The figures from before a rollout without those that are old.
+    /// Returns a rule's figures from the last minute or two before its rollout began.
     pub(crate) fn before(&self, rule: &RuleId, staged: &Staged) -> Observed {
         match self.kept.get(rule) {
             None => staged.before,
@@ -93,7 +95,7 @@ impl Readings {
     }
 
     fn get(&self, id: &RuleId) -> Option<Reading> {
-        // A rule without a reading had no requests yet.
+        // In a complete snapshot, a missing rule has had no requests yet.
         let none = || (!self.is_partial).then(Reading::default);
         self.rules.get(id).cloned().or_else(none)
     }
@@ -116,9 +118,9 @@ impl Reading {
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// Rules with requests that are remembered.
+/// The most rules in a snapshot.
 const RULES: usize = 50_000;
-/// Reading the counters of so many rules takes milliseconds.
+/// Above this number of rules, a snapshot takes milliseconds and needs `run_blocking`.
 const MANY: usize = 25_000;
 
 #[cfg(test)]

@@ -14,18 +14,19 @@ use tradewind_model::reports::traffic::Requests;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::routes::active::ActiveRoute;
 
-/// Entries of each list; fewer fit into a message.
+/// The most entries in each list. A message has room for fewer than this.
 const LISTED_MAX: usize = 64;
 
-/// Makes that part of each summary.
+/// Builds the `RefusalSummary` of each traffic summary.
 #[derive(Default)]
 pub(super) struct RefusalSummarizer {
     by_status: StatusClasses,
 }
 
 impl RefusalSummarizer {
-    /// What happened since the last summary. `busy` has all rules with requests in that time, and
-    /// `sites` all sites that applied to requests. The refusals of single rules go to `turns`.
+    /// Summarises the refusals since the last summary. `busy` holds all rules with requests in that
+    /// time, and `sites` all sites that applied to requests. The refusals of individual rules are
+    /// added to `turns`.
     pub(super) fn summarize(
         &mut self,
         metrics: &RequestMetrics,
@@ -42,6 +43,7 @@ impl RefusalSummarizer {
                 now,
             );
         }
+
         for (_, route) in busy {
             let limited = route.payload.stats.counters.take_limited_clients();
             if limited.clients() > 0 {
@@ -56,6 +58,7 @@ impl RefusalSummarizer {
         let has_more_sites = sites.len() > LISTED_MAX;
         sites.sort_by_key(|(_, requests)| Reverse(requests.answered));
         sites.truncate(LISTED_MAX);
+
         RefusalSummary {
             refused: refusals.iter().map(|(_, one)| one.requests).sum(),
             by_status: by_status.since(std::mem::replace(&mut self.by_status, by_status)),
@@ -73,6 +76,7 @@ fn by_reason(refusals: &[(Option<RuleId>, Refusals)]) -> Vec<Refusals> {
     for (_, one) in refusals {
         one.add_to(sums.entry(&one.reason).or_default());
     }
+
     let mut sums: Vec<Refusals> = sums.into_values().flatten().collect();
     sums.sort_by_key(|one| Reverse(one.requests));
     sums.truncate(LISTED_MAX);

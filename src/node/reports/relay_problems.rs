@@ -1,4 +1,5 @@
-//! Finds the regions that this node's rules need and its relays do not lead to, and logs changes.
+//! Finds the regions that this node's rules need but that it cannot reach through relays, and logs
+//! changes.
 //!
 //! Cost: the rules are searched once after each change. Otherwise a summary reads the relays of the
 //! regions in use, and one flag for each target there.
@@ -16,31 +17,32 @@ use tradewind_proxy::upstream::relays::Relay;
 
 use crate::traffic::relays::FleetRelays;
 
-/// After an outage of the targets, it takes this long until each relay has been tried again.
+/// How long it takes after an outage of the targets until every relay has been retried.
 const RETRIAL_TIME: Duration = Duration::from_secs(100);
 
-/// What decides whether this node can use the relays of other regions.
+/// The state that decides whether this node can use the relays of other regions.
 pub(crate) struct RelayAccess {
     /// The region of this node.
     pub(crate) region: String,
     pub(crate) relays: FleetRelays,
 }
 
-/// The problems with relays from one traffic summary to the next.
+/// Tracks problems with relays across traffic summaries.
 pub(crate) struct RelayProblems {
     access: RelayAccess,
     /// The routing table in which `targets` were found.
     searched: Weak<Routes>,
     /// The targets that this node reaches over relays only, by region, each with its rule.
     targets: BTreeMap<Arc<str>, Vec<(RuleId, Arc<TargetState>)>>,
-    /// The regions that no request reached at the last update.
+    /// The regions that requests could not reach at the last update.
     blocked: BTreeMap<String, RelayFault>,
-    /// When no relay of a region last reached its targets.
+    /// For each region, the last time at which none of its relays could reach its targets.
     outages: BTreeMap<Arc<str>, Moment>,
 }
 
 impl RelayAccess {
-    /// The relays of a region as this node sees them, and the detour that it takes to there.
+    /// Returns the state of each relay of `region`, and of any detour that this node takes to the
+    /// region.
     pub(crate) fn states(&self, region: &str) -> Vec<RelayStatus> {
         let state = |relay: &Arc<Relay>| RelayStatus {
             name: RelayName {
@@ -53,11 +55,12 @@ impl RelayAccess {
             is_reachable: relay.is_reachable(),
             is_draining: relay.is_draining(),
         };
+
         let is_used = |it: &&Arc<Relay>| !it.is_detour() || it.is_taken() && it.is_reachable();
         self.relays.current().of_region(region).iter().filter(is_used).map(state).collect()
     }
 
-    /// What is wrong on the way to the targets of a rule in another region, if anything.
+    /// Returns the problem on the path to a rule's targets in another region, if there is one.
     pub(crate) fn problem(
         &self,
         region: &str,
@@ -87,6 +90,7 @@ impl RelayProblems {
         if self.searched.as_ptr() != Arc::as_ptr(routes) {
             self.search(routes);
         }
+
         let problems = self.targets.iter().filter_map(|(region, targets)| {
             let refused =
                 targets.iter().find(|(_, target)| target.endpoint.learned.paths.is_refused(now));
@@ -95,14 +99,17 @@ impl RelayProblems {
         });
         let mut problems: Vec<RelayProblem> = problems.collect();
         problems.sort_by_key(|problem| problem.fault);
+
         self.log_changes(&problems);
         problems
     }
 
-    /// The relays that fail at all targets which this node reaches through others, each with its region.
+    /// Returns the name and region of each relay that fails at all targets which other relays do
+    /// reach.
     pub(crate) fn cut_off_relays(&mut self, now: Moment) -> Vec<(String, String)> {
         let all = self.access.relays.current();
         self.outages.retain(|_, at| now.since(*at) < RETRIAL_TIME);
+
         let mut found = Vec::new();
         for (region, targets) in &self.targets {
             let relays =
@@ -115,6 +122,7 @@ impl RelayProblems {
                     && !target.cell.is_failing()
                     && relays.clone().any(|relay| !fails(relay, target))
             });
+
             if reached.clone().next().is_none() {
                 if targets
                     .iter()
@@ -135,7 +143,7 @@ impl RelayProblems {
         found
     }
 
-    /// Whether this node cannot tell how a target is, because its requests end at the relays.
+    /// Whether the target's health is unknown, because requests to it already fail at the relays.
     pub(crate) fn hides(&self, target: &TargetState) -> bool {
         let Some(region) = target.endpoint.address.via.as_deref() else { return false };
         // Relays that refuse the requests for one target may forward those for others.
@@ -146,6 +154,7 @@ impl RelayProblems {
     fn search(&mut self, routes: &Arc<Routes>) {
         self.searched = Arc::downgrade(routes);
         self.targets.clear();
+
         for route in routes.routes() {
             if matches!(&route.payload.upstreams, Upstreams::Many(list, _) if !list.has_relayed) {
                 continue;
@@ -175,13 +184,15 @@ impl RelayProblems {
             }
             self.blocked.insert(region.clone(), *fault);
         }
+
         for region in before.keys() {
             tracing::info!(%region, "the problem with the relays of a region has ended");
         }
     }
 }
 
-/// What an operator should do. A node that has joined lacks a certificate only while it is provisional.
+/// Returns the advice for the operator. A node that has joined lacks a certificate only while it is
+/// provisional.
 fn next_step(problem: &RelayProblem, has_joined: bool) -> String {
     if has_joined && problem.fault == RelayFault::NoCertificate {
         return "start an orchestrator: this node is provisional until one has certified it".into();

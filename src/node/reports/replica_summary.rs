@@ -1,4 +1,6 @@
-//! Chooses the names whose replicas a summary lists: all with news, and the others in turn.
+//! Chooses the target names whose replicas a traffic summary lists.
+//!
+//! Names with changed or faulty replicas come first. The other names take turns.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,10 +9,13 @@ use std::sync::Arc;
 use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use tradewind_model::rule::TargetAddress;
 
-/// The addresses in one summary.
+/// The most replica addresses in one summary.
 const MAX_ADDRESSES: usize = 160;
-/// An orchestrator that has just started lacks the unchanged names. Each address of such a name pauses
-/// their turns for this many summaries, which keeps them at about eight bytes a summary.
+/// How many summaries to wait after an unchanged name, for each of its addresses, before the next
+/// unchanged name is sent.
+///
+/// Unchanged names are repeated only for an orchestrator that has just started. The pause limits
+/// their cost to about eight bytes per summary.
 const PAUSE_PER_ADDRESS: usize = 3;
 
 /// The replicas of one name.
@@ -18,29 +23,33 @@ pub(super) type Replicas = BTreeMap<IpAddr, Option<ReplicaFault>>;
 
 #[derive(Default)]
 pub(super) struct ReplicaSummarizer {
-    /// What was last sent of each name, and in which summary.
+    /// The replicas last reported for each name, with the number of that summary.
     sent: BTreeMap<Arc<TargetAddress>, (Replicas, usize)>,
     number: usize,
     next_turn: usize,
 }
 
 impl ReplicaSummarizer {
-    /// `current` has all targets with several addresses.
+    /// Returns the replica sets for the next summary. `current` holds all targets with several
+    /// addresses.
     pub(super) fn summarize(
         &mut self,
         mut current: BTreeMap<Arc<TargetAddress>, Replicas>,
     ) -> Vec<ReplicaSet> {
         self.number += 1;
+
         // A name that has lost its replicas is listed once more.
         self.sent.retain(|_, (replicas, _)| !replicas.is_empty());
         for name in self.sent.keys() {
             current.entry(name.clone()).or_default();
         }
         current.retain(|name, replicas| !replicas.is_empty() || self.sent.contains_key(name));
+
         let mut all = Vec::from_iter(current);
         all.sort_by_cached_key(|(name, replicas)| {
             (!self.is_news(name, replicas), self.sent.get(name).map(|(_, number)| *number))
         });
+
         let (mut listed, mut addresses) = (Vec::new(), 0);
         for (name, replicas) in all {
             addresses += replicas.len() + 1;
@@ -50,6 +59,7 @@ impl ReplicaSummarizer {
             {
                 break;
             }
+
             if !is_news {
                 self.next_turn = self.number + replicas.len() * PAUSE_PER_ADDRESS;
             }

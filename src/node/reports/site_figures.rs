@@ -1,9 +1,11 @@
-//! The figures of sites in a rollout: those of the rules that take the requests of their hosts.
+//! Computes the traffic figures of sites that are in a rollout.
 //!
-//! A site takes no request itself, and requests are counted by rule. So for each host of a site the
-//! rules that name it are added up, or else the rules with a wider pattern. A node reports them also
-//! while it does not have the site, for the comparison. The auth service of the site is left out, because
-//! its 401 and 403 are no faults of a target.
+//! Requests are counted by rule, and a site serves no request itself. A site's figures are
+//! therefore the sum over the rules for its hosts. If no rule names a host, the rules with a wider
+//! pattern are used.
+//!
+//! A node that does not use the site yet reports these figures too, for comparison. The site's auth
+//! service is left out, because its 401 and 403 responses are not faults of a target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +40,7 @@ struct StagedSite {
     version: Version,
     /// The old version, if there is one, and the new one.
     outlines: Vec<Outline>,
-    /// The figures of its hosts before the rollout, once they were read.
+    /// The figures of the site's hosts before the rollout. `None` until they are first read.
     before: Option<Observed>,
     uses_new: bool,
     /// The counters of each rule when it was first read in this stage.
@@ -46,13 +48,14 @@ struct StagedSite {
 }
 
 impl SiteFigures {
-    /// Takes in the changes of the ledger.
+    /// Updates the sites from the ledger's changes since the last call.
     pub(crate) fn follow(&mut self, ledger: &Ledger) {
         let seen = self.seen.replace(ledger.position());
         let changed = ledger.changes_for_index(seen).unwrap_or_else(|| {
             self.sites.retain(|id, _| ledger.record(id).is_some());
             ledger.records().cloned().collect()
         });
+
         for record in changed {
             let known = self.sites.remove(&record.id);
             if let Some(mut site) = StagedSite::of(&record) {
@@ -78,12 +81,14 @@ impl SiteFigures {
         if self.sites.is_empty() {
             return Vec::new();
         }
+
         let mut index = HostIndex::default();
         for route in routes.routes().filter(|route| !route.is_site()) {
             for pattern in patterns(&route.rule) {
                 index.insert(pattern, (pattern, &**route));
             }
         }
+
         let figures = self.sites.iter_mut().map(|(id, site)| {
             let here = staged.binary_search_by(|(other, _)| other.cmp(id)).ok();
             let uses_new = here
@@ -91,8 +96,9 @@ impl SiteFigures {
             if std::mem::replace(&mut site.uses_new, uses_new) != uses_new {
                 site.from.clear();
             }
+
             let mut rules = site.rules(&index);
-            // Requests of its hosts that no rule takes are counted for the site itself.
+            // Requests to the site's hosts that match no rule are counted for the site itself.
             rules.extend(routes.route(id).map(|route| (&route.id, &**route)));
             site.figures(id, &rules, recent)
         });
@@ -100,7 +106,8 @@ impl SiteFigures {
     }
 }
 
-/// What is reported of a rule or site in a rollout, with its outcomes now and before.
+/// The figures of a rule or site in a rollout, with its outcomes in this stage and before the
+/// rollout.
 pub(super) type StageFigures = (RolloutFigures, [Outcomes; 2]);
 
 /// Active rules by id.
@@ -121,12 +128,13 @@ impl StagedSite {
         })
     }
 
-    /// The rules that take the requests of its hosts.
+    /// Returns the rules that serve the site's hosts.
     fn rules<'r>(&self, index: &HostIndex<(Option<&HostPattern>, &'r ActiveRoute)>) -> Rules<'r> {
         let is_auth_service =
             |id: &RuleId| self.outlines.iter().any(|outline| outline.auth_rules.contains(id));
         let shares_port =
             |rule: &Rule| self.outlines.iter().any(|it| it.ports().overlaps(&Ports::of(rule)));
+
         let mut rules = Rules::new();
         for pattern in self.outlines.iter().flat_map(Outline::patterns) {
             let including = index.including(pattern).into_iter().map(|(own, _)| own);
@@ -147,8 +155,9 @@ impl StagedSite {
             rules.keys().for_each(|rule| sum.add(&recent.last_minute(rule)));
             sum
         });
+
         let mut now = Observed::default();
-        // Rules share the state of a target.
+        // Rules can share a target, whose requests in flight must be counted only once.
         let mut waiting = BTreeMap::new();
         for (rule, route) in rules {
             let figures = route.observed();
@@ -156,6 +165,7 @@ impl StagedSite {
             let targets = route.payload.upstreams.iter().map(|upstream| &upstream.known);
             waiting.extend(targets.map(|known| (Arc::as_ptr(known), known.cell.in_flight())));
         }
+
         let figures = RolloutFigures {
             rule: id.clone(),
             version: self.version,
@@ -168,7 +178,7 @@ impl StagedSite {
     }
 }
 
-/// The host patterns of a rule; a single `None` stands for every host.
+/// Returns the host patterns of a rule. A rule for all hosts yields a single `None`.
 fn patterns(rule: &Rule) -> impl Iterator<Item = Option<&HostPattern>> {
     rule.hosts.iter().map(Some).chain(rule.hosts.is_empty().then_some(None))
 }

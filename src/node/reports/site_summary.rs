@@ -1,4 +1,4 @@
-//! The sites of a node's routing table, for the document that it makes without an orchestrator.
+//! Summarises a node's sites, for the fleet document that it builds without an orchestrator.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -9,12 +9,12 @@ use tradewind_model::rule::Action;
 use tradewind_model::rule::ports::Ports;
 use tradewind_proxy::routes::sites::Routes;
 
-/// The summary of the routing table that was asked about last.
+/// Caches the site summary of the most recently used route table.
 #[derive(Default)]
 pub(super) struct LastSiteSummary(Mutex<(Weak<Routes>, Arc<SiteSummary>)>);
 
 impl LastSiteSummary {
-    /// The summary of this table. Its rules are searched only if it is another table than the last one.
+    /// Returns the summary of `routes`. It is recomputed only if the route table has changed.
     pub(super) fn of(&self, routes: &Arc<Routes>) -> Arc<SiteSummary> {
         let (summarized, summary) = &mut *self.0.locked();
         if summarized.as_ptr() != Arc::as_ptr(routes) {

@@ -1,6 +1,7 @@
 //! Reads the health and the attempts of targets for one summary.
 //!
-//! A target is seen whether or not its rules have traffic. A list that rules share is searched once.
+//! Targets are covered even if their rules have no traffic. A target list that several rules share
+//! is searched only once.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -20,7 +21,7 @@ use tradewind_routing::balance::{RuleCells, Standing};
 use super::relay_problems::RelayProblems;
 use super::replica_summary::Replicas;
 
-/// The best first. A name has the condition of its best replica.
+/// The conditions of a target, the best first. A DNS name has the condition of its best replica.
 const CONDITIONS: [TargetCondition; 4] = [
     TargetCondition::Used,
     TargetCondition::Failing,
@@ -28,33 +29,34 @@ const CONDITIONS: [TargetCondition; 4] = [
     TargetCondition::Down,
 ];
 
-/// So many failing health checks fit into a message.
+/// How many failing health checks fit into a message.
 const FITTING_CHECKS: usize = 3;
 
-/// Of one rule, the attempts of so many targets are read, and as many more are reported if they are in trouble.
+/// The most targets of one rule whose attempts are read. Up to the same number of unhealthy targets
+/// is reported in addition.
 const MAX_TARGETS: usize = 64;
-/// A target in trouble is reported for so many of its idle rules.
+/// The most idle rules for which one unhealthy target is reported.
 const MAX_IDLE_RULES: usize = 16;
 
-/// The targets whose requests end at the relays of their region.
+/// The targets whose health is unknown, because requests to them already fail at the relays.
 pub(super) type Hidden = BTreeSet<Arc<TargetAddress>>;
 
 pub(super) struct TargetReader<'a> {
     relays: &'a RelayProblems,
     hidden_before: &'a Hidden,
     now: Moment,
-    /// The long lists, by their addresses in memory.
+    /// The search results for long target lists, keyed by each list's address in memory.
     lists: HashMap<usize, Rc<List>>,
     /// For how many idle rules each target was reported.
     idle_rules: BTreeMap<&'a TargetAddress, usize>,
     pub(super) health: TargetHealth<'a>,
 }
 
-/// What a summary says about targets, apart from their rules.
+/// The health of targets in a summary, independent of individual rules.
 #[derive(Default)]
 pub(super) struct TargetHealth<'a> {
     pub(super) hidden: Hidden,
-    /// A replica is out of use if any rule does not use it.
+    /// The replicas of each name. A replica is reported as out of use if any rule avoids it.
     pub(super) replicas: BTreeMap<Arc<TargetAddress>, Replicas>,
     errors: BTreeMap<&'a TargetAddress, TargetError>,
     down: BTreeMap<&'a TargetAddress, &'a Upstream>,
@@ -68,7 +70,7 @@ struct List {
     closest: OnceCell<Vec<usize>>,
 }
 
-/// Knows whether any target of a list has the role that their health check selects.
+/// Caches whether any target of a list has the role that the health check selects, such as primary.
 struct Roles<'a> {
     upstreams: &'a Upstreams,
     is_filled: OnceCell<bool>,
@@ -79,7 +81,8 @@ impl<'a> Roles<'a> {
         Roles { upstreams, is_filled: OnceCell::new() }
     }
 
-    /// Whether a target that fails its check is no problem, like the replica of a database that has a primary.
+    /// Whether a failing check is expected, because another target has the selected role. An
+    /// example is a database replica whose primary is up.
     fn excuses(&self, target: &Upstream) -> bool {
         let is_filled = || self.upstreams.iter().any(|it| it.weight > 0 && !it.is_down());
         target.has_other_role() && *self.is_filled.get_or_init(is_filled)
@@ -129,6 +132,7 @@ impl<'a> TargetReader<'a> {
                 *count <= MAX_IDLE_RULES
             });
         }
+
         indexes.into_iter().filter_map(|index| self.read_target(route, index, &cells)).collect()
     }
 
@@ -219,7 +223,7 @@ impl<'a> TargetReader<'a> {
 }
 
 impl<'a> TargetHealth<'a> {
-    /// Writes the lists of a summary.
+    /// Fills in the lists of targets in `outcomes`.
     pub(super) fn write(&self, outcomes: &mut OutcomeSummary) {
         let checks = self
             .down
@@ -269,7 +273,8 @@ fn closest(route: &ActiveRoute) -> Vec<usize> {
     let mut indexes: Vec<usize> =
         route.payload.upstreams.by_name().map(|replicas| replicas.start).collect();
     if indexes.len() > MAX_TARGETS && route.rule.pools.is_some() {
-        // The targets of the node's own region have no hint of distance, and get most requests.
+        // Targets in the node's own region get most requests. They have no latency hint, so they
+        // sort first.
         indexes.sort_by_key(|index| route.target(*index).latency_hint);
     }
     indexes.truncate(MAX_TARGETS);
@@ -302,7 +307,7 @@ fn replica_fault(
     match condition(upstream, roles, cells, now) {
         TargetCondition::Used | TargetCondition::Failing => None,
         _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
-        // Its ejection is over, and no request has tried it since.
+        // The replica's ejection is over, and no request has tried it since.
         _ if upstream.standing(cells, now) == Standing::HalfOpen => None,
         TargetCondition::Ejected => Some(ReplicaFault::Ejected),
         TargetCondition::Down => Some(ReplicaFault::Down),

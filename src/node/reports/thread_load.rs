@@ -1,4 +1,4 @@
-//! Whether the traffic threads lack CPU time, by the scheduler's statistics. Only Linux has those.
+//! Detects whether the traffic threads lack CPU time, from the scheduler statistics of Linux.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,9 +7,9 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_platform::os;
 
-/// A thread that runs or waits for a core for this share of the time delays its requests.
+/// The share of time that a thread must run or wait for a core to be considered saturated.
 const SATURATED_SHARE: f64 = 0.9;
-/// A burst is over sooner.
+/// The measurement period, which is long enough to ignore short bursts.
 const PERIOD: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ fn traffic_threads() -> impl Iterator<Item = PathBuf> {
     .map(|task| task.join("schedstat"))
 }
 
-/// The first two numbers are the nanoseconds on a core, and those in its queue.
+/// Adds up the first two fields of `schedstat`: the nanoseconds on a core and in the run queue.
 fn runnable_time(schedstat: &str) -> Option<Duration> {
     schedstat
         .split_whitespace()

@@ -1,7 +1,9 @@
-//! Summarises the requests of this node, for the orchestrator and for the node's own page.
+//! Summarises the requests of this node, for the orchestrator and for the node's own dashboard.
 //!
-//! Reads the counters of all rules: two or three cache lines each, so that with very many rules it
-//! is done less often. Invariant: a request is in one summary only, and never in an earlier one.
+//! A summary reads the counters of all rules, at two or three cache lines each. With very many
+//! rules, summaries are therefore less frequent.
+//!
+//! Invariant: each request appears in only one summary, and never in an earlier one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -57,7 +59,7 @@ pub(crate) struct SummarySources {
     pub(crate) clock: Clock,
 }
 
-/// Makes the summaries.
+/// Builds traffic summaries, and keeps the state between them.
 pub(crate) struct Summarizer {
     node: SummarySources,
     relay_problems: RelayProblems,
@@ -70,12 +72,13 @@ pub(crate) struct Summarizer {
     load: ThreadLoad,
     places: Sampler,
     replicas: ReplicaSummarizer,
-    /// The rule in a rollout with which the next summary begins: they take turns.
+    /// The offset by which the list of rollout figures is rotated, so that the rules take turns.
     turn: usize,
     last: Moment,
 }
 
-/// The latencies of all rules together, and the requests of each rule that had any, and of each site.
+/// The counters since the last summary: the combined latencies, and the requests of each busy rule
+/// and of each site.
 struct Counted<'r> {
     latencies: Latencies,
     busy: Vec<(Requests, &'r Arc<ActiveRoute>)>,
@@ -89,11 +92,13 @@ pub(crate) async fn run(
     messages: mpsc::Sender<Message>,
     mut ended: watch::Receiver<bool>,
 ) {
-    // Requests from before the first summary are no news.
+    // The first summary is discarded, because it only sets the baseline.
     summarizer.summarize();
+
     let mut interval = summarizer.interval();
     loop {
-        // All nodes get a longer interval at once, and must not go on to report in the same second.
+        // All nodes receive a longer interval at the same time. A random first pause spreads their
+        // reports over it.
         let before = std::mem::replace(&mut interval, summarizer.interval());
         let pause =
             if interval > before { rand::random_range(MIN_INTERVAL..=interval) } else { interval };
@@ -101,6 +106,7 @@ pub(crate) async fn run(
             () = ticks::sleep(pause) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
+
         let summary = Box::new(summarizer.summarize());
         page.note_own(&summary);
         if messages.send(Message::Traffic(summary)).await.is_err() {
@@ -136,15 +142,16 @@ impl Summarizer {
     fn interval(&self) -> Duration {
         let rules = u32::try_from(self.node.routes.load().len()).unwrap_or(u32::MAX);
         let mut wanted = self.node.view.load().summary_budget.interval.max(MIN_INTERVAL);
+
         let staged = self.node.activator.staged();
         if staged.iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
-            // A rollout waits for this node.
+            // A rollout is waiting for this node's figures.
             wanted = MIN_INTERVAL;
         }
         wanted.max(MIN_INTERVAL * (rules / RULES_PER_SECOND))
     }
 
-    /// What happened since the last summary.
+    /// Summarises the traffic since the last summary.
     fn summarize(&mut self) -> TrafficReport {
         let now = self.node.clock.now();
         let routes = self.node.routes.load_full();
@@ -173,6 +180,7 @@ impl Summarizer {
             file_certificates: Some(self.certificates.files()),
             cache: cache_summary::summarize(&busy, self.node.cache_store.statistics()),
         };
+
         let allowed = self.node.view.load().summary_budget;
         self.turns.needs_rules = allowed.needs_rules;
         self.turns.fill(allowed.rules.min(budget::MAX_RULES), &mut summary, &mut outcomes, now);
@@ -181,6 +189,7 @@ impl Summarizer {
             outcomes.rollouts.push((figures.rule.clone(), of_stage));
             summary.rollouts.push(figures);
         }
+
         outcomes.lacks_cpu = !busy.is_empty() && self.load.is_saturated(now);
         outcomes.cut_off_relays = self.relay_problems.cut_off_relays(now);
         outcomes.cookies = cache_summary::cookies(&busy);
@@ -196,7 +205,8 @@ impl Summarizer {
         TrafficReport { summary, outcomes: Some(outcomes) }
     }
 
-    /// Passes the news of each rule to `turns`, and writes the totals and the health of the targets.
+    /// Takes each rule's new counts and passes them to `turns`. Writes the totals and the health of
+    /// the targets to `outcomes`.
     fn take_counters<'r>(
         &mut self,
         routes: &'r Routes,
@@ -245,26 +255,30 @@ impl Summarizer {
         counted
     }
 
-    /// The figures of all rules in a rollout, those with requests first. A summary may have no room for
-    /// all: another one is the first each time.
+    /// Returns the figures of all rules in a rollout, those with requests first. The order rotates
+    /// with each call, because a summary may not have room for all of them.
     fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<StageFigures> {
         let staged = self.node.activator.staged();
         if let Some(ledger) = &self.node.view.load().status.rule_set.ledger {
             self.sites.follow(ledger);
         }
-        // Before the next reading, which may have requests of a new version already.
+
+        // Sites are read before the next snapshot, which may already include requests of a new
+        // version.
         let of_sites = self.sites.read(routes, &staged, &self.recent);
         self.recent.update(routes, &staged, self.last);
         if staged.is_empty() && of_sites.is_empty() {
             return Vec::new();
         }
+
         for rule in rules {
             let held = staged.binary_search_by(|(id, _)| id.cmp(&rule.rule));
             if held.is_ok_and(|at| staged[at].1.uses_new) {
-                // The places of targets are those of the old version.
+                // The receiver would look up the target indexes in the old version.
                 rule.version = None;
             }
         }
+
         let figures = staged.iter().filter_map(|(rule, staged)| {
             let route = routes.route(rule).filter(|_| !self.sites.contains(rule))?;
             let ActiveRule { upstreams, version, .. } = &route.payload;
@@ -281,6 +295,7 @@ impl Summarizer {
             };
             (*version == Some(staged.version)).then_some((figures, [now.outcomes, before.outcomes]))
         });
+
         let mut figures: Vec<StageFigures> = figures.chain(of_sites).collect();
         self.turn = (self.turn + TURN) % figures.len().max(1);
         figures.rotate_left(self.turn);
@@ -301,7 +316,7 @@ impl Summarizer {
     }
 }
 
-/// Completes the new requests of a rule with their hedges and rejections.
+/// Combines a rule's new outcomes with its hedges and rejections.
 fn rule_outcomes(route: &ActiveRoute, outcomes: Outcomes, ended: u64) -> RuleOutcomes {
     let counters = &route.payload.stats.counters;
     let mut rule = RuleOutcomes {
@@ -325,7 +340,7 @@ fn rule_outcomes(route: &ActiveRoute, outcomes: Outcomes, ended: u64) -> RuleOut
 }
 
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// Above it, summaries are made less often: reading so many rules takes about 5 ms.
+/// How many rules may be read per second of the summary interval. Reading them takes about 5 ms.
 const RULES_PER_SECOND: u32 = 25_000;
-/// Rules in a rollout that a summary has room for in any case.
+/// How far the rollout figures rotate with each summary, which always has room for this many.
 const TURN: usize = 3;

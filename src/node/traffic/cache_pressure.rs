@@ -1,25 +1,25 @@
 //! Decides from memory readings how much memory the cache may use.
 //!
-//! Pure: takes readings, does no IO. The cache shrinks at 80 % of `--max-memory`, so that a node gives
-//! up stored responses before it refuses requests at 90 %.
+//! This module does no I/O. The cache shrinks at 80 % of `--max-memory`, so that a node gives up
+//! stored responses before it refuses requests at 90 %.
 
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 
-/// Percent of the limit above which the cache shrinks.
+/// The memory usage above which the cache shrinks, in percent of the limit.
 const SHRINK: u64 = 80;
-/// Percent of the limit to which it shrinks, and up to which it grows again.
+/// The memory usage that the cache aims for when it shrinks or grows, in percent of the limit.
 const GOAL: u64 = 75;
-/// For so long, a reading may still include what the cache has freed: jemalloc returns memory to the
-/// system within ten seconds.
+/// How long a reading may still include memory that the cache has freed. jemalloc returns memory to
+/// the system within ten seconds.
 const RELEASE_DELAY: Duration = Duration::from_secs(12);
 
-/// The decision so far.
+/// Tracks how many bytes the cache may use under the current memory pressure.
 #[derive(Debug)]
 pub(super) struct CachePressure {
     allowed: u64,
-    /// When the cache last shrank, and the reading that it has made up for.
+    /// When the cache last shrank, and the memory usage that caused it.
     shrunk: Option<(Moment, u64)>,
 }
 
@@ -30,8 +30,8 @@ impl Default for CachePressure {
 }
 
 impl CachePressure {
-    /// Takes a reading of `used` bytes out of `limit`, of which the cache has `cached`. Returns the
-    /// bytes that the cache may have.
+    /// Returns how many bytes the cache may use. The process has `used` bytes out of `limit`, and
+    /// `cached` of them belong to the cache.
     pub(super) fn update(&mut self, used: u64, cached: u64, limit: u64, now: Moment) -> u64 {
         let goal = limit / 100 * GOAL;
         if used < goal {

@@ -14,16 +14,18 @@ use super::cache_pressure::CachePressure;
 use super::limits::resident;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The same while the cache is empty.
+/// The poll interval while the cache is empty.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest pause between sweeps. Purged entries are unusable at once, so a sweep only frees memory.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a sweep is so many times as long as the sweep, which limits it to 2 % of a core.
+/// The pause after a sweep, as a multiple of the sweep's duration. This limits sweeping to 2 % of a
+/// core.
 const PAUSE_FACTOR: u32 = 50;
-/// A table of purges with so many bytes is swept without a pause.
+/// The size of the table of unswept purges above which a sweep starts without a pause.
 const URGENT_BYTES: usize = 4 << 20;
 
-/// Runs both tasks until the last request has ended. `memory_limit` is that of the process.
+/// Sweeps and shrinks the cache until the last request has ended. `memory_limit` is the limit of
+/// the whole process.
 pub(crate) async fn run(
     store: Arc<CacheStore>,
     memory_limit: Option<u64>,
@@ -36,6 +38,7 @@ pub(crate) async fn run(
             shrink(&store, limit, clock).await;
         }
     };
+
     tokio::select! {
         _ = async { tokio::join!(sweep(&store), shrinking) } => {}
         _ = last_served.changed() => {}
@@ -61,6 +64,7 @@ async fn sweep(store: &Arc<CacheStore>) {
 async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
     let configured = store.statistics().limit;
     let mut pressure = CachePressure::default();
+
     loop {
         pause(store).await;
         let before = store.statistics();
@@ -68,11 +72,13 @@ async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
         if before.bytes == 0 && before.limit == configured {
             continue;
         }
+
         let Some(used) = resident() else { continue };
         let allowed = pressure.update(used, before.bytes, limit, clock.now()).min(configured);
         if allowed == before.limit {
             continue;
         }
+
         if before.limit == configured {
             tracing::warn!(
                 used,
@@ -87,10 +93,10 @@ async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
     }
 }
 
-/// Runs work that may take long on another thread than that of the control tasks.
+/// Runs slow work on a blocking thread, so that it does not delay the control tasks.
 async fn in_background(store: &Arc<CacheStore>, work: impl FnOnce(&CacheStore) + Send + 'static) {
     let store = store.clone();
-    // It fails only if the runtime is shutting down.
+    // The task fails only if the runtime is shutting down.
     let _ = tokio::task::spawn_blocking(move || work(&store)).await;
 }
 

@@ -1,4 +1,4 @@
-//! Keeps what clients have used of rate limits across restarts, in a file in the data directory.
+//! Keeps the levels of rate limit buckets across restarts, in a file in the data directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,10 +41,11 @@ impl LevelsFile {
                 "cannot read what clients have used of rate limits; the file will be replaced"
             ),
         }
+
         LevelsFile { path, limiter, clock, writing: Arc::default(), is_closed: false.into() }
     }
 
-    /// Saves the levels for the next process, and then leaves the file to it.
+    /// Saves the levels for the next process, and stops writing the file.
     pub(crate) async fn close(&self) {
         if !self.is_closed.swap(true, Relaxed) {
             // A disk that hangs must not hold up a hand-over or a shutdown.
@@ -68,6 +69,7 @@ impl LevelsFile {
             } else {
                 private_file::replace(&path, &usage_proto::encode_levels(&levels, clock.wall()))
             };
+
             if let Err(error) = written
                 && error.kind() != io::ErrorKind::NotFound
             {
@@ -75,7 +77,8 @@ impl LevelsFile {
                 tracing::warn!(%path, %error, "cannot save what clients have used of rate limits");
             }
         };
-        // Fails only while the runtime ends.
+
+        // The task fails only while the runtime shuts down.
         let _ = tokio::task::spawn_blocking(write).await;
     }
 }
@@ -93,9 +96,10 @@ pub(crate) async fn save_regularly(file: Arc<LevelsFile>, mut ended: watch::Rece
     }
 }
 
-/// In the data directory.
+/// The name of the file in the data directory.
 const FILE: &str = "rate-limits";
-/// The file has at most 6 MB, and exists only while some bucket takes long to fill.
+/// How often the levels are saved. The file has at most 6 MB, and exists only while some bucket
+/// takes long to refill.
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 

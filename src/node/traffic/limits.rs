@@ -1,4 +1,4 @@
-//! NodeLimits on connections, requests and memory, and the task that watches memory.
+//! Limits on connections, requests and memory, and the task that watches memory.
 //!
 //! Connection limits keep the process below its limit of file descriptors: each client connection
 //! may need a second descriptor for a target, and some are reserved for the control side. One
@@ -26,7 +26,7 @@ use tradewind_proxy::upstream::idle_budget::MaxIdle;
 
 use super::memory_pressure::MemoryPressure;
 
-/// NodeLimits set by the operator; `None` derives the limit from the machine.
+/// The limits that the operator has set. `None` derives a limit from the machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeLimits {
     /// Client connections, over all traffic threads.
@@ -45,25 +45,28 @@ pub struct NodeLimits {
     pub body: Option<u64>,
     /// Idle time after which a client connection is closed.
     pub idle: Option<Duration>,
-    /// Whether HTTP/3 takes every lost packet for congestion.
+    /// Whether HTTP/3 treats every lost packet as a sign of congestion.
     pub uses_plain_cubic: bool,
 }
 
 impl NodeLimits {
-    /// The share of each of `threads` traffic threads.
+    /// Divides the limits among `threads` traffic threads, and returns the limits of one thread.
     pub(crate) fn bounds(&self, threads: usize) -> Bounds {
         let (limit, reserved) = descriptors();
         let default = (Bounds::default().connections * threads).min((limit - reserved) / 2);
         let connections = self.connections.unwrap_or(default);
         let connections = connections.div_ceil(threads).max(1);
+
         let head = self.idle.unwrap_or(KEEP_ALIVE);
         let body = self.body.unwrap_or(u64::MAX);
         // HTTP/2 clients may use several target connections each, up to this number of descriptors.
         let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
+
         let share = self.memory_limit().unwrap_or(u64::MAX) / WINDOWED / threads as u64;
         let windows = u32::try_from(share).unwrap_or(u32::MAX);
         let pipes = MAX_PIPES.min(limit / DESCRIPTORS_PER_PIPE).div_ceil(threads);
         let idle_connections = self.max_idle(threads, limit);
+
         Bounds {
             connections,
             streams: self.streams.unwrap_or(DEFAULT_STREAMS),
@@ -78,12 +81,13 @@ impl NodeLimits {
         }
     }
 
-    /// The idle connections to targets of each of `threads` threads, in a process that may have so
-    /// many descriptors.
+    /// Returns the limit on idle target connections for one of `threads` threads. `descriptors` is
+    /// the process's limit on file descriptors.
     fn max_idle(&self, threads: usize, descriptors: usize) -> MaxIdle {
         if let Some(limit) = self.idle_connections {
             return MaxIdle::Fixed((limit / threads).max(1));
         }
+
         let default = IDLE_CONNECTIONS.max(IDLE_CONNECTIONS_PER_THREAD * threads);
         MaxIdle::AbovePeak(default.min(descriptors / 4) / threads)
     }
@@ -100,7 +104,8 @@ impl NodeLimits {
         Arc::new(shedding)
     }
 
-    /// The memory that the process may use, in bytes; `None` where nothing says it.
+    /// The memory that the process may use, in bytes. `None` if it is neither configured nor
+    /// detectable.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
         self.memory.or_else(available)
     }
@@ -111,8 +116,8 @@ impl NodeLimits {
         self.cache.unwrap_or_else(|| memory().map_or(FALLBACK_CACHE_BYTES, |it| it / CACHED))
     }
 
-    /// The memory for compiled path expressions, in bytes: a node must be able to start with every
-    /// rule that it has stored.
+    /// The memory limit for compiled path expressions, in bytes. It ensures that a node can start
+    /// with every rule that it has stored.
     pub(crate) fn expressions(&self) -> usize {
         let memory = self.memory_limit().unwrap_or(u64::MAX);
         usize::try_from(memory / 4).unwrap_or(usize::MAX).min(REGEX_NODE_BYTES)
@@ -137,7 +142,8 @@ impl NodeLimits {
     }
 }
 
-/// Feeds readings to `MemoryPressure` and applies its decision. Stalled responses end before that.
+/// Polls the memory usage, and refuses requests when `MemoryPressure` decides so. Stalled responses
+/// are ended before requests are refused.
 async fn watch(
     limit: u64,
     read: impl Fn() -> Option<u64>,
@@ -147,6 +153,7 @@ async fn watch(
 ) {
     let mut pressure = MemoryPressure::default();
     let stalls = &shedding.stalls;
+
     loop {
         stalls.read_memory();
         let used = read();
@@ -157,6 +164,7 @@ async fn watch(
             }
             pressure.update(used, limit, clock.now())
         });
+
         if shedding.memory_is_short(refuse) {
             if refuse {
                 tracing::warn!(used, limit, "memory is short: refusing new requests");
@@ -168,6 +176,7 @@ async fn watch(
                 );
             }
         }
+
         let is_far_from_limit = used.is_some_and(|used| used.saturating_add(AMPLE_BYTES) < limit);
         tokio::select! {
             () = ticks::sleep(if is_far_from_limit { 2 * POLL_INTERVAL } else { POLL_INTERVAL }) => {}
@@ -201,7 +210,7 @@ fn available() -> Option<u64> {
     Some(cgroup_limit(&MEMORY).map_or(all, |limit| limit.min(all)))
 }
 
-/// Where both versions of control groups state a limit (cgroups(7)).
+/// The files that hold a limit in cgroups v1 and v2 (cgroups(7)).
 struct CgroupLimit {
     controller: &'static str,
     file_v1: &'static str,
@@ -235,6 +244,7 @@ fn limit_files(groups: &str, limit: &CgroupLimit) -> Vec<String> {
             }
             _ => continue,
         };
+
         let mut path = path.trim_end_matches('/');
         loop {
             files.push(format!("{root}{path}/{name}"));
@@ -253,23 +263,23 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 
 /// Descriptors reserved for the control side: peers, streams, files.
 const RESERVED: usize = 512;
-/// The idle connections to targets that each of very many threads keeps by default. Threads share no
-/// connections, so each needs its own for every busy target.
+/// The default for idle target connections per thread, on a node with very many threads. Threads
+/// share no connections, so each needs its own for every busy target.
 const IDLE_CONNECTIONS_PER_THREAD: usize = 256;
 /// Pipes for splicing, over all threads: half of what Linux allows a user by default
 /// (`fs.pipe-user-pages-soft`).
 const MAX_PIPES: usize = 128;
-/// A process with a low descriptor limit has one pipe for so many descriptors.
+/// How many file descriptors the process must be allowed for each pipe that it opens.
 const DESCRIPTORS_PER_PIPE: usize = 128;
-/// The part of the memory that buffered bodies may use.
+/// Buffered bodies may use the memory limit divided by this number.
 const BUFFERED: u64 = 8;
-/// The part of the memory by which the flow control windows of HTTP/2 streams may grow.
+/// HTTP/2 flow control windows may grow by the memory limit divided by this number.
 const WINDOWED: u64 = 8;
-/// The part of the memory that the cache may use by default.
+/// By default, the cache may use the memory limit divided by this number.
 const CACHED: u64 = 8;
-/// The memory of the cache where the system does not report its own.
+/// The default size of the cache if the system does not report how much memory it has.
 const FALLBACK_CACHE_BYTES: u64 = 256 << 20;
-/// With so much memory left, it is read half as often.
+/// While more than this many bytes are free, memory is polled half as often.
 const AMPLE_BYTES: u64 = 768 << 20;
 /// Interval between memory readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,19 +1,20 @@
 //! Decides from memory readings whether the node refuses new requests.
 //!
-//! Pure: takes readings, does no IO. Refusing requests is useful only while it frees memory. A node
-//! whose resting usage is above the threshold would otherwise refuse requests for ever. So refusal
-//! ends once usage no longer falls, and starts again only when usage grows beyond that level.
+//! Refusing requests is useful only while it frees memory. A node whose idle usage is above the
+//! threshold would otherwise refuse requests for ever. Refusal therefore ends once usage no longer
+//! falls, and starts again only when usage grows beyond that level. This module does no I/O.
 
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 
-/// The decision so far.
+/// Whether the node currently refuses requests for lack of memory.
 #[derive(Debug)]
 pub(crate) enum MemoryPressure {
     /// Requests are accepted; `floor` is the lowest usage since refusal ended.
     Accepting { floor: u64 },
-    /// Requests are refused; usage last fell at `fell`, to `low`.
+    /// Requests are refused. `low` is the usage after its last drop, and `fell` is the time of that
+    /// drop.
     Refusing { low: u64, fell: Moment },
 }
 
@@ -56,14 +57,14 @@ impl MemoryPressure {
 
 /// Percent of the limit above which requests are refused.
 const REFUSE: u64 = 90;
-/// Percent of the limit at which they are accepted again.
+/// Percent of the limit at which requests are accepted again.
 const ACCEPT: u64 = 85;
 /// Percent of the limit above which requests are refused even if that frees nothing: the rest is
 /// for requests in progress and for operators.
 const HARD: u64 = 97;
 /// Percent by which usage must grow above its floor before requests are refused again.
 const MARGIN: u64 = 3;
-/// Percent that count as a fall; smaller changes are noise.
+/// The smallest drop in usage that is not noise, in percent of the limit.
 const STEP: u64 = 1;
 /// Refusal ends when usage has not fallen for this long. The allocator returns freed memory within
 /// ten seconds (`dirty_decay_ms` of jemalloc).

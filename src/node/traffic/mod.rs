@@ -1,4 +1,4 @@
-//! What the control side provides to the traffic threads besides rules.
+//! Provides the traffic threads with options, limits, relays, cache parents and cache upkeep.
 
 mod cache_pressure;
 pub(super) mod cache_upkeep;

@@ -30,14 +30,14 @@ pub struct TrafficOptions {
     pub listen_tls: Vec<SocketAddr>,
     /// Ports that serve only the rules that name them.
     pub ports: Vec<NamedPort>,
-    /// Addresses for other nodes, which send requests for targets of this region. Some of those for TLS
-    /// may be among them.
+    /// The addresses at which this node relays requests from other nodes to targets in its region.
+    /// They may overlap with `listen_tls`.
     pub listen_relay: Vec<SocketAddr>,
-    /// Where other regions reach those addresses, if that is somewhere else.
+    /// The address at which other regions reach this relay, if it differs from `listen_relay`.
     pub relay_advertise: Option<SocketAddr>,
     /// Whether this node neither takes nor carries detours.
     pub without_detours: bool,
-    /// The certificates for those addresses.
+    /// The certificates that the TLS ports present to clients.
     pub certificates: Option<Arc<Certificates>>,
     /// Whether HTTP/3 is served at the addresses for TLS.
     pub http3: bool,
@@ -47,16 +47,15 @@ pub struct TrafficOptions {
     pub announcers: Vec<Network>,
     /// Proxies whose `Forwarded` headers are trusted.
     pub believed: Vec<Network>,
-    /// CAs for the certificates of `https` targets, as PEM files; none uses the public
-    /// roots.
+    /// PEM files with the CAs that verify `https` targets. If empty, the public roots are used.
     pub target_authorities: Vec<PathBuf>,
     /// The client certificate for targets that require one, as a PEM file.
     pub target_identity: Option<PathBuf>,
-    /// What the node offers to https targets.
+    /// The key exchange that the node offers to `https` targets.
     pub target_key_exchange: KeyExchange,
     pub ceilings: NodeLimits,
     pub metrics: MetricOptions,
-    /// None exports no traces.
+    /// The settings for exporting traces. `None` disables the export.
     pub traces: Option<TraceOptions>,
 }
 
@@ -65,9 +64,9 @@ pub struct TrafficOptions {
 pub enum HttpsRedirect {
     #[default]
     Off,
-    /// To the port of the first address for TLS.
+    /// Redirects to the port of the first TLS address.
     On,
-    /// To this port, which leads to an address for TLS.
+    /// Redirects to this port, which must lead to one of the TLS addresses.
     To(NonZeroU16),
 }
 
@@ -83,12 +82,14 @@ impl TrafficOptions {
         if self.listen_tls.is_empty() && self.redirect_https != HttpsRedirect::Off {
             wrong.push("--redirect-https needs --listen-tls, a port for HTTPS".to_string());
         }
+
         if self.listen_relay.is_empty() && self.relay_advertise.is_some() {
             wrong.push("--relay-advertise needs --relay-listen, the port that it leads to".into());
         }
         if !self.listen_relay.is_empty() && !has_joined {
             wrong.push(format!("--relay-listen {NEEDS_CERTIFICATE}"));
         }
+
         let lacks_files = self.certificates.as_ref().is_some_and(|all| all.are_of_fleet());
         if !self.listen_tls.is_empty() && lacks_files && !has_joined {
             wrong.push(
@@ -109,6 +110,7 @@ impl TrafficOptions {
                 named.len()
             ));
         }
+
         let ordinary = [listen, &self.listeners()].concat();
         for (index, port) in named.iter().enumerate().filter(|(_, it)| it.address.port() != 0) {
             let ip = port.address.ip().to_canonical();
@@ -117,6 +119,7 @@ impl TrafficOptions {
                 other.port() == port.address.port()
                     && (both_take_all || other.ip().to_canonical() == ip)
             };
+
             let others =
                 named[..index].iter().filter(|it| (&it.name, it.only) != (&port.name, port.only));
             if others.map(|it| &it.address).chain(&ordinary).any(is_same) {
@@ -140,7 +143,8 @@ impl TrafficOptions {
         .map_err(|why| NodeError::Settings(vec![format!("TLS with targets: {why}")]))
     }
 
-    /// The sockets of HTTP/3 where it is served; `addresses` as for `tls`.
+    /// Opens the HTTP/3 sockets, if HTTP/3 is enabled. `addresses` lists all listeners: plain HTTP,
+    /// then TLS, then relay-only.
     pub(crate) fn http3(
         &self,
         addresses: &[SocketAddr],
@@ -155,13 +159,14 @@ impl TrafficOptions {
         self.http3.then(open).transpose()
     }
 
-    /// The TLS settings for the traffic threads; `addresses` are their listeners: those for TLS
-    /// behind the plain ones, then those for nodes only.
+    /// Returns the TLS settings for the traffic threads. `addresses` lists all listeners: plain
+    /// HTTP, then TLS, then relay-only.
     pub(crate) fn tls(&self, addresses: &[SocketAddr]) -> Option<Tls> {
         let certificates = self.certificates.clone()?;
         let addresses = self.of_clients(addresses);
         let plain = addresses.len().saturating_sub(self.listen_tls.len());
         let addresses = addresses[plain..].to_vec();
+
         let redirect_port = match self.redirect_https {
             HttpsRedirect::Off => None,
             HttpsRedirect::On => addresses.first().map(SocketAddr::port),
@@ -175,12 +180,12 @@ impl TrafficOptions {
         self.listen_tls.iter().chain(self.only_for_nodes()).copied().collect()
     }
 
-    /// Those of these listeners that clients use.
+    /// Returns the listeners in `addresses` that serve clients, which excludes relay-only ones.
     pub(crate) fn of_clients<'a>(&self, addresses: &'a [SocketAddr]) -> &'a [SocketAddr] {
         &addresses[..addresses.len().saturating_sub(self.only_for_nodes().count())]
     }
 
-    /// Those that serve other nodes.
+    /// Returns the listeners at which this node is a relay. `addresses` lists all listeners.
     pub(crate) fn relay_addresses(&self, addresses: &[SocketAddr]) -> Vec<SocketAddr> {
         let shared = self.listen_relay.iter().filter(|at| self.listen_tls.contains(at));
         shared.chain(&addresses[self.of_clients(addresses).len()..]).copied().collect()

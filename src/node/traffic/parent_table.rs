@@ -1,5 +1,7 @@
-//! Keeps the traffic threads' table of parents: follows the list and the results of probes, and drops from
-//! the cache what a revoked node has delivered.
+//! Maintains the table of cache parents that the traffic threads use.
+//!
+//! The table follows the list of parents and the results of probes. Responses that came from a
+//! revoked node are dropped from the cache.
 //!
 //! `engine::relays::parents` decides when a parent is probed, and `path_prober` sends the probes.
 
@@ -22,7 +24,7 @@ use tradewind_proxy::upstream::relays::Relaying;
 
 use super::parents::FleetParents;
 
-/// Keeps the table of parents.
+/// The cache parents with their health, from which the traffic threads' table is published.
 pub(crate) struct ParentTable {
     node: NodeId,
     parents: FleetParents,
@@ -39,7 +41,7 @@ pub(crate) struct ParentTable {
     wake: Arc<Notify>,
 }
 
-/// Tells a parent from all others, also from an earlier one of the same name.
+/// Identifies a parent uniquely, even among earlier parents of the same name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ParentId(u64);
 
@@ -48,7 +50,7 @@ struct Listed {
     entry: RelayNode,
     parent: Arc<Parent>,
     health: ParentHealth,
-    /// When its last probe began.
+    /// When the parent's last probe began.
     probe_begun: Moment,
 }
 
@@ -74,7 +76,8 @@ impl ParentTable {
         }
     }
 
-    /// Follows the list, and returns when a request that waits for a parent asks for a probe.
+    /// Applies changes to the list of parents, until a request that waits for a parent asks for a
+    /// probe.
     pub(super) async fn until_suspected(&mut self) {
         loop {
             tokio::select! {
@@ -85,17 +88,18 @@ impl ParentTable {
         }
     }
 
-    /// Takes all parents out of use. Without probes, nothing would notice a frozen one.
+    /// Takes all parents out of use when probing stops, because nothing else would detect a frozen
+    /// parent.
     pub(super) fn close(self) {
         self.parents.table.store(Arc::default());
     }
 
-    /// Whether a parent has got a request lately.
+    /// Whether a parent has received a request recently.
     pub(super) fn is_in_use(&self, id: ParentId, now: Moment) -> bool {
         self.listed.iter().any(|listed| listed.id == id && listed.health.is_in_use(now))
     }
 
-    /// Publishes the current list, and keeps what is known of the parents that stay.
+    /// Publishes the current list. Parents that stay in the list keep their state.
     fn follow_list(&mut self) {
         let mut before = std::mem::take(&mut self.listed);
         for entry in self.parents.list().unwrap_or_default() {
@@ -103,11 +107,14 @@ impl ParentTable {
             let listed = known.map_or_else(|| self.new_listed(entry), |at| before.remove(at));
             self.listed.push(listed);
         }
+
         self.parents
             .table
             .store(Arc::new(Parents::new(self.listed.iter().map(|it| it.parent.clone()))));
+
         self.former.extend(before.into_iter().map(|listed| listed.parent));
-        // A parent without connections that no request holds has delivered nothing, and never will.
+        // A parent can be forgotten if it was never connected and no request holds it, because the
+        // cache has none of its responses.
         self.former
             .retain(|parent| !parent.certificates.is_empty() || Arc::strong_count(parent) > 1);
         while self.former.len() > limits::PARENTS
@@ -118,9 +125,11 @@ impl ParentTable {
     }
 
     fn new_listed(&mut self, entry: RelayNode) -> Listed {
-        // A node may be unable to connect to the address at which others reach it.
+        // If this node is the parent, it uses its local address, since it may be unable to reach
+        // its advertised one.
         let own = self.relaying.listen.first().filter(|_| entry.node == self.node);
         let address = own.map_or(entry.address, |own| local_address(*own));
+
         let parent =
             Parent::new(entry.node.clone(), entry.region.clone(), address, self.wake.clone());
         let health = ParentHealth::new(rand::random(), self.clock.now());
@@ -129,15 +138,16 @@ impl ParentTable {
         Listed { id, entry, parent: Arc::new(parent), health, probe_begun: Moment::START }
     }
 
-    /// Drops the responses of the parents at whose address a revoked node has answered. A listed one is
-    /// replaced, so that its new connections begin a new record.
+    /// Drops the cached responses of each parent at whose address a revoked node has answered. A
+    /// parent that is still listed is recreated, with an empty record of certificates.
     pub(super) fn drop_revoked(&mut self) {
         let listed = self.listed.iter().map(|listed| &listed.parent);
         let is_revoked = |parent: &&Arc<Parent>| !parent.certificates.are_valid();
         let revoked: Vec<Arc<Parent>> =
             listed.chain(&self.former).filter(is_revoked).cloned().collect();
+
         for parent in &revoked {
-            // In this order: a fetch that can still choose the parent has begun before the drop.
+            // Retiring comes first, so that no fetch from this parent can begin after the drop.
             parent.retire();
             self.store.drop_delivered_by(&parent.node);
             tracing::warn!(
@@ -147,12 +157,14 @@ impl ParentTable {
             self.listed.retain(|listed| !Arc::ptr_eq(&listed.parent, parent));
             self.former.retain(|former| !Arc::ptr_eq(former, parent));
         }
+
         if !revoked.is_empty() {
             self.follow_list();
         }
     }
 
-    /// Reads what the traffic threads have noted, and returns up to `room` parents that are due for a probe.
+    /// Collects the traffic threads' observations, and returns up to `room` parents that are due
+    /// for a probe.
     pub(super) fn begin_probes(&mut self, room: usize) -> Vec<(ParentId, Arc<Parent>, ProbeSize)> {
         let now = self.clock.now();
         let mut due = Vec::new();
@@ -198,10 +210,12 @@ impl ParentTable {
     }
 }
 
-/// Shows the state of a parent to the traffic threads. `cause` says why it is unreachable.
+/// Publishes a parent's state to the traffic threads, and logs changes. `cause` is the reason if
+/// the parent is unreachable.
 fn publish_state(parent: &Parent, health: &ParentHealth, cause: &str) {
     let was_unreachable = parent.relay.replace_state(health.state()) == RelayState::Unreachable;
     let is_unreachable = health.state() == RelayState::Unreachable;
+
     let (name, region, address) = (&parent.node, &parent.region, parent.relay.address);
     if is_unreachable && !was_unreachable {
         tracing::warn!(

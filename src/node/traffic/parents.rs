@@ -1,7 +1,7 @@
 //! The list of the cache's parents at this node: from an orchestrator, the disk, or a neighbour.
 //!
-//! The list is stored, so that a node uses the same parents as all others when it starts while no
-//! orchestrator runs. `parent_table` turns it into the table for the traffic threads.
+//! The list is stored, so that a node that starts while no orchestrator runs uses the same parents
+//! as the rest of the fleet. `parent_table` turns the list into the table for the traffic threads.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tradewind_proxy::upstream::parents::Parents;
 /// The parents that this node knows.
 #[derive(Clone)]
 pub(crate) struct FleetParents {
-    /// What the traffic threads read.
+    /// The table of parents that the traffic threads read.
     pub(crate) table: Arc<ArcSwap<Parents>>,
     /// `None` until the node has received a list.
     list: watch::Sender<Option<Vec<RelayNode>>>,
@@ -24,19 +24,19 @@ pub(crate) struct FleetParents {
 }
 
 impl FleetParents {
-    /// The parents that this node knew before.
+    /// Reads the stored list of parents from the data directory.
     pub(crate) fn open(data: &Path) -> FleetParents {
         let path = data.join(FILE);
         FleetParents { table: Arc::default(), list: watch::Sender::new(read_file(&path)), path }
     }
 
-    /// Takes the list of an orchestrator.
+    /// Replaces the list with one from an orchestrator.
     pub(crate) fn learn(&self, parents: Vec<RelayNode>) {
         self.list.send_replace(Some(parents));
     }
 
-    /// Takes the list of a neighbour, unless this node has one. So a single node cannot make itself the
-    /// parent of a running fleet.
+    /// Adopts a neighbour's list, but only if this node has none. A single node therefore cannot
+    /// make itself the parent of a running fleet.
     pub(crate) fn learn_from_neighbour(&self, parents: Vec<RelayNode>) {
         self.list.send_if_modified(|list| {
             let is_taken = list.is_none() && !parents.is_empty();
@@ -47,12 +47,11 @@ impl FleetParents {
         });
     }
 
-    /// The current list, if the node has one.
     pub(crate) fn list(&self) -> Option<Vec<RelayNode>> {
         self.list.borrow().clone()
     }
 
-    /// Signals each change of the list, and the current list at once.
+    /// Subscribes to changes of the list. The current list is signalled at once.
     pub(crate) fn changes(&self) -> watch::Receiver<Option<Vec<RelayNode>>> {
         let mut changes = self.list.subscribe();
         changes.mark_changed();
@@ -63,6 +62,7 @@ impl FleetParents {
     pub(crate) async fn keep_stored(self, mut ended: watch::Receiver<bool>) {
         let mut changes = self.changes();
         let mut written = read_file(&self.path);
+
         loop {
             tokio::select! {
                 _ = changes.changed() => {}
@@ -71,10 +71,11 @@ impl FleetParents {
             let Some(list) = self.list().filter(|list| Some(list) != written.as_ref()) else {
                 continue;
             };
+
             let (path, text) = (self.path.clone(), json::relay_list_to_json(&list));
             written = Some(list);
             let write = move || deferred::write(&path, &text);
-            // Fails only while the runtime ends.
+            // The task fails only while the runtime shuts down.
             let _ = tokio::task::spawn_blocking(write).await;
         }
     }
@@ -85,7 +86,7 @@ fn read_file(path: &Path) -> Option<Vec<RelayNode>> {
     json::parent_list_from_json(&std::fs::read(path).ok()?).ok()
 }
 
-/// In the data directory.
+/// The name of the file in the data directory.
 const FILE: &str = "parents.json";
 
 #[cfg(test)]

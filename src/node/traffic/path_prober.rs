@@ -1,8 +1,7 @@
-//! The task that probes relays, detours and parents, so that no request of a client has to find out whether
-//! one works.
+//! Probes relays, detours and cache parents, so that failures are found without client requests.
 //!
-//! It also tells the directory what the traffic threads have noted and which nodes are revoked, and tells
-//! the traffic threads whether this node is draining. All decisions are in `engine::relays`.
+//! The task also passes revocations and the traffic threads' observations to the relay directory,
+//! and publishes whether this node is draining. All decisions are in `engine::relays`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,23 +28,25 @@ use crate::view::View;
 
 /// How often the task looks for revocations, and for probes that are due.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
-/// Probes at the same time; each takes a file descriptor.
+/// The limit on concurrent probes, each of which takes a file descriptor.
 const MAX_PROBES: usize = 64;
-/// So many of the probes are left to parents, because requests wait for their results.
+/// How many of the concurrent probes are reserved for parents, because requests wait for their
+/// results.
 const RESERVED_FOR_PARENTS: usize = 16;
-/// Enough for a new connection to the other side of the world. It is shorter than for a relay, because
-/// requests wait this long for a frozen parent, and have another way.
+/// The timeout for probing a parent, which is enough for a new connection across the world. It is
+/// shorter than for a relay, because requests wait this long for a frozen parent although they have
+/// other paths.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Probes the nodes that pass on the requests of this one.
+/// Probes the relays and cache parents through which this node sends requests.
 pub(crate) struct PathProber {
     relays: FleetRelays,
-    /// `None` at a node without a cache.
+    /// The cache parents, or `None` at a node without a cache.
     parents: Option<ParentTable>,
     relaying: Relaying,
     view: Arc<ArcSwap<View>>,
     probes: JoinSet<(ProbedPath, ProbeResult)>,
-    /// The connections of the paths that are probed often, between their probes.
+    /// The connections that stay open between probes, for paths that are probed often.
     kept: BTreeMap<ProbedPath, ProbeConnection>,
 }
 
@@ -78,7 +79,8 @@ impl PathProber {
         let mut ticks = ticks::interval(TICK_INTERVAL);
         loop {
             tokio::select! {
-                // First, because a process that was replaced must not report the relay as draining.
+                // The end takes priority, because a replaced process must not report the relay as
+                // draining.
                 biased;
                 _ = ended.wait_for(|ended| *ended) => break,
                 Some(Ok((path, result))) = self.probes.join_next() => self.finish(path, result),
@@ -173,7 +175,7 @@ impl PathProber {
     fn finish(&mut self, path: ProbedPath, result: ProbeResult) {
         let result = result.map(|(answer, connection)| {
             let measured = (answer, connection.round_trip, connection.is_replacement);
-            // The next tick closes it, unless the path is in use.
+            // The next tick closes the connection, unless the path is in use.
             self.kept.insert(path.clone(), connection);
             measured
         });
@@ -215,7 +217,7 @@ async fn until_suspected(parents: &mut Option<ParentTable>) {
     }
 }
 
-/// Passes on what the traffic threads have noted about a relay or a detour.
+/// Passes the traffic threads' observations of a relay or detour on to `directory` and `detours`.
 fn take_notes(
     region: &str,
     relay: &Relay,

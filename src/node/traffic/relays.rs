@@ -1,4 +1,5 @@
-//! What this node needs to relay requests: its certificate, and where the relays of other regions are.
+//! Holds the addresses of other regions' relays, and the certificate with which this node uses
+//! them.
 //!
 //! `engine::relays::directory` decides which relays the node knows and what their states are. This file
 //! publishes the result to the traffic threads and keeps it on disk, so that a node reaches other
@@ -30,7 +31,7 @@ use tradewind_proxy::upstream::relays::{Middle, Relaying, Relays};
 
 use super::parents::FleetParents;
 
-/// A relay that the operator names: the region, and the address of its `--relay-listen`.
+/// A relay that the operator has configured: its region, and the address of its `--relay-listen`.
 pub(crate) type NamedRelay = (String, SocketAddr);
 
 /// A relay in the file: its region, the name of its node, and its address.
@@ -39,13 +40,13 @@ type StoredRelay = (String, String, SocketAddr);
 /// The relays that this node knows.
 #[derive(Clone)]
 pub(crate) struct FleetRelays {
-    /// Those that answer the misses of the cache, which have a list of their own.
+    /// The cache parents, which are the relays that serve cache misses. They have a separate list.
     pub(crate) parents: FleetParents,
-    /// None if this node cannot have a certificate.
+    /// The node's identity for relay connections, or `None` if it cannot have a certificate.
     pub(crate) identity: Option<Arc<dyn NodeIdentity>>,
     table: Arc<ArcSwap<Relays>>,
     state: Arc<Mutex<State>>,
-    /// What the file should contain.
+    /// The relays that `keep_stored` should write to the file.
     stored: watch::Sender<Vec<RelayNode>>,
     path: PathBuf,
     clock: Clock,
@@ -54,18 +55,19 @@ pub(crate) struct FleetRelays {
 struct State {
     directory: RelayDirectory,
     detours: Detours,
-    /// What `table` shows.
+    /// The relays and detours that were last published in `table`.
     published: (Vec<KnownRelay>, Vec<KnownDetour>),
 }
 
-/// The certificates of the cluster, as they count at the peer port.
+/// Authenticates relay connections with the cluster's certificates, by the same rules as the peer
+/// port.
 pub(crate) struct Certificates {
     pub(crate) tls: Arc<ControlTls>,
     pub(crate) token: Token,
 }
 
 impl FleetRelays {
-    /// Those that the operator names, and those that this node of this region knew before.
+    /// Starts with the stored relays and the `named` ones that the operator has configured.
     pub(crate) fn open(
         data: &Path,
         node: &NodeId,
@@ -79,6 +81,7 @@ impl FleetRelays {
         for (region, address) in named {
             directory.add_named(region.clone(), *address, clock.now());
         }
+
         let relays = FleetRelays {
             parents: FleetParents::open(data),
             identity: None,
@@ -92,11 +95,12 @@ impl FleetRelays {
             path,
             clock,
         };
+
         relays.update(|_, _| ());
         relays
     }
 
-    /// Takes the list of an orchestrator.
+    /// Applies a list of relays from an orchestrator.
     pub(crate) fn learn(&self, list: RelayList) {
         self.update(|directory, now| directory.take_list(list, now));
     }
@@ -106,7 +110,7 @@ impl FleetRelays {
         self.table.load_full()
     }
 
-    /// How many there are in a region.
+    /// Returns the number of relays in `region`.
     pub(crate) fn count(&self, region: &str) -> usize {
         self.table.load().count(region)
     }
@@ -134,13 +138,15 @@ impl FleetRelays {
         self.update_with_detours(|directory, _, now| change(directory, now))
     }
 
-    /// The same for a change of the detours, too.
+    /// Changes the directory and the detours, and passes the result on to the traffic threads and
+    /// the disk.
     pub(super) fn update_with_detours<T>(
         &self,
         change: impl FnOnce(&mut RelayDirectory, &mut Detours, Moment) -> T,
     ) -> T {
         let state = &mut *self.state.locked();
         let result = change(&mut state.directory, &mut state.detours, self.clock.now());
+
         let known =
             (state.directory.with_own_region(), state.detours.for_traffic(&state.directory));
         if known != state.published {
@@ -148,6 +154,7 @@ impl FleetRelays {
             log_detours(&state.published.1, &known.1);
             state.published = known;
         }
+
         let stored = state.directory.to_store();
         if *self.stored.borrow() != stored {
             self.stored.send_replace(stored);
@@ -160,14 +167,16 @@ impl FleetRelays {
         let mut stored = self.stored.subscribe();
         // A list may have arrived before this task started.
         let mut written = read_file(&self.path);
+
         loop {
             let relays = stored.borrow_and_update().clone();
             if relays != written {
                 written.clone_from(&relays);
                 let path = self.path.clone();
-                // Fails only while the runtime ends.
+                // The task fails only while the runtime shuts down.
                 let _ = tokio::task::spawn_blocking(move || write_file(&path, relays)).await;
             }
+
             tokio::select! {
                 _ = stored.changed() => {}
                 _ = ended.wait_for(|ended| *ended) => return,
@@ -180,12 +189,14 @@ impl FleetRelays {
             known.iter().map(|one| (one.id.region.clone(), one.name.clone(), one.id.address));
         let before = self.table.load();
         let mut table = Relays::new(named, &before);
+
         for one in known {
             let mut of_region = table.of_region(&one.id.region).iter();
             if let Some(relay) = of_region.find(|relay| relay.address == one.id.address) {
                 log_change(one, relay.replace_state(one.state));
             }
         }
+
         for KnownDetour { id, through_name, node, state, is_taken, generation } in detours {
             let RelayId { region, address } = id.through.clone();
             let transit =
@@ -194,10 +205,12 @@ impl FleetRelays {
             detour.replace_state(*state);
             detour.set_taken(*is_taken);
         }
+
         self.table.store(Arc::new(table));
     }
 
-    /// What traffic threads need of a node in this region, which is a relay at these addresses.
+    /// Builds the relay settings for the traffic threads. `region` is this node's region, and
+    /// `listen` holds the addresses at which it is a relay.
     pub(crate) fn for_traffic(&self, region: &str, listen: Vec<SocketAddr>) -> Relaying {
         Relaying {
             region: region.into(),
@@ -227,6 +240,7 @@ impl NodeIdentity for Certificates {
         let peer = self.tls.peer(chain)?;
         let caller = self.token.caller(None, Some(&peer), false).ok()?;
         let identity = caller.certificate()?.clone();
+
         let (name, region) = (identity.name.clone(), identity.region.clone());
         let token = self.token.clone();
         let counts = Box::new(move || !token.is_certificate_revoked(&identity, &peer.key));
@@ -262,6 +276,7 @@ fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
         taken.map(|it| (it.id.region.clone(), it.through_name.clone())).collect()
     };
     let (before, after) = (taken(before), taken(after));
+
     for (region, through) in after.iter().filter(|(region, it)| before.get(*region) != Some(it)) {
         tracing::info!(region, through, "requests to a region take a detour");
     }
@@ -270,7 +285,7 @@ fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
     }
 }
 
-/// The relays in the file; none if it is missing or damaged, as they can be learned again.
+/// Reads the stored relays. A missing or damaged file yields none, since they can be learned again.
 fn read_file(path: &Path) -> Vec<RelayNode> {
     let text = std::fs::read(path).unwrap_or_default();
     let stored: Vec<StoredRelay> = serde_json::from_slice(&text).unwrap_or_default();
@@ -287,7 +302,7 @@ fn write_file(path: &Path, relays: Vec<RelayNode>) {
     deferred::write(path, &text);
 }
 
-/// In the data directory.
+/// The name of the file in the data directory.
 const FILE: &str = "relays.json";
 
 #[cfg(test)]

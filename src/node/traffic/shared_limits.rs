@@ -1,6 +1,6 @@
-//! Rate limits that the fleet shares: what clients have used here and elsewhere.
+//! Tracks the usage of fleet-wide rate limits, at this node and at the others.
 //!
-//! Invariant: each report counts once, whichever ways it takes.
+//! Invariant: each usage report is applied once, even if it arrives by several paths.
 
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,7 @@ use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 use super::levels_file::LevelsFile;
 use crate::view::View;
 
-/// What this node knows of shared limits.
+/// This node's state of the fleet-wide rate limits.
 #[derive(Clone)]
 pub(crate) struct SharedLimits {
     node: NodeId,
@@ -33,14 +33,15 @@ pub(crate) struct SharedLimits {
     delays: Arc<Mutex<NodeDelays>>,
 }
 
-/// Counts the usage that one stream of an orchestrator delivers.
+/// Applies the usage reports that arrive on one stream from an orchestrator.
 pub(crate) struct StreamLimits {
     limits: SharedLimits,
     delay: Mutex<SenderDelay>,
 }
 
 impl SharedLimits {
-    /// Also restores the buckets that an earlier process has saved in the `data` directory.
+    /// Creates the state, and restores the buckets that an earlier process saved in the `data`
+    /// directory.
     pub(crate) fn new(
         node: NodeId,
         data: &Path,
@@ -64,6 +65,7 @@ impl SharedLimits {
     pub(crate) fn take_reports(&self) -> Vec<UsageReport> {
         let now = self.clock.now();
         let usage = self.limiter.report(now);
+
         let mut gossip = self.gossip.locked();
         if !usage.is_empty() {
             let (node, number) = (self.node.clone(), self.report_number(now));
@@ -72,21 +74,27 @@ impl SharedLimits {
         gossip.take()
     }
 
-    /// Takes reports of neighbours. What an orchestrator receives of them comes back from it;
-    /// without one they count at once. Gives what a neighbour without an orchestrator has to know.
+    /// Processes usage reports from a neighbour, and returns the reports to send back.
+    ///
+    /// If this node follows an orchestrator, the reports are forwarded, and applied only when they
+    /// come back from it. The neighbour then receives this node's own recent reports. Without an
+    /// orchestrator, the reports are applied at once, and nothing is returned.
     pub(crate) fn heard(&self, mut reports: Vec<UsageReport>) -> Vec<UsageReport> {
         let now = self.clock.now();
         reports.retain(|report| self.gossip.locked().heard(report));
         if !reports.is_empty() {
             self.limiter.used.notify_one();
         }
+
         if self.follows() {
-            // The neighbour may have counted older reports when it still had its orchestrator.
+            // Older reports are left out, because the neighbour may have received them from its
+            // orchestrator.
             let oldest = self.report_number(now - REPORT_DELAY_MAX);
             let mut own = self.gossip.locked().own();
             own.retain(|report| report.number >= oldest);
             return own;
         }
+
         for mut report in reports {
             self.delays.locked().discount(&mut report, now);
             self.limiter.learn(&report.usage, now);
@@ -94,7 +102,6 @@ impl SharedLimits {
         Vec::new()
     }
 
-    /// Begins to count the usage that a new stream delivers.
     pub(crate) fn for_stream(self) -> StreamLimits {
         StreamLimits { limits: self, delay: Mutex::default() }
     }
@@ -116,7 +123,7 @@ impl SharedLimits {
 }
 
 impl StreamLimits {
-    /// Counts what the orchestrator reports of the other nodes.
+    /// Applies the usage of other nodes, as reported by the orchestrator.
     pub(crate) fn learn(&self, mut others: OthersUsage) {
         let now = self.limits.clock.now();
         if let Some(uptime) = others.uptime {
