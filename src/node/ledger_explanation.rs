@@ -58,8 +58,12 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
 
     let change = |record: &Record| {
         let rule = Some(Arc::new(decode_rule_data(record.body.data()?).ok()?));
-        let (id, created) = (record.id.clone(), record.created);
-        Some(RouteChange { id, version: Some(record.version), rule, created })
+        Some(RouteChange {
+            id: record.id.clone(),
+            version: Some(record.version),
+            rule,
+            created: record.created,
+        })
     };
     let mut changes: Vec<RouteChange> =
         ids.iter().filter_map(|id| change(ledger.record(id)?)).collect();

@@ -20,7 +20,8 @@ pub(super) fn start(
     ended: &watch::Receiver<bool>,
     is_hand_over: bool,
 ) {
-    let (routes, clock) = (server.published.clone(), server.clock);
+    let routes = server.published.clone();
+    let clock = server.clock;
     let live_server = ErasedArc::downgrade(server);
     let replaced = ended.clone();
 

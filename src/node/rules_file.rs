@@ -40,7 +40,7 @@ fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
 
     let mut state = ReadState::of_new_rules();
     let parsed = read_file(text, &files, &mut state).or_else(|problems| {
-state = ReadState::of_accepted_file();
+        state = ReadState::of_accepted_file();
         let accepted =
             read_file(text, &files, &mut state).map_err(|problems| problems.to_string())?;
         tracing::warn!(%problems, "the rules file has rules that would be refused if they were new");
@@ -52,7 +52,9 @@ state = ReadState::of_accepted_file();
 
     let mut rules = BTreeMap::new();
     for rule in parsed {
-        if let Some(id) = rules.insert(rule.id.clone(), rule.data).map(|_| rule.id) {
+        let id = rule.id;
+        let previous = rules.insert(id.clone(), rule.data);
+        if previous.is_some() {
             return Err(format!("the file contains the rule {id} twice"));
         }
     }
@@ -68,7 +70,8 @@ pub(crate) async fn watch_file(
     state: Arc<ArcSwap<String>>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let (mut file, mut first) = (WatchedFile::new(path.clone()), Some(first));
+    let mut file = WatchedFile::new(path.clone());
+    let mut first = Some(first);
 
     loop {
         let content = tokio::select! {

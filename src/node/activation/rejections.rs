@@ -81,7 +81,8 @@ impl Worker {
             match data.and_then(|data| self.node.readable_part(data)) {
                 Some(readable) => {
                     let is_here = readable.rule.nodes.selects(&self.node.region, &self.node.labels);
-                    let (readable, created) = (is_here.then_some(readable), serving.created);
+                    let readable = is_here.then_some(readable);
+                    let created = serving.created;
                     routes.set_rejected(id, RejectedVersion { readable, created, is_exposed });
                 }
                 None => routes.clear_rejected(id),

@@ -310,7 +310,11 @@ fn choose(node: &LocalNode, set: &RuleSet, serving: &Serving) -> Result<Chosen, 
 /// the override must be refused.
 pub(super) fn refused_hosts(set: &RuleSet, serving: &Serving) -> Option<String> {
     let held = set.overrides.of(&serving.id).filter(|held| Some(held.version) == serving.version);
-    let writer = held?.writer.as_ref().filter(|_| !serving.overlay)?;
+    let writer = held?.writer.as_ref()?;
+    if serving.overlay {
+        return None;
+    }
+
     let change = (serving.id.clone(), Some(serving.data.clone()));
     // The node that accepted the write has already compared it with other people's rules.
     refuse_changes(&Identity::from(&writer.certificate), &[change], std::iter::empty())

@@ -76,7 +76,8 @@ impl KeyClients {
             known.upgrade().unwrap_or_else(|| Semaphore::new(MAX_FETCHES_PER_SERVER).into());
         *known = Arc::downgrade(&fetches);
 
-        let (policy, tls) = (self.policy.clone(), self.tls.clone());
+        let policy = self.policy.clone();
+        let tls = self.tls.clone();
         Arc::new(KeyClient { url: url.to_owned(), policy, tls, fetches })
     }
 }

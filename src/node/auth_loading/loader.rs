@@ -59,7 +59,8 @@ impl AuthLoader {
                 Some(source) = self.new_sources.recv() => self.start(source, &mut tasks),
                 Some(_) = tasks.join_next() => {}
                 _ = cleanups.tick() => {
-                    let (stored, urls) = (self.stored.clone(), self.sources.key_urls());
+                    let stored = self.stored.clone();
+                    let urls = self.sources.key_urls();
                     tasks.spawn_blocking(move || stored.keep_only(&urls));
                 }
                 _ = ended.wait_for(|ended| *ended) => return,
@@ -76,7 +77,8 @@ impl AuthLoader {
                 tasks.spawn(files::follow(self.directory.join(name), publisher, files::keys));
             }
             NewSource::Keys(KeySource::Url(url), publisher) => {
-                let (client, stored) = (self.clients.for_url(&url), self.stored.of_url(&url));
+                let client = self.clients.for_url(&url);
+                let stored = self.stored.of_url(&url);
                 let fetch = move || client.clone().fetch();
                 tasks.spawn(issuer::follow(url, fetch, stored, publisher));
             }

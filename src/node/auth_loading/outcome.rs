@@ -28,7 +28,8 @@ impl<T> Outcome<T> {
             fault if fault == before => {}
             None => tracing::info!(source, "a source of authentication data works again"),
             Some((fault, why)) => {
-                let (what, next) = (fault.consequence(), fault.next_step());
+                let what = fault.consequence();
+                let next = fault.next_step();
                 tracing::warn!(source, why, "authentication: {what}; {next}");
             }
         }

@@ -24,7 +24,8 @@ pub(crate) async fn run(
         };
         let Some(name) = name else { return };
 
-        let (demand, orchestrators) = (demand.clone(), orchestrators.clone());
+        let demand = demand.clone();
+        let orchestrators = orchestrators.clone();
         asking.spawn(async move {
             if orchestrators.request_certificate(&name).await != Some(true) {
                 demand.refuse(name);

@@ -134,7 +134,9 @@ impl FleetCertificates {
                 run_blocking(|| self.update());
             }
 
-            if let Some(sources) = sources.as_ref().filter(|_| !self.missing.is_empty()) {
+            if let Some(sources) = &sources
+                && !self.missing.is_empty()
+            {
                 let found = sources.ask(&self.view.load_full(), &self.missing).await;
                 if !found.is_empty() {
                     run_blocking(|| {
@@ -243,18 +245,21 @@ impl FleetCertificates {
             };
 
             let held = self.opened.get(id).filter(|(held, _)| held == version);
-            let ready = held.map(|(_, certificate)| certificate.clone());
+            let mut ready = held.map(|(_, certificate)| certificate.clone());
             let is_unusable = self.unusable.contains(&(id.clone(), *version));
-            let key = keys.key(certificate.key.key).filter(|_| ready.is_none() && !is_unusable);
-            let ready = ready.or_else(|| {
-                open(certificate, upload, key?)
-                    .inspect_err(|why| {
+            if ready.is_none()
+                && !is_unusable
+                && let Some(key) = keys.key(certificate.key.key)
+            {
+                match open(certificate, upload, key) {
+                    Ok(decrypted) => ready = Some(decrypted),
+                    Err(why) => {
                         let name = &certificate.name;
                         tracing::error!(%name, %why, "a certificate of the fleet cannot be used");
                         self.unusable.insert((id.clone(), *version));
-                    })
-                    .ok()
-            });
+                    }
+                }
+            }
 
             // The previous version of a certificate is served until the new version is usable.
             let ready =

@@ -96,13 +96,7 @@ pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, Deco
         own.insert((held.id.clone(), held.version), Arc::new(held));
     }
 
-    let high_water = meta.one("high_water", |bytes| {
-        let numbers = <[u8; 16]>::try_from(bytes).map_err(|_| WireError::Invalid("high_water"))?;
-        let half = |range: std::ops::Range<usize>| {
-            numbers[range].iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte))
-        };
-        Ok(Position { epoch: Epoch(half(0..8)), revision: Revision(half(8..16)) })
-    })?;
+    let high_water = meta.one("high_water", read_high_water)?;
 
     Ok(StoredState {
         ledger,
@@ -188,10 +182,23 @@ fn read_key(bytes: &[u8]) -> Result<PublicKey, WireError> {
     <[u8; 32]>::try_from(bytes).map(PublicKey).map_err(|_| WireError::Invalid("key"))
 }
 
+fn read_high_water(bytes: &[u8]) -> Result<Position, WireError> {
+    let numbers = <[u8; 16]>::try_from(bytes).map_err(|_| WireError::Invalid("high_water"))?;
+    let half = |range: std::ops::Range<usize>| {
+        numbers[range].iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte))
+    };
+    Ok(Position { epoch: Epoch(half(0..8)), revision: Revision(half(8..16)) })
+}
+
 /// Encodes the entries of the meta table. A value of `None` means that the entry is to be removed.
 pub(super) fn meta_of(state: &StoredState) -> Vec<(&'static str, Option<Vec<u8>>)> {
     let ledger = state.ledger.as_ref();
     let source = state.trust.source() as u8;
+    let pins =
+        state.pins.iter().map(|(node, key)| [key.0.as_slice(), node.as_str().as_bytes()].concat());
+    let high_water =
+        state.high_water.map(|at| [at.epoch.0.to_be_bytes(), at.revision.0.to_be_bytes()].concat());
+
     let mut entries = vec![
         ("certificate", state.certificate.as_ref().map(proto::encode_certificate)),
         ("beacon", state.beacon.as_ref().map(proto::encode_beacon)),
@@ -200,21 +207,8 @@ pub(super) fn meta_of(state: &StoredState) -> Vec<(&'static str, Option<Vec<u8>>
         ("trust_source", Some(vec![source])),
         ("trust", Some(join(state.trust.anchors().iter().map(|key| key.0.to_vec())))),
         ("links", Some(join(state.trust.links().iter().map(proto::encode_key_link)))),
-        (
-            "pins",
-            Some(join(
-                state
-                    .pins
-                    .iter()
-                    .map(|(node, key)| [key.0.as_slice(), node.as_str().as_bytes()].concat()),
-            )),
-        ),
-        (
-            "high_water",
-            state
-                .high_water
-                .map(|at| [at.epoch.0.to_be_bytes(), at.revision.0.to_be_bytes()].concat()),
-        ),
+        ("pins", Some(join(pins))),
+        ("high_water", high_water),
     ];
 
     if let Some(ledger) = ledger {

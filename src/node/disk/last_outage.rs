@@ -30,8 +30,9 @@ impl LastOutage {
     /// Records the newest tick. During the grace period after an outage, returns when the outage
     /// began.
     pub(crate) fn observe(&mut self, tick: u64) -> Option<WallTime> {
-        if let Some(last) =
-            self.tick.replace(tick).filter(|last| tick.saturating_sub(*last) > MIN_GAP_MS)
+        let previous = self.tick.replace(tick);
+        if let Some(last) = previous
+            && tick.saturating_sub(last) > MIN_GAP_MS
         {
             let began = self.began(last).unwrap_or(last);
             self.gap = Some((began, tick));

@@ -280,8 +280,7 @@ impl Writer {
 
         // Positions are comparable only within one epoch. Otherwise the whole ledger is written.
         let last = self.last.ledger.as_ref().filter(|last| {
-            let (last, head) = (last.head(), ledger.head());
-            last.cluster == head.cluster && last.epoch == head.epoch
+            last.head().cluster == ledger.head().cluster && last.head().epoch == ledger.head().epoch
         });
         let changes = ledger.changes_since(last.map(|last| last.position()));
         let Changes::Delta(delta) = changes else { return Ok(()) };
@@ -295,8 +294,10 @@ impl Writer {
         }
 
         // When the floor rises, the ledger forgets retired records, which the delta does not list.
-        let last = last.filter(|_| !delta.is_replace());
-        if let Some(last) = last.filter(|last| last.head().floor < ledger.head().floor) {
+        if let Some(last) = last
+            && !delta.is_replace()
+            && last.head().floor < ledger.head().floor
+        {
             for record in last.records().filter(|record| ledger.record(&record.id).is_none()) {
                 table.remove(record.id.as_str())?;
             }

@@ -19,7 +19,8 @@ pub(super) struct CurrentToken {
 impl CurrentToken {
     /// Begins with `first`, which was read at the start of the node.
     pub(super) fn new(joined: &Joined, first: SignedToken) -> CurrentToken {
-        let (source, node) = (joined.token.clone(), joined.identity.clone());
+        let source = joined.token.clone();
+        let node = joined.identity.clone();
         CurrentToken { source, node, last: Mutex::new(first) }
     }
 

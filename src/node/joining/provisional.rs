@@ -139,7 +139,8 @@ impl Task {
                 Err(why) => why.to_string(),
             };
 
-            if !std::mem::replace(&mut has_warned, true) {
+            if !has_warned {
+                has_warned = true;
                 tracing::warn!(%why, "cannot follow a seed; the last known rules stay active");
             }
             self.progress.at_seeds(format!("it follows no seed ({why})"));

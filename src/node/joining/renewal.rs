@@ -63,9 +63,14 @@ struct Schedule {
 impl Renewal {
     /// Runs until the node ends.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
-        let (next, key) = (Instant::now(), self.joined.key);
-        let mut schedule =
-            Schedule { next, key, token: None, has_moved: None, renewed: None, warned: None };
+        let mut schedule = Schedule {
+            next: Instant::now(),
+            key: self.joined.key,
+            token: None,
+            has_moved: None,
+            renewed: None,
+            warned: None,
+        };
 
         loop {
             self.observe(&mut schedule);
@@ -89,7 +94,8 @@ impl Renewal {
 
     /// Checks for a new cluster key, token or address, and for a revocation.
     fn observe(&self, schedule: &mut Schedule) {
-        let (joined, view) = (&self.joined, self.view.load());
+        let joined = &self.joined;
+        let view = self.view.load();
 
         let keys = joined.counting_keys(&view);
         let newest = keys.last().copied().unwrap_or(schedule.key);

@@ -39,14 +39,16 @@ pub(super) async fn find(
     position: Option<Position>,
 ) -> Result<PeerAddr, SeedError> {
     let mut steps: JoinSet<Step> = urls.iter().cloned().map(resolve).collect();
-    let (mut failures, mut is_refused) = (Vec::new(), false);
+    let mut failures = Vec::new();
+    let mut is_refused = false;
 
     while let Some(Ok(step)) = steps.join_next().await {
         match step {
             Step::Accepted(seed) => return Ok(seed),
             Step::Resolved(addresses) => {
                 for (turn, seed) in (0..).zip(addresses) {
-                    let (client, token) = (client.clone(), token.to_owned());
+                    let client = client.clone();
+                    let token = token.to_owned();
                     steps.spawn(async move {
                         tokio::time::sleep(ATTEMPT_DELAY * turn).await;
                         match client.status(seed, &token, position).await {

@@ -86,7 +86,8 @@ pub fn take(
     mut http3: bool,
     prepare: impl FnOnce() -> Result<(), String>,
 ) -> Result<Option<(OldProcess, Inherited)>, TakeError> {
-    let (mut attempts, mut prepare) = (1, Some(prepare));
+    let mut attempts = 1;
+    let mut prepare = Some(prepare);
 
     loop {
         let received = connect(path).map_err(TakeError::Io).and_then(|stream| {
@@ -95,7 +96,8 @@ pub fn take(
 
             // An earlier release closes the connection on the HTTP/3 greeting, so a retry sends the
             // plain greeting.
-            let greeting = if std::mem::take(&mut http3) { GREETING_HTTP3 } else { GREETING };
+            let greeting = if http3 { GREETING_HTTP3 } else { GREETING };
+            http3 = false;
             Ok(request(stream, path, greeting)?)
         });
 
@@ -124,7 +126,8 @@ fn request(
     send(&stream, &[other_end], greeting[0])?;
     stream.write_all(&greeting[1..])?;
 
-    let (mut listeners, mut datagrams) = (Vec::new(), Datagrams::default());
+    let mut listeners = Vec::new();
+    let mut datagrams = Datagrams::default();
     loop {
         let (marker, mut handles) =
             receive(&stream).map_err(|error| refusal(&side_channel).unwrap_or(error))?;
@@ -307,7 +310,8 @@ impl NewProcess {
 /// Checks that the other process belongs to the same user or to root, and returns a blocking stream
 /// with timeouts. Another user could inject sockets, or keep the sockets that it receives.
 fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
-    let (own, other) = (rustix::process::geteuid().as_raw(), stream.peer_cred()?.uid());
+    let own = rustix::process::geteuid().as_raw();
+    let other = stream.peer_cred()?.uid();
     if other != own && other != 0 {
         let why = format!(
             "it runs as user {other}, and this process as user {own}: run both as the same user"
@@ -343,9 +347,9 @@ pub(crate) fn send_sockets(
     send::<TcpListener>(&stream, &[], LAST)?;
 
     stream.set_read_timeout(Some(START_DEADLINE))?;
-    let mut said = [0; SERVING.len()];
-    stream.read_exact(&mut said)?;
-    match &said {
+    let mut reply = [0; SERVING.len()];
+    stream.read_exact(&mut reply)?;
+    match &reply {
         SERVING => stream.write_all(STOPPING),
         EMPTY if has_rules => Err(io::Error::other("the new process has no rules: see its --data")),
         EMPTY => stream.write_all(STOPPING),

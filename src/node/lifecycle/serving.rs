@@ -57,7 +57,8 @@ impl Serving {
         if !options.traffic.listen_relay.is_empty() {
             state.serve_as_relay();
         }
-        let (published, auth_sources) = (state.published(), state.auth_sources());
+        let published = state.published();
+        let auth_sources = state.auth_sources();
         let routes = Arc::new(Mutex::new(state));
 
         let loopback = options.loopback_targets();
@@ -78,9 +79,9 @@ impl Serving {
             // The driver may have ended already.
             let _ = driver.blocking_send(Message::Activated(activated));
         };
-        let (disk, state) = (disk.clone(), routes.clone());
-        let activator = Activator::start(node, disk, state, fallback, active_at, activated)
-            .map_err(NodeError::Thread)?;
+        let activator =
+            Activator::start(node, disk.clone(), routes.clone(), fallback, active_at, activated)
+                .map_err(NodeError::Thread)?;
 
         let shedding = options.traffic.ceilings.shedding();
         limit_dns_threads();

@@ -170,7 +170,8 @@ impl HandedOver<'_> {
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
 
-        let (sockets, has_rules) = (self.sockets()?, !self.server.published.load().is_empty());
+        let sockets = self.sockets()?;
+        let has_rules = !self.server.published.load().is_empty();
         let http3 = if serves_http3 { self.http3()? } else { None };
         let sending = move || hand_over::send_sockets(stream, &sockets, http3.as_ref(), has_rules);
         tokio::task::spawn_blocking(sending).await?

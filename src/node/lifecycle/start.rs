@@ -23,7 +23,7 @@ use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::client_purges::PurgeQueue;
-use tradewind_proxy::listener::threads::ProxyHandle;
+use tradewind_proxy::listener::threads::{ProxyConfig, ProxyHandle};
 use tradewind_proxy::routes::prober::first_results;
 use tradewind_proxy::routes::sites::Routes;
 
@@ -86,28 +86,31 @@ impl Node {
         prepared: impl Future<Output = ()>,
     ) -> Result<Node, NodeError> {
         let Ports { listener, peer, peer_socket, sockets, http3, inherited } = ports;
-        let (clock, disk, (ended, over)) = (Clock::new(), opened.disk, watch::channel(false));
+        let clock = Clock::new();
+        let disk = opened.disk;
+        let (ended, over) = watch::channel(false);
 
         let [seeds, fixed] = [&options.seeds, &options.neighbours].map(|at| names::literals(at));
         let own = options.own_address(peer, takes_only_v6(peer, &peer_socket));
-        options.joined.iter().for_each(|joined| joined.set_peer_port(own));
+        if let Some(joined) = &options.joined {
+            joined.set_peer_port(own);
+        }
 
         // Build the route table, the engine and the clients.
         let serving = Serving::start(&options, peer, &disk, opened.fallback, &messages)?;
         let policy = Arc::new(PeerPolicy::new(own, [&seeds[..], &fixed].concat()));
-        let (metrics, (events, _)) = (Arc::<NodeMetrics>::default(), broadcast::channel(EVENTS));
+        let metrics = Arc::<NodeMetrics>::default();
 
         let config = engine_config(&options, own, opened.key, (seeds, fixed), &sockets);
         let (mut proxy, _served) = serving.proxy(&options, (sockets, http3), clock)?;
-        let (limits, requests) = (&options.traffic.ceilings, serving.requests.clone());
-        let process =
-            OwnProcess::new(&config, limits, &options.traffic.ports, requests, clock.now());
+        let process = own_process(&options, &config, &serving, clock);
         let engine = new_engine(&options, config, opened.state, clock);
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
 
         // Gather the state that the peer port and the background tasks share.
-        let (routes, relays) = (serving.published.clone(), clients.relays.clone());
+        let routes = serving.published.clone();
+        let relays = clients.relays.clone();
         let page = FleetPage::new(&options, view.clone(), routes, relays, process, clock);
         let server = ErasedArc::new(peer_server::PeerState {
             release: options.release,
@@ -127,7 +130,7 @@ impl Node {
             access_log: options.access_log.clone(),
             policy,
             access: options.access(&view, clock),
-            events,
+            events: broadcast::Sender::new(EVENTS),
             orchestrators: clients.orchestrators.clone(),
             peers: clients.peers.clone(),
             purge_progress: proxy.relaying.purges.clone(),
@@ -158,12 +161,33 @@ impl Node {
         // Accept traffic only once the rules are active.
         let rules_active = rules_active(prepared, file_read, &messages, &server);
         open(inherited, peers, rules_active, old.zip(Some(&*server.published))).await?;
-        let (purge_queue, purges) = PurgeQueue::new();
-        proxy.relaying.purge_queue = Some(Arc::new(purge_queue));
-        background::spawn(peer_server::issue_client_purges(server.clone(), purges));
-        let proxy = ProxyHandle::start(proxy).map_err(NodeError::Traffic)?;
+        let proxy = start_traffic(proxy, &server)?;
+
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
     }
+}
+
+fn own_process(
+    options: &NodeOptions,
+    config: &EngineConfig,
+    serving: &Serving,
+    clock: Clock,
+) -> OwnProcess {
+    let traffic = &options.traffic;
+    let requests = serving.requests.clone();
+    OwnProcess::new(config, &traffic.ceilings, &traffic.ports, requests, clock.now())
+}
+
+/// Starts the traffic threads, and the task that issues the purges of their clients.
+fn start_traffic(
+    mut proxy: ProxyConfig,
+    server: &ErasedArc<peer_server::PeerState>,
+) -> Result<ProxyHandle, NodeError> {
+    let (purge_queue, purges) = PurgeQueue::new();
+    proxy.relaying.purge_queue = Some(Arc::new(purge_queue));
+    background::spawn(peer_server::issue_client_purges(server.clone(), purges));
+
+    ProxyHandle::start(proxy).map_err(NodeError::Traffic)
 }
 
 /// Creates the driver, which owns the engine and shares the node's state with the peer port.
@@ -237,7 +261,9 @@ async fn open(
         return Err(NodeError::NoRules);
     }
 
-    waiting.map(background::spawn);
+    if let Some(peers) = waiting {
+        background::spawn(peers);
+    }
     Ok(())
 }
 

@@ -59,7 +59,8 @@ pub(super) fn read_for_traffic(
     options::watch_files(&options.traffic, &proxy.target_tls, over);
     follow_certificates(options, server, proxy, clients, over);
 
-    let (policy, tls) = (proxy.policy.clone(), proxy.target_tls.clone());
+    let policy = proxy.policy.clone();
+    let tls = proxy.target_tls.clone();
     let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
     background::spawn(loader.run(over.clone()));
 
@@ -85,8 +86,10 @@ fn follow_relays(
     peers: &PeerClient,
     over: &watch::Receiver<bool>,
 ) {
-    let (relays, view) = (server.relays.clone(), server.view.clone());
+    let relays = server.relays.clone();
     background::spawn(relays.clone().keep_stored(over.clone()));
+
+    let view = server.view.clone();
     let policy = server.policy.clone();
     background::spawn(relay_hints::run(relays, view, peers.clone(), policy, over.clone()));
 }
@@ -101,11 +104,13 @@ fn follow_parents(
     over: &watch::Receiver<bool>,
 ) -> ParentTable {
     let parents = server.relays.parents.clone();
-    let (relaying, store) = (proxy.relaying.clone(), proxy.cache_store.clone());
+    let relaying = proxy.relaying.clone();
+    let store = proxy.cache_store.clone();
     let table = ParentTable::new(options.id.clone(), parents.clone(), relaying, store, proxy.clock);
 
     background::spawn(parents.clone().keep_stored(over.clone()));
-    let (view, policy) = (server.view.clone(), server.policy.clone());
+    let view = server.view.clone();
+    let policy = server.policy.clone();
     background::spawn(parent_list::run(parents, view, peers.clone(), policy, over.clone()));
     table
 }
@@ -126,7 +131,8 @@ fn follow_certificates(
         certificates.offer(demand.clone());
     }
 
-    let (view, keys) = (server.view.clone(), server.sealing_keys.clone());
+    let view = server.view.clone();
+    let keys = server.sealing_keys.clone();
     let challenges = proxy.challenges.clone();
     let served = (certificates, demand.clone());
     let certificates = FleetCertificates::new(view, keys, challenges, served);
@@ -150,10 +156,12 @@ pub(super) fn start_tasks(
     over: watch::Receiver<bool>,
 ) -> oneshot::Receiver<()> {
     let (read, file_read) = oneshot::channel();
-    let (clock, messages) = (server.clock, server.notes.clone());
+    let clock = server.clock;
+    let messages = server.notes.clone();
 
     if let Some(path) = options.rules.clone() {
-        let (messages, state) = (messages.clone(), server.rules_file.clone());
+        let messages = messages.clone();
+        let state = server.rules_file.clone();
         background::spawn(rules_file::watch_file(path, read, clock, messages, state, over.clone()));
     }
 
@@ -174,11 +182,10 @@ pub(super) fn start_tasks(
     };
     background::spawn(addresses.run(over.clone()));
 
-    let (view, routes) = (server.view.clone(), server.routes.clone());
-    let active = server.active.clone();
     keep_membership(options, server, &over);
 
-    let (page, orchestrators) = (server.page.clone(), server.orchestrators.clone());
+    let page = server.page.clone();
+    let orchestrators = server.orchestrators.clone();
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     background::spawn(server.page.clone().report_links(messages.clone(), over.clone()));
 
@@ -186,6 +193,10 @@ pub(super) fn start_tasks(
     background::spawn(levels_file::save_regularly(limits.file.clone(), over.clone()));
     background::spawn(bucket_levels::run(limits.clone(), peers.clone(), over.clone()));
     background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
+
+    let view = server.view.clone();
+    let routes = server.routes.clone();
+    let active = server.active.clone();
     background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
 
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());

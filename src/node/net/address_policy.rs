@@ -60,12 +60,11 @@ impl PeerPolicy {
 
         // A node that listens on all interfaces allows loopback peers only if the operator has
         // configured such a peer.
-        let is_reached = match ip.is_loopback() {
-            true => {
-                let here = |peer: &PeerAddr| peer.0.ip().to_canonical().is_loopback();
-                self.on_loopback || self.own.varies() && configured.iter().any(here)
-            }
-            false => !self.on_loopback || self.own.varies(),
+        let is_reached = if ip.is_loopback() {
+            let is_on_loopback = |peer: &PeerAddr| peer.0.ip().to_canonical().is_loopback();
+            self.on_loopback || self.own.varies() && configured.iter().any(is_on_loopback)
+        } else {
+            !self.on_loopback || self.own.varies()
         };
         !unusable && is_reached
     }

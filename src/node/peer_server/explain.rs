@@ -34,19 +34,19 @@ pub(super) async fn explain(
     State(server): State<ErasedArc<PeerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    match described_request(query.as_deref().unwrap_or_default()) {
-        Ok(request) => {
-            let explained = server.make(|| {
-                let note = missing_port(&server, &request)?;
-                let mut document = answer(&server, &request);
-                document.notes.extend(note);
-                Ok::<_, String>(json!(document))
-            });
-            match explained.await {
-                Ok(document) => problem::json(StatusCode::OK, &document),
-                Err(detail) => problem::bad_query(&detail),
-            }
-        }
+    let request = match described_request(query.as_deref().unwrap_or_default()) {
+        Ok(request) => request,
+        Err(detail) => return problem::bad_query(&detail),
+    };
+
+    let explained = server.make(|| {
+        let note = missing_port(&server, &request)?;
+        let mut document = answer(&server, &request);
+        document.notes.extend(note);
+        Ok::<_, String>(json!(document))
+    });
+    match explained.await {
+        Ok(document) => problem::json(StatusCode::OK, &document),
         Err(detail) => problem::bad_query(&detail),
     }
 }
@@ -59,12 +59,12 @@ fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<Stri
         return Ok(None);
     };
 
-    if server
+    let is_used_by_a_rule = server
         .published
         .load()
         .routes()
-        .any(|it| Ports::of(&it.rule).names().any(|name| name == port))
-    {
+        .any(|route| Ports::of(&route.rule).names().any(|name| name == port));
+    if is_used_by_a_rule {
         return Ok(Some(format!(
             "this node has no port {port}; this is what it would do with one"
         )));
@@ -111,8 +111,10 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     body.node = Some(server.node.as_str().to_owned());
 
     if let Some(rule) = &found.rule {
-        let route = routes.route(rule).filter(|_| !found.targets.is_empty());
-        body.places = route.map_or_else(Vec::new, |it| places::of_rule(it, server.clock.now()));
+        body.places = match routes.route(rule) {
+            Some(route) if !found.targets.is_empty() => places::of_rule(route, server.clock.now()),
+            _ => Vec::new(),
+        };
         let urls = body.places.iter().enumerate();
         let place_of: BTreeMap<&String, usize> =
             urls.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
@@ -205,7 +207,8 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
     let names = |relays: &[&RelayStatus]| {
         relays.iter().map(|relay| relay.name.node.as_str()).collect::<Vec<_>>().join(", ")
     };
-    let (failing, others) = (names(&failing), names(&others));
+    let failing = names(&failing);
+    let others = names(&others);
     Some(format!("its health check fails at {failing}, so requests go through {others}"))
 }
 

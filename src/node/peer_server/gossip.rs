@@ -123,12 +123,14 @@ pub(super) async fn neighbours(
     State(server): State<ErasedArc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
-    let (view, is_whole) = (server.view.load(), !is_set(&query, "short"));
+    let view = server.view.load();
+    let is_whole = !is_set(&query, "short");
+
     let list = view.neighbours.iter().map(|neighbour| ListedNeighbour {
         card: neighbour.card.clone(),
         url: is_whole.then(|| neighbour.card.address.url(server.joined.is_some())),
         kind: is_whole.then_some(neighbour.kind),
-        rtt_ms: neighbour.rtt.filter(|_| is_whole).map(|rtt| rtt.as_secs_f64() * 1e3),
+        rtt_ms: if is_whole { neighbour.rtt.map(|rtt| rtt.as_secs_f64() * 1e3) } else { None },
         since: is_whole.then(|| server.clock.wall_at(neighbour.since)),
     });
     json_bytes(json::neighbour_list_to_json(&list.collect::<Vec<_>>()))
@@ -152,7 +154,8 @@ pub(super) async fn latency_info(
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
     let has_places = is_set(&query, "places");
-    let named: BTreeSet<_> = query.iter().filter(|it| it.0 == "target").map(|it| &it.1).collect();
+    let named: BTreeSet<_> =
+        query.iter().filter(|(name, _)| name == "target").map(|(_, target)| target).collect();
 
     let rows = || {
         let routes = server.routes.locked();

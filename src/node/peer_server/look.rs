@@ -325,8 +325,9 @@ fn scrape(server: &PeerState) -> String {
 
 /// Writes the metrics for the node's identity, memory, disk, access log and certificates.
 fn write_process(server: &PeerState, text: &mut String) {
-    let (node, region, commit) =
-        (&server.node, &server.region, release::commit_of(server.release).unwrap_or(""));
+    let node = &server.node;
+    let region = &server.region;
+    let commit = release::commit_of(server.release).unwrap_or("");
     let labels =
         format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
     samples("tradewind_node_info", "gauge", "Who the node is; always 1.", [(labels, 1)], text);

@@ -172,7 +172,8 @@ fn check(
     is_digest: bool,
     request: &Request,
 ) -> Result<(Caller, Option<ContentDigest>), Box<ProblemDocument>> {
-    let (headers, path) = (request.headers(), request.uri().path());
+    let headers = request.headers();
+    let path = request.uri().path();
     server.access.check_host(request)?;
 
     let is_open = matches!(path, "/livez" | "/readyz" | "/healthz" | "/version" | "/openapi.json");
@@ -187,8 +188,8 @@ fn check(
 
     Access::check_post(request)?;
     if headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
-        let (status, detail) =
-            (StatusCode::UNSUPPORTED_MEDIA_TYPE, "the body must not be compressed");
+        let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        let detail = "the body must not be compressed";
         return Err(Box::new(problem::of(status, "encoded", detail)));
     }
 
@@ -232,11 +233,13 @@ async fn answer(
     let deadline = if is_digest { DIGEST_DEADLINE } else { ANSWER_DEADLINE };
     let answered = tokio::time::timeout(deadline, answering).await;
 
-    let watched = answered.map(|r| r.map(|body| bytes.watch(&path, Direction::Out, body)));
-    watched.unwrap_or_else(|_| {
-        let detail = "the request was not received and processed in time";
-        problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail)
-    })
+    match answered {
+        Ok(response) => response.map(|body| bytes.watch(&path, Direction::Out, body)),
+        Err(_) => {
+            let detail = "the request was not received and processed in time";
+            problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail)
+        }
+    }
 }
 
 /// Buffers the body of a POST or of a signed request, and verifies a signed content digest. The

@@ -26,8 +26,10 @@ pub(super) fn prepare_overrides(
     if is_quick { order() } else { run_blocking(order) }?;
 
     let is_relevant = |write: &&OverrideWrite| {
-        let (before, after) = (data(set, &write.id), write.body.data());
-        before.as_ref() != after && before.iter().chain(after).any(|it| StoredRules.protects(it))
+        let before = data(set, &write.id);
+        let after = write.body.data();
+        before.as_ref() != after
+            && before.iter().chain(after).any(|version| StoredRules.protects(version))
     };
     let relevant: Vec<&OverrideWrite> = writes.iter().filter(is_relevant).collect();
     if relevant.is_empty() {

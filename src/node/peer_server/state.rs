@@ -114,8 +114,7 @@ impl Default for Bodies {
 impl PeerState {
     /// Returns the state that decides whether this node can use the relays of other regions.
     pub(crate) fn relay_access(&self) -> RelayAccess {
-        let (region, relays) = (self.region.clone(), self.relays.clone());
-        RelayAccess { region, relays }
+        RelayAccess { region: self.region.clone(), relays: self.relays.clone() }
     }
 
     /// Builds an expensive response without stalling the control tasks. Only one is built at a

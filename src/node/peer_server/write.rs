@@ -164,10 +164,9 @@ impl Options {
                 ("dry_run", "false") => {}
                 ("scope", "node") => node_only = true,
                 ("ttl", text) => {
-                    let time = parse_duration(
-                        &percent_encoding::percent_decode_str(text).decode_utf8_lossy(),
-                    )
-                    .map_err(|_| bad("?ttl", "this is not a duration such as 10m"))?;
+                    let text = percent_encoding::percent_decode_str(text).decode_utf8_lossy();
+                    let time = parse_duration(&text)
+                        .map_err(|_| bad("?ttl", "this is not a duration such as 10m"))?;
                     ttl = Some(time);
                 }
                 (name, _) => return Err(bad(&format!("?{name}"), "not known, or a wrong value")),
@@ -196,8 +195,8 @@ impl Options {
         let id = WriteId::parse(key)
             .ok_or_else(|| bad("Idempotency-Key", "1 to 128 visible ASCII characters"))?;
 
-        let (has_key, said) = (!keys.is_empty(), note_from_headers(headers));
-        let note = caller.sign_at_node(said);
+        let has_key = !keys.is_empty();
+        let note = caller.sign_at_node(note_from_headers(headers));
         let authorization = headers.get(AUTHORIZATION).cloned();
         Ok(Options { dry_run, overlay, condition, id, has_key, note, caller, authorization })
     }
@@ -272,24 +271,8 @@ async fn respond(
     writes: Vec<OverrideWrite>,
     options: Options,
 ) -> Response {
-    if server.view.load().is_provisional {
-        let detail = "this node is provisional, and takes no writes until an orchestrator has \
-                      certified it: write at another node";
-        return problem::response(StatusCode::SERVICE_UNAVAILABLE, "provisional", detail);
-    }
-    if let Some(refused) = writes.iter().find(|write| !options.caller.may_write(write.id.as_str()))
-    {
-        let detail = format!("{} may not write rule {}", options.caller, refused.id);
-        return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
-    }
-    if let Some(why) = refused_hosts(server, &writes, &options.caller) {
-        return problem::response(StatusCode::FORBIDDEN, "forbidden", &why);
-    }
-    // An orchestrator would refuse such a rule, or discard it when it returns. It never sees overlays.
-    if let Some(joined) = server.joined.as_ref().filter(|_| options.overlay.is_none())
-        && let Some(refused) = writes.iter().find(|write| !joined.may_write(write.id.as_str()))
-    {
-        return not_allowed_here(&server.node, &refused.id);
+    if let Some(response) = permission_refusal(server, &writes, &options) {
+        return response;
     }
 
     if options.dry_run {
@@ -343,6 +326,39 @@ async fn respond(
     }
 }
 
+/// Returns the error response if the caller or this node is not allowed to make the writes.
+fn permission_refusal(
+    server: &PeerState,
+    writes: &[OverrideWrite],
+    options: &Options,
+) -> Option<Response> {
+    if server.view.load().is_provisional {
+        let detail = "this node is provisional, and takes no writes until an orchestrator has \
+                      certified it: write at another node";
+        return Some(problem::response(StatusCode::SERVICE_UNAVAILABLE, "provisional", detail));
+    }
+
+    if let Some(refused) = writes.iter().find(|write| !options.caller.may_write(write.id.as_str()))
+    {
+        let detail = format!("{} may not write rule {}", options.caller, refused.id);
+        return Some(problem::response(StatusCode::FORBIDDEN, "forbidden", &detail));
+    }
+    if let Some(why) = refused_hosts(server, writes, &options.caller) {
+        return Some(problem::response(StatusCode::FORBIDDEN, "forbidden", &why));
+    }
+
+    // The node's certificate must allow the rules too, or an orchestrator would refuse them, now
+    // or when it is back. Overlays are exempt, because they never reach an orchestrator.
+    if options.overlay.is_none()
+        && let Some(joined) = &server.joined
+        && let Some(refused) = writes.iter().find(|write| !joined.may_write(write.id.as_str()))
+    {
+        return Some(not_allowed_here(&server.node, &refused.id));
+    }
+
+    None
+}
+
 /// Returns the ids of the written rules that are currently in a rollout.
 fn in_rollouts(server: &PeerState, writes: &[OverrideWrite]) -> Vec<RuleId> {
     let set = &server.view.load().status.rule_set;
@@ -378,7 +394,9 @@ async fn write(
     }
 
     let too_low = version_too_low(&writes, &set);
-    if let (Some(refused), false) = (&too_low, options.has_key) {
+    if let Some(refused) = &too_low
+        && !options.has_key
+    {
         return Err(refusal(refused));
     }
 
@@ -407,19 +425,8 @@ async fn write(
         Forwarded::Unreachable => {
             // The rules may have changed, because the connection attempt can take seconds.
             let set = server.view.load().status.rule_set.clone();
-            if !options.note.is_forced() {
-                check_ready_rules(&writes, &set, &server.published.load()).map_err(|why| {
-                    let (status, detail) = (StatusCode::UNPROCESSABLE_ENTITY, why.to_string());
-                    NotMade::Refused(problem::response(status, "no_health_check", &detail))
-                })?;
-            }
-            if let Some(conflict) = port_conflict(&writes, &set) {
-                let detail = format!("{conflict}; {}", PortConflict::REMEDY);
-                return Err(NotMade::Refused(problem::response(
-                    StatusCode::UNPROCESSABLE_ENTITY,
-                    "port_conflict",
-                    &detail,
-                )));
+            if let Some(response) = override_refusal(server, &writes, &set, options) {
+                return Err(NotMade::Refused(response));
             }
 
             let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
@@ -433,6 +440,26 @@ async fn write(
             Ok((status, with_warnings(body, warnings)))
         }
     }
+}
+
+/// Returns the error response if writing these overrides would make a `ready` rule depend on a
+/// rule without health checks, or would cause a conflict at a port.
+fn override_refusal(
+    server: &PeerState,
+    writes: &[OverrideWrite],
+    set: &RuleSet,
+    options: &Options,
+) -> Option<Response> {
+    let status = StatusCode::UNPROCESSABLE_ENTITY;
+    if !options.note.is_forced()
+        && let Err(why) = check_ready_rules(writes, set, &server.published.load())
+    {
+        return Some(problem::response(status, "no_health_check", &why.to_string()));
+    }
+
+    let conflict = port_conflict(writes, set)?;
+    let detail = format!("{conflict}; {}", PortConflict::REMEDY);
+    Some(problem::response(status, "port_conflict", &detail))
 }
 
 /// Adds warnings to the results of their rules.
@@ -463,27 +490,27 @@ fn version_too_low(writes: &[OverrideWrite], set: &RuleSet) -> Option<WriteRefus
 
 /// Converts writes to the form in which an orchestrator reads them.
 fn to_forward(writes: &[OverrideWrite], set: &RuleSet) -> Vec<Intent> {
-    let forward = |write: &OverrideWrite| {
-        let current = set.effective(&write.id).map(|rule| rule.version);
-        let expected = match &write.expected {
-            Expected::Anything => None,
-            Expected::Absent => Some(0),
-            Expected::Version(version, _) => Some(version.get()),
-        };
+    writes.iter().map(|write| to_intent(write, set)).collect()
+}
 
-        let (id, body) = (write.id.clone(), write.body.clone());
-        match write.version {
-            Some(named) if Some(named) > current => {
-                Intent { id, body, expected, version: Some(named) }
-            }
-            // An edit of a version that was read: it must still be the current one.
-            named => {
-                let expected = expected.or(named.map(Version::get));
-                Intent { id, body, expected, version: None }
-            }
-        }
+fn to_intent(write: &OverrideWrite, set: &RuleSet) -> Intent {
+    let current = set.effective(&write.id).map(|rule| rule.version);
+    let expected = match &write.expected {
+        Expected::Anything => None,
+        Expected::Absent => Some(0),
+        Expected::Version(version, _) => Some(version.get()),
     };
-    writes.iter().map(forward).collect()
+
+    let id = write.id.clone();
+    let body = write.body.clone();
+    match write.version {
+        Some(named) if Some(named) > current => Intent { id, body, expected, version: Some(named) },
+        // Any other version is the one that the client read and edited. It must still be current.
+        named => {
+            let expected = expected.or(named.map(Version::get));
+            Intent { id, body, expected, version: None }
+        }
+    }
 }
 
 async fn write_overrides(
@@ -491,7 +518,8 @@ async fn write_overrides(
     writes: Vec<OverrideWrite>,
     writer: Option<WriterKey>,
 ) -> Result<Vec<(RuleId, Version)>, WriteRefused> {
-    let ((reply, waiting), writer) = (oneshot::channel(), writer.map(Box::new));
+    let (reply, waiting) = oneshot::channel();
+    let writer = writer.map(Box::new);
     if server.notes.send(Message::Write { writes, writer, reply }).await.is_err() {
         return Err(WriteRefused::NotStored);
     }

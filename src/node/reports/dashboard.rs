@@ -129,7 +129,8 @@ impl FleetPage {
         process: OwnProcess,
         clock: Clock,
     ) -> Arc<FleetPage> {
-        let (node, region) = (options.id.clone(), options.region.clone());
+        let node = options.id.clone();
+        let region = options.region.clone();
         let listens = options.traffic.listen_relay.first().copied();
         let relay_address = options.traffic.relay_advertise.or(listens);
 
@@ -205,7 +206,9 @@ impl FleetPage {
         let mut state = self.state();
         // Without readers the connection is closed, or every node would occupy two of the
         // orchestrator's connections.
-        state.channel.take_if(|_| !is_read);
+        if !is_read {
+            state.channel = None;
+        }
         state.outline.update(&text);
         state.received = document.map(|document| Received { at: self.clock.now(), document });
     }
@@ -224,7 +227,8 @@ impl FleetPage {
 
     fn links(&self, state: &State) -> Arc<NodeLinks> {
         let (_, TrafficReport { summary, .. }) = &state.summary;
-        let (detours, now) = (self.relays.detours(), self.clock.now());
+        let detours = self.relays.detours();
+        let now = self.clock.now();
         let process = self.process.figures(now);
         Arc::new(links(&self.view.load(), &self.routes.load(), summary, detours, process, now))
     }
@@ -431,7 +435,8 @@ impl FleetPage {
                 continue;
             };
             let silent = state.neighbours.get(&name).and_then(|known| known.silent);
-            let (address, region) = (neighbour.card.address, neighbour.card.region.clone());
+            let address = neighbour.card.address;
+            let region = neighbour.card.region.clone();
             if state.neighbours.len() < KNOWN || state.neighbours.contains_key(&name) {
                 state.neighbours.insert(name, Known { address, region, silent });
             }
@@ -494,19 +499,20 @@ impl FleetPage {
 
         while let Some(answered) = asking.join_next().await {
             let Ok((address, node, region, answer)) = answered else { continue };
-            let (mut state, now) = (self.state(), self.clock.now());
+            let mut state = self.state();
+            let now = self.clock.now();
 
             // An error status also shows that the node runs: an earlier release may have no
             // summaries.
             let runs = matches!(answer, Ok(Ok(_) | Err(PeerError::Status(_))));
             if let Some(known) = state.neighbours.get_mut(&node) {
-                known.silent = known.silent.or(Some(now)).filter(|_| !runs);
+                known.silent = if runs { None } else { known.silent.or(Some(now)) };
             }
 
             // A summary must not be added twice.
-            if let Ok(Ok((number, report))) = answer
-                && numbers.insert(address, number) != Some(number)
-            {
+            let Ok(Ok((number, report))) = answer else { continue };
+            let previous = numbers.insert(address, number);
+            if previous != Some(number) {
                 state.traffic.add_summary(
                     &node,
                     &region,

@@ -46,8 +46,10 @@ pub(crate) async fn run(
                 break;
             }
 
-            let (at, own) = (neighbour.card.address, limits.clone());
-            let (peers, reports) = (peers.clone(), reports.clone());
+            let at = neighbour.card.address;
+            let own = limits.clone();
+            let peers = peers.clone();
+            let reports = reports.clone();
             calls.spawn(async move {
                 // Errors are ignored, because the neighbour may be down or run an earlier release.
                 if let Ok(theirs) = peers.usage(at, &reports).await {

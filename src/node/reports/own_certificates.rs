@@ -78,7 +78,8 @@ impl OwnCertificates {
         let (connections, names) = metrics.connection_outcomes.take();
         let Some(certificates) = &self.for_clients else { return connections };
 
-        let (mut failing, mut uncovered) = (Vec::new(), Vec::new());
+        let mut failing = Vec::new();
+        let mut uncovered = Vec::new();
         let host = |name: &str, rule: &RuleId, counts: Handshakes| TlsHost {
             name: name.to_owned(),
             rule: rule.clone(),

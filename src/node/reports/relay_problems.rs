@@ -124,10 +124,10 @@ impl RelayProblems {
             });
 
             if reached.clone().next().is_none() {
-                if targets
+                let has_failures = targets
                     .iter()
-                    .any(|(_, target)| relays.clone().any(|relay| fails(relay, target)))
-                {
+                    .any(|(_, target)| relays.clone().any(|relay| fails(relay, target)));
+                if has_failures {
                     self.outages.insert(region.clone(), now);
                 }
                 continue;
@@ -175,8 +175,8 @@ impl RelayProblems {
         for problem in problems.iter().filter(|problem| problem.fault.blocks_requests()) {
             let RelayProblem { fault, region, rule, .. } = problem;
             if before.remove(region) != Some(*fault) {
-                let (cause, next) =
-                    (problem.cause(), next_step(problem, self.access.relays.identity.is_some()));
+                let cause = problem.cause();
+                let next = next_step(problem, self.access.relays.identity.is_some());
                 tracing::warn!(
                     %region, %rule, %cause, %next,
                     "this node cannot reach the targets of a region over relays"

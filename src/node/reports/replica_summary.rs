@@ -50,7 +50,8 @@ impl ReplicaSummarizer {
             (!self.is_news(name, replicas), self.sent.get(name).map(|(_, number)| *number))
         });
 
-        let (mut listed, mut addresses) = (Vec::new(), 0);
+        let mut listed = Vec::new();
+        let mut addresses = 0;
         for (name, replicas) in all {
             addresses += replicas.len() + 1;
             let is_news = self.is_news(&name, &replicas);

@@ -93,7 +93,8 @@ impl SiteFigures {
             let here = staged.binary_search_by(|(other, _)| other.cmp(id)).ok();
             let uses_new = here
                 .is_some_and(|at| staged[at].1.uses_new && staged[at].1.version == site.version);
-            if std::mem::replace(&mut site.uses_new, uses_new) != uses_new {
+            if site.uses_new != uses_new {
+                site.uses_new = uses_new;
                 site.from.clear();
             }
 
@@ -115,7 +116,11 @@ type Rules<'r> = BTreeMap<&'r RuleId, &'r ActiveRoute>;
 
 impl StagedSite {
     fn of(record: &Record) -> Option<StagedSite> {
-        let data = record.body.data().filter(|_| record.is_live_rule())?;
+        if !record.is_live_rule() {
+            return None;
+        }
+
+        let data = record.body.data()?;
         let StagedData { old, rollout } = decode(data).ok()??;
         let versions = old.iter().chain([&rollout.next]);
         is_site(&rollout.next).then(|| StagedSite {
@@ -152,7 +157,9 @@ impl StagedSite {
     fn figures(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentFigures) -> StageFigures {
         let before = *self.before.get_or_insert_with(|| {
             let mut sum = Observed::default();
-            rules.keys().for_each(|rule| sum.add(&recent.last_minute(rule)));
+            for rule in rules.keys() {
+                sum.add(&recent.last_minute(rule));
+            }
             sum
         });
 

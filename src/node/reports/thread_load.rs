@@ -35,7 +35,8 @@ impl ThreadLoad {
         self.is_saturated = false;
         for (file, last) in &mut self.threads {
             let reading = fs::read_to_string(file).ok().and_then(|text| runnable_time(&text));
-            if let Some((after, before)) = reading.zip(std::mem::replace(last, reading)) {
+            let previous = std::mem::replace(last, reading);
+            if let Some((after, before)) = reading.zip(previous) {
                 self.is_saturated |=
                     after.saturating_sub(before) >= elapsed.mul_f64(SATURATED_SHARE);
             }

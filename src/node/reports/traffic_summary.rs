@@ -43,7 +43,7 @@ use super::replica_summary::ReplicaSummarizer;
 use super::site_figures::{SiteFigures, StageFigures};
 use super::target_summary::{Hidden, TargetReader};
 use super::thread_load::ThreadLoad;
-use crate::activation::Activator;
+use crate::activation::{Activator, Staged};
 use crate::message::Message;
 use crate::view::View;
 
@@ -237,7 +237,10 @@ impl Summarizer {
 
             outcomes.total.add(&new);
             counted.busy.push((new.answered(), route));
-            targets.iter().for_each(|(_, target)| counted.latencies += &target.latencies);
+            for (_, target) in &targets {
+                counted.latencies += &target.latencies;
+            }
+
             let failed_with =
                 if new[Symptom::Failed] > 0 { counters.take_failed_with() } else { 0 };
             let outcomes = rule_outcomes(route, new, ended);
@@ -279,22 +282,8 @@ impl Summarizer {
             }
         }
 
-        let figures = staged.iter().filter_map(|(rule, staged)| {
-            let route = routes.route(rule).filter(|_| !self.sites.contains(rule))?;
-            let ActiveRule { upstreams, version, .. } = &route.payload;
-            let waiting = upstreams.iter().map(|one| one.known.cell.in_flight()).sum();
-            let (now, before) =
-                (route.observed().since(&staged.from), self.recent.before(rule, staged));
-            let figures = RolloutFigures {
-                rule: rule.clone(),
-                version: staged.version,
-                uses_new: staged.uses_new,
-                now: now.figures,
-                before: before.figures,
-                waiting,
-            };
-            (*version == Some(staged.version)).then_some((figures, [now.outcomes, before.outcomes]))
-        });
+        let figures =
+            staged.iter().filter_map(|(rule, staged)| self.stage_figures(routes, rule, staged));
 
         let mut figures: Vec<StageFigures> = figures.chain(of_sites).collect();
         self.turn = (self.turn + TURN) % figures.len().max(1);
@@ -303,11 +292,42 @@ impl Summarizer {
         figures
     }
 
+    /// Returns the figures of one rule in a rollout. Returns `None` for a site, or if `routes` has
+    /// another version of the rule.
+    fn stage_figures(
+        &self,
+        routes: &Routes,
+        rule: &RuleId,
+        staged: &Staged,
+    ) -> Option<StageFigures> {
+        let route = routes.route(rule)?;
+        if self.sites.contains(rule) {
+            return None;
+        }
+
+        let ActiveRule { upstreams, version, .. } = &route.payload;
+        let waiting = upstreams.iter().map(|upstream| upstream.known.cell.in_flight()).sum();
+        let now = route.observed().since(&staged.from);
+        let before = self.recent.before(rule, staged);
+
+        let figures = RolloutFigures {
+            rule: rule.clone(),
+            version: staged.version,
+            uses_new: staged.uses_new,
+            now: now.figures,
+            before: before.figures,
+            waiting,
+        };
+        (*version == Some(staged.version)).then_some((figures, [now.outcomes, before.outcomes]))
+    }
+
     /// The shortest round trip to a neighbour in each other region.
     fn distances(&self) -> Vec<(String, Duration)> {
         let mut shortest: BTreeMap<String, Duration> = BTreeMap::new();
         for neighbour in &self.node.view.load().neighbours {
-            if let Some(rtt) = neighbour.rtt.filter(|_| !neighbour.card.region.is_empty()) {
+            if let Some(rtt) = neighbour.rtt
+                && !neighbour.card.region.is_empty()
+            {
                 let held = shortest.entry(neighbour.card.region.clone()).or_insert(rtt);
                 *held = rtt.min(*held);
             }

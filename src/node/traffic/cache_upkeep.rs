@@ -32,7 +32,7 @@ pub(crate) async fn run(
     clock: Clock,
     mut last_served: watch::Receiver<()>,
 ) {
-    let watched_limit = memory_limit.filter(|_| store.is_enabled());
+    let watched_limit = if store.is_enabled() { memory_limit } else { None };
     let shrinking = async {
         if let Some(limit) = watched_limit {
             shrink(&store, limit, clock).await;

@@ -47,7 +47,8 @@ impl LevelsFile {
 
     /// Saves the levels for the next process, and stops writing the file.
     pub(crate) async fn close(&self) {
-        if !self.is_closed.swap(true, Relaxed) {
+        let was_closed = self.is_closed.swap(true, Relaxed);
+        if !was_closed {
             // A disk that hangs must not hold up a hand-over or a shutdown.
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.save()).await;
         }
@@ -60,22 +61,13 @@ impl LevelsFile {
 
     async fn save(&self) {
         let writing = self.writing.clone().lock_owned().await;
-        let (path, limiter, clock) = (self.path.clone(), self.limiter.clone(), self.clock);
+
+        let path = self.path.clone();
+        let limiter = self.limiter.clone();
+        let clock = self.clock;
         let write = move || {
             let _writing = writing;
-            let levels = limiter.levels(clock.now());
-            let written = if levels.is_empty() {
-                std::fs::remove_file(&path)
-            } else {
-                private_file::replace(&path, &usage_proto::encode_levels(&levels, clock.wall()))
-            };
-
-            if let Err(error) = written
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                let path = path.display();
-                tracing::warn!(%path, %error, "cannot save what clients have used of rate limits");
-            }
+            write_levels(&path, &limiter, clock);
         };
 
         // The task fails only while the runtime shuts down.
@@ -93,6 +85,23 @@ pub(crate) async fn save_regularly(file: Arc<LevelsFile>, mut ended: watch::Rece
         if !file.is_closed.load(Relaxed) {
             file.save().await;
         }
+    }
+}
+
+/// Writes the current levels to `path`, or removes the file if there are none.
+fn write_levels(path: &Path, limiter: &RateLimiter, clock: Clock) {
+    let levels = limiter.levels(clock.now());
+    let written = if levels.is_empty() {
+        std::fs::remove_file(path)
+    } else {
+        private_file::replace(path, &usage_proto::encode_levels(&levels, clock.wall()))
+    };
+
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        let path = path.display();
+        tracing::warn!(%path, %error, "cannot save what clients have used of rate limits");
     }
 }
 

@@ -127,8 +127,10 @@ impl ParentTable {
     fn new_listed(&mut self, entry: RelayNode) -> Listed {
         // If this node is the parent, it uses its local address, since it may be unable to reach
         // its advertised one.
-        let own = self.relaying.listen.first().filter(|_| entry.node == self.node);
-        let address = own.map_or(entry.address, |own| local_address(*own));
+        let address = match self.relaying.listen.first() {
+            Some(own) if entry.node == self.node => local_address(*own),
+            _ => entry.address,
+        };
 
         let parent =
             Parent::new(entry.node.clone(), entry.region.clone(), address, self.wake.clone());
@@ -216,7 +218,9 @@ fn publish_state(parent: &Parent, health: &ParentHealth, cause: &str) {
     let was_unreachable = parent.relay.replace_state(health.state()) == RelayState::Unreachable;
     let is_unreachable = health.state() == RelayState::Unreachable;
 
-    let (name, region, address) = (&parent.node, &parent.region, parent.relay.address);
+    let name = &parent.node;
+    let region = &parent.region;
+    let address = parent.relay.address;
     if is_unreachable && !was_unreachable {
         tracing::warn!(
             parent = %name, %region, %address, cause,

@@ -72,7 +72,8 @@ impl FleetParents {
                 continue;
             };
 
-            let (path, text) = (self.path.clone(), json::relay_list_to_json(&list));
+            let path = self.path.clone();
+            let text = json::relay_list_to_json(&list);
             written = Some(list);
             let write = move || deferred::write(&path, &text);
             // The task fails only while the runtime shuts down.

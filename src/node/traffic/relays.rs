@@ -241,7 +241,8 @@ impl NodeIdentity for Certificates {
         let caller = self.token.caller(None, Some(&peer), false).ok()?;
         let identity = caller.certificate()?.clone();
 
-        let (name, region) = (identity.name.clone(), identity.region.clone());
+        let name = identity.name.clone();
+        let region = identity.region.clone();
         let token = self.token.clone();
         let counts = Box::new(move || !token.is_certificate_revoked(&identity, &peer.key));
         Some(NodePeer { name, region, counts })
@@ -249,7 +250,10 @@ impl NodeIdentity for Certificates {
 }
 
 fn log_change(known: &KnownRelay, before: RelayState) {
-    let (relay, region, address) = (&known.name, &known.id.region, known.id.address);
+    let relay = &known.name;
+    let region = &known.id.region;
+    let address = known.id.address;
+
     match (before, known.state) {
         (before, after) if before == after => {}
         (_, RelayState::Unreachable) => tracing::warn!(
@@ -275,7 +279,8 @@ fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
         let taken = all.iter().filter(|detour| detour.is_taken);
         taken.map(|it| (it.id.region.clone(), it.through_name.clone())).collect()
     };
-    let (before, after) = (taken(before), taken(after));
+    let before = taken(before);
+    let after = taken(after);
 
     for (region, through) in after.iter().filter(|(region, it)| before.get(*region) != Some(it)) {
         tracing::info!(region, through, "requests to a region take a detour");

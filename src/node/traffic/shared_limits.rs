@@ -68,7 +68,8 @@ impl SharedLimits {
 
         let mut gossip = self.gossip.locked();
         if !usage.is_empty() {
-            let (node, number) = (self.node.clone(), self.report_number(now));
+            let node = self.node.clone();
+            let number = self.report_number(now);
             gossip.say(UsageReport { node, started: self.started.0, number, usage });
         }
         gossip.take()
