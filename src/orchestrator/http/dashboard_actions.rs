@@ -1,8 +1,8 @@
-//! What the dashboard does besides showing the fleet: versions of rules, commits, rollbacks, draining nodes,
-//! and the endpoints of `incident`, `problems` and `tap`.
+//! The dashboard's endpoints for rule versions, commits, rollbacks and draining nodes. The router
+//! also includes the endpoints of `incident`, `problems` and `tap`.
 //!
-//! These endpoints have no body: the URL says everything. `control/port/access.rs` accepts the
-//! cookie of the dashboard for them.
+//! These endpoints take all their arguments from the URL, and have no request body.
+//! `control/port/access.rs` accepts the dashboard's cookie for them.
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, Request, State};
@@ -33,7 +33,6 @@ use crate::shared::Shared;
 use crate::store::history::HistoryEntry;
 use crate::store::recent_changes::Period;
 
-/// The endpoints.
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: ErasedArc<Shared>) -> Router<S> {
     Router::new()
         .route("/v1/history", get(history))
@@ -54,11 +53,12 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: ErasedArc<Shared>
         .with_state(shared)
 }
 
-/// Refuses a write whose condition would be ignored.
+/// Refuses a POST with a header such as `If-Match`, which these endpoints would ignore.
 async fn refuse_conditions(request: Request, next: Next) -> Response {
     let ignored = request.headers().keys().find(|name| {
         IGNORED.iter().any(|ignored| name.as_str() == *ignored) && request.method() == Method::POST
     });
+
     match ignored {
         None => next.run(request).await,
         Some(name) => {
@@ -82,10 +82,12 @@ async fn history(
     let Some(id) = query.ok().and_then(|Query(query)| RuleId::parse(&query.rule)) else {
         return problem::bad_query("give the id of a rule: ?rule=ID");
     };
+
     let entries = match versions(&shared.records, &id).await {
         Ok(entries) => entries,
         Err(response) => return *response,
     };
+
     let versions = entries.iter().take(VERSIONS).map(|HistoryEntry { filed, .. }| {
         let record = &filed.record;
         let mut version = json!({
@@ -97,6 +99,7 @@ async fn history(
             "kind": filed.kind.as_str(),
             "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
         });
+
         if let Some(rollout) = record.body.data().and_then(rollout_of) {
             version["rollout"] = rollout_json(&rollout);
         }
@@ -106,6 +109,7 @@ async fn history(
         version
     });
     let versions: Value = versions.collect();
+
     let newest = entries.iter().find_map(|entry| entry.filed.record.body.data());
     let is_own = newest.is_some_and(|data| caller.sees(id.as_str(), data));
     let body = json!({ "rule": id.to_string(), "versions": versions, "writable": is_own });
@@ -128,11 +132,13 @@ async fn changes(
             "the query takes since, in milliseconds since 1970, and before, a revision",
         );
     };
+
     let period = Period { since: WallTime(since), before: before.map(Revision) };
     let Ok(Ok((changes, next))) = shared.records.stored_changes(period).await else {
         let detail = "the commits cannot be read from the store";
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
     };
+
     let changes: Vec<_> = changes.iter().map(fleet_document::commit).collect();
     problem::json(StatusCode::OK, &json!({ "changes": changes, "next": next.map(|it| it.0) }))
 }
@@ -140,6 +146,7 @@ async fn changes(
 async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {
     let (store, wanted) = (records.store.clone(), id.clone());
     let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
+
     read.ok().and_then(Result::ok).ok_or_else(|| {
         let detail = "the versions of this rule cannot be read from the store";
         Box::new(problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail))
@@ -155,6 +162,7 @@ async fn set_draining(
         let detail = format!("{node:?} is not the name of a node");
         return problem::response(StatusCode::BAD_REQUEST, "bad_node", &detail);
     };
+
     match fleet::drain(&shared, &node, draining, false).await {
         Ok(()) => problem::json(
             StatusCode::OK,
@@ -170,11 +178,12 @@ async fn set_draining(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RollbackQuery {
-    /// 0 deletes the rule, which undoes its creation; that needs `from`.
+    /// The version to restore. 0 undoes the rule's creation by deleting the rule, and requires
+    /// `from`.
     to: u64,
-    /// Only if this is the version in force.
+    /// If set, the rollback is refused unless this is the rule's current version.
     from: Option<u64>,
-    /// Also if some nodes are too old for its protection.
+    /// Whether to roll back even if some nodes are too old for the rule's protection.
     #[serde(default)]
     force: bool,
 }
@@ -228,8 +237,8 @@ async fn rollback(
     incident::commit(&shared, intents, claim, note).await
 }
 
-/// Conditions and keys of other endpoints.
+/// Headers for conditional and idempotent writes, which only other endpoints support.
 const IGNORED: [&str; 5] =
     ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "idempotency-key"];
-/// Versions in one response.
+/// The maximum number of rule versions in one response.
 const VERSIONS: usize = 20;

@@ -11,7 +11,8 @@ use tradewind_engine::fleet::node_state::node_state;
 
 use crate::shared::Shared;
 
-/// `GET /v1/scrape-targets`. It leaves out the nodes that nobody expects to run.
+/// Serves `GET /v1/scrape-targets`. Nodes that have shut down and lost members of node groups are
+/// left out.
 pub(super) async fn scrape_targets(
     State(shared): State<ErasedArc<Shared>>,
     uri: Uri,
@@ -21,11 +22,13 @@ pub(super) async fn scrape_targets(
         .authority()
         .cloned()
         .or_else(|| Authority::try_from(headers.get(HOST)?.as_bytes()).ok());
+
     let (head, followers) = (shared.records.view().ledger.position(), shared.fleet.followers());
     let seen = shared.fleet.observe(&followers, head);
     let expected = followers
         .iter()
         .filter(|node| !node.shut_down && !seen.has_lost(node, node_state(node, &seen).state));
+
     let groups = expected.filter_map(|node| {
         let (hello, address) = (&node.hello, node.hello.peer_address?.0);
         // A node on this machine may know only its loopback address.

@@ -1,7 +1,7 @@
 //! GET /v1/explain: what the rules of the ledger do with a request.
 //!
-//! The code of a node explains the request. Nodes choose the targets, so the orchestrator adds where
-//! the last requests of the rule went from each region.
+//! The explanation comes from the same code that nodes use. Only nodes choose targets, so the
+//! orchestrator adds where each region has sent the rule's recent requests.
 
 use std::cmp::Reverse;
 use std::mem::discriminant;
@@ -32,13 +32,12 @@ use tradewind_rules::wire::rollout_proto::rollout_of;
 use crate::fleet::state::{FleetState, relay_regions};
 use crate::records::Records;
 
-/// What the endpoint needs.
 #[derive(Clone)]
 pub(crate) struct Explainer {
     records: ErasedArc<Records>,
     fleet: ErasedArc<FleetState>,
     explain: Option<Explain>,
-    /// Each request reads all rules: one at a time.
+    /// Admits one request at a time, because each explanation reads all rules.
     turn: Arc<Semaphore>,
 }
 
@@ -60,8 +59,10 @@ pub(crate) async fn explain(
         let detail = "this orchestrator explains no requests; ask a node";
         return problem::response(StatusCode::NOT_FOUND, "not_found", detail);
     };
+
     // The semaphore is never closed.
     let _turn = explainer.turn.acquire().await;
+
     let (records, fleet) = (explainer.records.clone(), explainer.fleet.clone());
     let respond = move || {
         let ledger = records.view().ledger.clone();
@@ -70,6 +71,7 @@ pub(crate) async fn explain(
             Err(detail) => problem::bad_query(&detail),
         }
     };
+
     match tokio::task::spawn_blocking(respond).await {
         Ok(response) => response,
         Err(_) => {
@@ -79,9 +81,11 @@ pub(crate) async fn explain(
     }
 }
 
-/// The rule of a request, with what the nodes do with it.
+/// Completes an explanation with the state of the fleet: rejected versions, relay problems and
+/// recent traffic.
 fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> ExplanationDocument {
     let Explained { document: mut explained, rule, involved, active } = found;
+
     for id in &involved {
         explained.notes.extend(differences_between_nodes(ledger, &active, id));
         if let rejecting @ 1.. = rejecting(ledger, fleet, id) {
@@ -91,6 +95,7 @@ fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> Explanat
             ));
         }
     }
+
     let route = rule.as_ref().and_then(|id| active.get_key_value(id));
     let rejecting = rule.as_ref().map_or(0, |rule| rejecting(ledger, fleet, rule));
     if rejecting > 0 {
@@ -98,17 +103,19 @@ fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> Explanat
         explained.why +=
             &format!("; but this version is rejected by {nodes}: see `tradewind status`");
     }
+
     let relays = route.map_or_else(Vec::new, |(id, rule)| relay_problems(fleet, id, rule));
     let shown =
         |it: Finding| RelayProblemEntry { text: it.text(), region: it.region, next: it.next };
     explained.relay_problems = Some(relays.into_iter().map(shown).collect());
+
     explained.regions =
         Some(route.map_or_else(Vec::new, |(id, rule)| regions(ledger, fleet, id, rule)));
     explained.pool_targets = Some(route.map_or_else(Vec::new, |(_, rule)| pool_targets(rule)));
     explained
 }
 
-/// Why some nodes do not use a rule or site as it is explained here.
+/// Returns a note if the explanation of a rule or site does not hold at every node.
 fn differences_between_nodes(ledger: &Ledger, active: &ActiveRules, id: &RuleId) -> Option<String> {
     let why = if ledger.record(id)?.body.data().and_then(rollout_of).is_some() {
         "is in a rollout, so nodes use different versions of it"
@@ -122,7 +129,8 @@ fn differences_between_nodes(ledger: &Ledger, active: &ActiveRules, id: &RuleId)
     Some(format!("`{id}` {why}. Ask one node with `tradewind explain URL --node NAME`"))
 }
 
-/// Whether another rule has one of its hosts, and may take precedence in its own region.
+/// Whether a rule with a different `home` shares a host with rule `id`, and so may take precedence
+/// in its own region.
 fn has_rivals_at_home(active: &ActiveRules, id: &RuleId) -> bool {
     let Some(own) = active.get(id) else { return false };
     active.values().any(|other| {
@@ -134,13 +142,13 @@ fn has_rivals_at_home(active: &ActiveRules, id: &RuleId) -> bool {
     })
 }
 
-/// What nodes report about the relays that lead to the targets of a rule.
+/// Returns the problems that nodes report about the relays to a rule's targets.
 fn relay_problems(fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<Finding> {
     let (traffic, followers) = (fleet.traffic(), fleet.followers());
     relay_problems_of_rule(&traffic, &relay_regions(&followers), id, rule, fleet.clock.now())
 }
 
-/// How many nodes do not have the newest version of a rule in force.
+/// Counts the nodes that have rejected the newest version of a rule.
 fn rejecting(ledger: &Ledger, fleet: &FleetState, rule: &RuleId) -> usize {
     let Some(revision) = ledger.record(rule).map(|record| record.revision) else { return 0 };
     let followers = fleet.followers();
@@ -150,14 +158,15 @@ fn rejecting(ledger: &Ledger, fleet: &FleetState, rule: &RuleId) -> usize {
     followers.iter().filter(rejects).count()
 }
 
-/// Attempts at a target, and their median latency.
+/// A target, the number of attempts sent to it, and their median latency.
 type Flow<'a> = (&'a TargetAddress, u64, Option<f64>);
 
-/// Where requests of a rule go, by the region of the nodes.
+/// Returns, for each region, how its nodes have recently spread a rule's requests over the targets.
 fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<RegionFlows> {
     let version = ledger.record(id).map(|record| record.version);
     let flows = fleet.traffic().recent_flows(id, fleet.clock.now());
-    // The flows are in the order of the regions.
+
+    // The flows are sorted by region, so the flows of one region are adjacent.
     let mut regions: Vec<(String, Vec<Flow<'_>>)> = Vec::new();
     let flows = flows.into_iter().filter(|((_, target_key), _)| target_key.version == version);
     for ((region, target_key), (attempts, latencies)) in flows {
@@ -169,6 +178,7 @@ fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec
             }
         }
     }
+
     let listed = regions.into_iter().map(|(region, mut targets)| {
         targets.sort_by_key(|(_, attempts, _)| Reverse(*attempts));
         let total = targets.iter().map(|(_, attempts, _)| attempts).sum();

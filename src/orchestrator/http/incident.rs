@@ -1,5 +1,5 @@
-//! What the dashboard writes during an incident: `tradewind rollback`, `drain --region` and
-//! `maintenance`, with the checks and the rights of these commands.
+//! The dashboard's equivalents of `tradewind rollback`, `drain --region` and `maintenance`. They
+//! make the same checks and require the same permissions as those commands.
 
 use axum::Extension;
 use axum::extract::rejection::QueryRejection;
@@ -88,6 +88,7 @@ pub(super) async fn undo(
     let Ok(revision @ 1..) = revision.parse::<u64>() else {
         return problem::bad_query("a revision is a number from 1");
     };
+
     let since = Since {
         revision: Revision(revision - 1),
         prefix: String::new(),
@@ -100,12 +101,14 @@ pub(super) async fn undo(
         let detail = "the versions of the rules cannot be read from the store";
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
     };
+
     let mut intents = Vec::new();
     for ChangedSince { current, earlier } in changed {
         let id = current.id;
         if current.revision.0 > revision {
             return not_done(&format!("{id} has changed again; roll back the rules one by one"));
         }
+
         let body = match earlier {
             Earlier::Rule(record) => without_rollout(record.body),
             Earlier::NoRule => Body::Retired,
@@ -114,6 +117,7 @@ pub(super) async fn undo(
         let expected = Some(if current.body.is_retired() { 0 } else { current.version.get() });
         intents.push(Intent { id, body, expected, version: None });
     }
+
     if intents.is_empty() {
         return not_done(&format!("revision {revision} has no change that can be undone"));
     }
@@ -127,6 +131,7 @@ pub(super) async fn drain(
     query: Result<Query<Reason>, QueryRejection>,
 ) -> Response {
     let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
+
     let nodes = Selection { list: "nodes".to_owned(), ..Selection::default() };
     let source = shared.clone();
     let make = move || fleet_document::make(&source, &nodes, source.clock.now());
@@ -134,6 +139,7 @@ pub(super) async fn drain(
         let detail = "the nodes cannot be listed";
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail);
     };
+
     let drained = shared.records.drained_regions().into_iter().map(|it| it.drain.region);
     let regions = Regions::new(&document, &drained.collect::<Vec<_>>());
     let region = match regions.find(&region) {
@@ -145,6 +151,7 @@ pub(super) async fn drain(
     if let Err(why) = regions.check_another_serves(region) {
         return not_done(&format!("{why}; put another region in service first"));
     }
+
     let Some(id) = drain_rule_id(region) else {
         return not_done("rules cannot name this region; drain its nodes one by one");
     };
@@ -177,10 +184,12 @@ pub(super) async fn begin_maintenance(
     query: Result<Query<Reason>, QueryRejection>,
 ) -> Response {
     let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
-    // The rule that is there may have a response of its own.
+
+    // An existing maintenance rule may have a custom response, which must not be overwritten.
     if shared.records.hosts_in_maintenance().iter().any(|(held, _)| same_host(&host, held)) {
         return not_done(&format!("{host} is in maintenance already"));
     }
+
     match maintenance::rule(&host, &json!({ "status": 503, "body": DEFAULT_BODY })) {
         Ok(rule) => write(&shared, &caller, vec![intent(rule)], &message).await,
         Err(_) => {
@@ -208,6 +217,7 @@ pub(super) async fn end_maintenance(
         Some(Intent { id: record.id.clone(), body, expected, version: None })
     });
     let intents: Vec<Intent> = intents.collect();
+
     if intents.is_empty() {
         return not_done(&format!("{host} is not in maintenance"));
     }

@@ -14,10 +14,10 @@ use crate::inventory;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
 
-/// All metrics as text.
 pub(super) fn text(shared: &Shared) -> String {
     let (mut text, metrics, view) = (String::new(), &shared.metrics, shared.records.view());
     let is_fenced = u8::from(view.fence.is_some() || shared.records.trouble().is_some());
+
     let (states, followers) = {
         let (head, followers) = (view.ledger.position(), shared.fleet.followers());
         let seen = shared.fleet.observe(&followers, head);
@@ -29,6 +29,7 @@ pub(super) fn text(shared: &Shared) -> String {
         let states: Vec<&str> = states.collect();
         (states, followers.connected_here())
     };
+
     let nodes =
         NodeState::ALL.map(|state| state.as_str()).into_iter().chain(["fed"]).map(|state| {
             let count = states.iter().filter(|one| **one == state).count();
@@ -78,9 +79,10 @@ pub(super) fn text(shared: &Shared) -> String {
     text
 }
 
-/// What this orchestrator sees of its disk, of etcd and of the others.
+/// Writes the metrics about the disk, etcd, other orchestrators, clocks and expiring credentials.
 fn write_surroundings(shared: &Shared, text: &mut String) {
     let now = shared.clock.now();
+
     let has_failed = matches!(shared.records.view().fence, Some(Fence::StoreFailed(_)));
     let is_failing = u8::from(has_failed || shared.dependencies.full_disk().is_some());
     let help = "1 while the disk does not take the state, or is nearly full.";
@@ -88,22 +90,28 @@ fn write_surroundings(shared: &Shared, text: &mut String) {
     if let Some(free) = shared.dependencies.free_bytes() {
         value("tradewind_disk_free_bytes", "gauge", "Room for the data.", free, text);
     }
+
     let is_failing = u8::from(shared.records.trouble().is_some());
     let help = "1 while etcd takes no writes.";
     value("tradewind_store_failing", "gauge", help, is_failing, text);
+
     let members = shared.dependencies.members().into_iter();
     let members =
         members.map(|(member, answers)| (format!("member={member:?}"), u8::from(answers)));
     let help = "1 while a member of etcd takes connections.";
     samples("tradewind_etcd_member_up", "gauge", help, members, text);
+
     let silent = shared.others.colleagues().silent(now);
     let help = "Other orchestrators that do not answer.";
     value("tradewind_orchestrators_silent", "gauge", help, silent, text);
+
     let difference = shared.fleet.clocks().largest(now).as_secs_f64();
     let help = "The largest difference to the clock of a node or of another orchestrator.";
     value("tradewind_clock_difference_seconds", "gauge", help, difference, text);
+
     let own = shared.cluster.tls.as_ref().and_then(|tls| tls.validity());
     own_expiry(own.map(|(_, expires)| expires), text);
+
     let tokens = shared.cluster.token.ending().into_iter().chain(write_groups(shared, text));
     let tokens = tokens.map(|(holder, at)| (format!("holder={holder:?}"), at.0 / 1_000));
     let help = "When a token expires that is in use and should be renewed, since 1970.";
@@ -114,14 +122,17 @@ fn write_surroundings(shared: &Shared, text: &mut String) {
 fn write_groups(shared: &Shared, text: &mut String) -> Vec<Expiry> {
     let (head, now) = (shared.records.view().ledger.position(), shared.clock.wall());
     let followers = shared.fleet.followers();
+
     let (mut nodes, mut ending) = (Vec::new(), Vec::new());
     for group in groups(&followers, &shared.fleet.observe(&followers, head)) {
         for (state, count) in [("running", group.running.len()), ("lost", group.lost.len())] {
             nodes.push((format!("group=\"{}\",state=\"{state}\"", group.name), count));
         }
+
         let token = group.first_expiring_token().filter(|token| token.is_token_ending(now));
         ending.extend(token.map(|token| (format!("group {}", group.name), token.token_expires)));
     }
+
     let help = "Nodes of each group that run, and that were lost without a goodbye.";
     samples("tradewind_group_nodes", "gauge", help, nodes, text);
     ending

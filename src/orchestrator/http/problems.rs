@@ -1,4 +1,5 @@
-//! The problem journal and silences, for the dashboard. `ProblemService` offers the same to commands.
+//! The dashboard's endpoints for the problem journal and silences. The command line uses
+//! `ProblemService` instead.
 
 use axum::Extension;
 use axum::extract::rejection::QueryRejection;
@@ -15,13 +16,13 @@ use tradewind_control::wire::fleet::selection::MAX_LISTED;
 use crate::service::problems::{SilenceChange, set_silence};
 use crate::shared::Shared;
 
-/// `GET /v1/ended-problems`: the errors and warnings that have ended last.
+/// Serves `GET /v1/ended-problems`, which lists the errors and warnings that ended most recently.
 pub(super) async fn ended(State(shared): State<ErasedArc<Shared>>) -> Response {
     let problems = shared.on_call.past(MAX_LISTED);
     problem::json(StatusCode::OK, &json!({ "problems": problems }))
 }
 
-/// `POST /v1/silences`.
+/// Serves `POST /v1/silences`.
 pub(super) async fn silence(
     State(shared): State<ErasedArc<Shared>>,
     Extension(caller): Extension<Caller>,
@@ -30,10 +31,12 @@ pub(super) async fn silence(
     let Ok(Query(change)) = query else {
         return problem::bad_query("the query takes scope, name, durationMs and reason");
     };
+
     let refusal = match set_silence(&shared, change, "page", &caller) {
         Ok(silence) => return problem::json(StatusCode::OK, &json!(silence)),
         Err(refusal) => refusal,
     };
+
     let (status, code) = match refusal.code() {
         Code::InvalidArgument => (StatusCode::BAD_REQUEST, "bad_query"),
         Code::PermissionDenied => (StatusCode::FORBIDDEN, "forbidden"),

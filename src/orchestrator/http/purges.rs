@@ -1,4 +1,5 @@
-//! Purges over HTTP: `POST /v1/purge`, the only endpoint of this port with a body, and the list.
+//! The HTTP endpoints that issue and list purges. `POST /v1/purge` is the only endpoint of this
+//! port with a request body.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::shared::Shared;
 /// How long a client may take to send the body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// POST purge.
+/// Serves `POST /v1/purge`.
 pub(super) async fn purge(
     State(shared): State<ErasedArc<Shared>>,
     Extension(caller): Extension<Caller>,
@@ -29,6 +30,7 @@ pub(super) async fn purge(
     if let Err(problem) = Access::check_post(&request) {
         return refused(&problem);
     }
+
     let reading = axum::body::to_bytes(request.into_body(), MAX_REQUEST_BYTES);
     let body = match tokio::time::timeout(BODY_TIMEOUT, reading).await {
         Ok(Ok(body)) => body,
@@ -38,17 +40,19 @@ pub(super) async fn purge(
             return problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail);
         }
     };
+
     let request = match read_request(&caller, &body) {
         Ok(request) => request,
         Err(response) => return *response,
     };
+
     match shared.purges.issue(request, &shared.records, &shared.fleet).await {
         Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
         Err(why) => problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", &why.to_string()),
     }
 }
 
-/// GET purges.
+/// Serves `GET /v1/purges`.
 pub(super) async fn list(State(shared): State<ErasedArc<Shared>>) -> Response {
     let purges = list_json(&shared.purges.logs(), LISTED_PURGES);
     problem::json(StatusCode::OK, &json!({ "purges": purges }))

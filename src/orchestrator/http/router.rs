@@ -1,7 +1,8 @@
-//! The orchestrator over HTTP: health, metrics, and the fleet as JSON and as a page.
+//! The router of the orchestrator's HTTP port: health, metrics, the fleet as JSON, and the
+//! dashboard.
 //!
-//! Only a purge has a body. Invariant: with a token, everything but the dashboard, health,
-//! the version and the OpenAPI description requires it.
+//! Only a purge has a request body. Invariant: if a token is configured, every endpoint requires
+//! it, except for the dashboard, health, the version and the OpenAPI description.
 
 use std::sync::Arc;
 
@@ -39,7 +40,6 @@ struct Site {
     access: Access,
 }
 
-/// All endpoints of the HTTP port.
 pub(crate) fn router(shared: ErasedArc<Shared>, access: Access) -> Router {
     let documented = shared.clone();
     let page = page::router(
@@ -49,6 +49,7 @@ pub(crate) fn router(shared: ErasedArc<Shared>, access: Access) -> Router {
     let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone(), shared.explain);
     let actions = dashboard_actions::router(shared.clone());
     let site = Site { shared, access };
+
     let guarded = Router::new()
         .route("/metrics", get(scrape))
         .route("/v1/rules", get(rules))
@@ -60,6 +61,7 @@ pub(crate) fn router(shared: ErasedArc<Shared>, access: Access) -> Router {
         .route("/v1/purges", get(purges::list).with_state(site.shared.clone()))
         .merge(actions)
         .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
+
     Router::new()
         // HAProxy checks with OPTIONS unless its configuration names a method.
         .route("/livez", get(live).options(live))
@@ -94,23 +96,26 @@ async fn require_token(State(site): State<Site>, mut request: Request, next: Nex
     }
 }
 
-/// Checks a request before its body is read.
+/// Checks the `Host` of a request, and refuses an unexpected body without reading it.
 async fn check(State(site): State<Site>, request: Request, next: Next) -> Response {
     if let Err(problem) = site.access.check_host(&request) {
         return refused(&problem);
     }
+
     let is_purge = request.method() == http::Method::POST && request.uri().path() == "/v1/purge";
     if is_purge || request.body().is_end_stream() {
         return next.run(request).await;
     }
+
     let mut refused = if Port::Orchestrator.serves(request.method(), request.uri().path()) {
         let detail = "only POST /v1/purge accepts a body at this port";
         problem::response(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail)
     } else {
-        // The router says whether the path or the method is wrong.
+        // The router's error tells the client whether the path or the method is wrong.
         next.run(request).await
     };
-    // The unread body must not be taken for the next request.
+
+    // Closing the connection keeps the unread body from being parsed as the next request.
     refused.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
     refused
 }
@@ -170,10 +175,12 @@ async fn rules(
     let Ok(Query(query)) = query else {
         return problem::bad_query("the query takes prefix, after and limit");
     };
+
     let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
     let view = site.shared.records.view();
     let live = view.ledger.records_from(&query.after, &query.prefix);
     let mut live = live.filter(|record| record.is_live_rule());
+
     let mut shown = Map::new();
     let mut last = None;
     for record in live.by_ref().take(limit) {
@@ -185,15 +192,18 @@ async fn rules(
             "changed_ms": record.changed.0,
             "data": data,
         });
+
         if let Some(rollout) = record.body.data().and_then(rollout_of) {
             rule["rollout"] = rollout_json(&rollout);
         }
         if record.body.data().is_some_and(|data| !caller.sees(record.id.as_str(), data)) {
             hide_json(&mut rule);
         }
+
         shown.insert(record.id.to_string(), both_cases(rule));
         last = Some(record.id.to_string());
     }
+
     let next = live.next().and(last);
     let position = view.ledger.position();
     axum::Json(json!({
@@ -247,6 +257,7 @@ async fn nodes(State(site): State<Site>) -> Response {
         })
     });
     let rows: Vec<Value> = rows.map(both_cases).collect();
+
     axum::Json(json!({
         "epoch": position.epoch.0,
         "revision": position.revision.0,
@@ -270,6 +281,7 @@ async fn propagation(
     let Ok(Query(query)) = query else {
         return problem::bad_query("the query takes rule and revision");
     };
+
     let spread = match fleet::propagation(
         &site.shared.records,
         &site.shared.fleet,
@@ -282,6 +294,7 @@ async fn propagation(
         }
         Err(status) => return problem::bad_query(status.message()),
     };
+
     let unreachable = spread.unreachable.iter().map(|node| node.node.clone());
     let rejections = spread.rejections.iter().map(|one| {
         let rejected = one.rejected.as_ref();
@@ -292,6 +305,7 @@ async fn propagation(
             "why": rejected.map(|rejected| rejected.why.clone()),
         })
     });
+
     axum::Json(both_cases(json!({
         "epoch": spread.position.as_ref().map(|position| position.epoch),
         "revision": spread.position.as_ref().map(|position| position.revision),
@@ -313,7 +327,8 @@ async fn propagation(
     .into_response()
 }
 
-/// Adds each key in camel case, as all other endpoints have it. The keys of the first release stay.
+/// Adds a camel-case copy of each snake-case key. All other endpoints use camel case, and the
+/// snake-case keys remain for clients of the first release.
 fn both_cases(mut object: Value) -> Value {
     let Some(map) = object.as_object_mut() else { return object };
     let others: Vec<(String, Value)> = map
@@ -334,5 +349,5 @@ fn camel_case(key: &str) -> String {
     })
 }
 
-/// Rules in one response.
+/// The maximum number of rules in one response.
 const PAGE: usize = 1_000;

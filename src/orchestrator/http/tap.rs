@@ -1,8 +1,8 @@
-//! `GET /v1/nodes/{node}/requests`: passes on `GET /v1/requests` of a node, because a browser has
-//! neither a route to the node's peer port nor a login there.
+//! `GET /v1/nodes/{node}/requests`, which proxies a node's `GET /v1/requests`. A browser has
+//! neither a route to the node's peer port nor credentials for it.
 //!
-//! Invariant: no header passes in either direction, so a node can neither learn a reader's credential
-//! nor have its answer taken for a page.
+//! Invariant: no header is forwarded in either direction. A node therefore cannot learn the
+//! caller's credential, or make the browser render its response as a page.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use tradewind_model::ids::NodeId;
 use crate::connecting::to_control_port;
 use crate::shared::Shared;
 
-/// For the connection and the response head together.
+/// The total time for connecting to the node and receiving its response head.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn requests(
@@ -34,6 +34,7 @@ pub(super) async fn requests(
         let detail = format!("the node {node} is not connected; see `tradewind status`");
         return problem::response(StatusCode::NOT_FOUND, "no_such_node", &detail);
     };
+
     let asked = ask(&shared, address, query.as_deref().unwrap_or_default());
     let why = match tokio::time::timeout(TIMEOUT, asked).await {
         Ok(Ok(answer)) if answer.status() == StatusCode::OK => {
@@ -46,6 +47,7 @@ pub(super) async fn requests(
         Ok(Err(error)) => error.to_string(),
         Err(_) => "it does not answer".to_owned(),
     };
+
     let detail = format!(
         "the orchestrator cannot read the peer port of {node} at {address}: {why}. Open that port to it, \
          or run `tradewind tap` on a machine that reaches it"
@@ -53,7 +55,8 @@ pub(super) async fn requests(
     problem::response(StatusCode::BAD_GATEWAY, "node_unreachable", &detail)
 }
 
-/// The address of a node that has left may belong to somebody else by now.
+/// Returns the peer address of a node, but only while the node is connected. The address of a node
+/// that has left may have been reassigned.
 fn peer_port(shared: &Shared, node: &str) -> Option<SocketAddr> {
     let followers = shared.fleet.followers();
     let follower = followers.get(&NodeId::parse(node)?).filter(|it| it.stream.is_some())?;
@@ -69,6 +72,7 @@ async fn ask(
     let stream = to_control_port(shared.cluster.tls.clone(), uri, TIMEOUT).await?;
     let (mut sender, connection) = http1::handshake(stream).await?;
     background::spawn(connection);
+
     let mut request =
         Request::get(format!("/v1/requests?{query}")).header(HOST, address.to_string());
     if let Some(bearer) = shared.others.bearer(&shared.cluster) {

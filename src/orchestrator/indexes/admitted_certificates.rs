@@ -1,6 +1,7 @@
-//! Warns when a host keeps a `clientCertificate`, but loses its names or revocations.
+//! Warns when a host keeps a `clientCertificate` filter, but the filter loses a list of names or a
+//! revocation.
 //!
-//! The filter may stay in its rule, or pass to a site or to another rule of the same write.
+//! The filter may stay in its rule, or move to a site or to another rule of the same write.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub(super) fn warnings(
         let hosts = NamedHosts::of_newest(data);
         let mut passed_on = hosts.indexed_patterns();
         let mut text = None;
+
         if let Some(data) = after.get(id)
             && let Some(new) = certificate_limits(data)
         {
@@ -44,7 +46,8 @@ pub(super) fn warnings(
     warnings
 }
 
-/// The limits of the sites and of the written rules, which may take over those of a changed rule.
+/// Indexes the certificate limits of all sites and written rules by host. A changed rule's filter
+/// may have moved to any of them.
 fn successors(
     before: &BTreeMap<&RuleId, Bytes>,
     after: &BTreeMap<&RuleId, Bytes>,
@@ -62,7 +65,8 @@ fn successors(
     successors
 }
 
-/// The sum of the limits that apply to a host; none if no certificate is checked there.
+/// Combines the limits that apply to a host. Returns `None` if no client certificate is checked
+/// there.
 fn limits_at(
     host: Option<&HostPattern>,
     by_host: &HostIndex<Rc<CertificateLimits>>,
@@ -86,10 +90,12 @@ fn losses(old: &CertificateLimits, new: &CertificateLimits) -> Option<String> {
             "removes a list of names, so that other certificates of its CAs get in".to_owned(),
         );
     }
+
     let restored: Vec<&str> = old.revoked.difference(&new.revoked).map(String::as_str).collect();
     if !restored.is_empty() {
         losses.push(format!("removes the revocation of {}", named(&restored, "certificates")));
     }
+
     (!losses.is_empty())
         .then(|| format!("in clientCertificate, this change {}", losses.join(", and ")))
 }

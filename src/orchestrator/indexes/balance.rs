@@ -1,4 +1,4 @@
-//! Warns of sticky cookies that the rules of one host would overwrite.
+//! Warns when two rules of one host would overwrite each other's sticky cookie.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,7 @@ pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warn
         return Vec::new();
     }
 
+    // Collect the rules that may set a cookie for the same hosts after the write.
     let hosts: BTreeSet<_> =
         written.iter().flat_map(|(_, _, outline)| outline.patterns()).collect();
     let beside = hosts.into_iter().flat_map(|host| held.overlapping(Listing::Sticky, host));

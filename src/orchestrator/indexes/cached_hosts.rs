@@ -17,10 +17,9 @@ use tradewind_rules::wire::rollout_proto::versions;
 
 use super::ledger_index::LedgerIndex;
 
-/// Hosts that one warning names.
+/// The maximum number of hosts that one warning names.
 const MAX_NAMED_HOSTS: usize = 10;
 
-/// The index of the hosts with a cache.
 #[derive(Default)]
 pub(crate) struct CachedHosts(Mutex<State>);
 
@@ -32,7 +31,7 @@ struct State {
 }
 
 impl CachedHosts {
-    /// A warning if no rule or site has a cache for some hosts of these purges.
+    /// Returns a warning if the purges name hosts for which no rule or site has a cache.
     pub(crate) fn warning(&self, ledger: &Ledger, purges: &[Purge]) -> Option<String> {
         let state = &mut *self.0.locked();
         if state.indexed < Some(ledger.position()) {
@@ -43,12 +42,14 @@ impl CachedHosts {
             }
             state.indexed = Some(ledger.position());
         }
-        // The prefixes and tags of a request all have the same hosts.
+
+        // All prefixes and tags of one request have the same hosts, so most lists are duplicates.
         let mut lists: Vec<&[HostPattern]> = purges.iter().map(|it| &it.hosts[..]).collect();
         lists.dedup();
         let is_uncached = |host: &&HostPattern| state.hosts.overlapping(Some(*host)).is_empty();
         let uncached: BTreeSet<String> =
             lists.into_iter().flatten().filter(is_uncached).map(HostPattern::text).collect();
+
         let more = if uncached.len() > MAX_NAMED_HOSTS { ", ..." } else { "" };
         let named: Vec<String> = uncached.into_iter().take(MAX_NAMED_HOSTS).collect();
         (!named.is_empty()).then(|| {
@@ -58,7 +59,8 @@ impl CachedHosts {
     }
 }
 
-/// The scope of each version of a rule that has a cache. A rule in a rollout has two versions.
+/// Returns the scopes of the rule's versions that have a cache. A rule in a rollout has two
+/// versions.
 fn caching_scopes(record: &Record) -> Option<Vec<Scope>> {
     let versions = versions(record.body.data().filter(|_| record.is_live_rule())?);
     let caching = versions.iter().filter(|data| has_cache(data));

@@ -1,4 +1,4 @@
-//! What the ledger says about certificates, kept up to date by its changes.
+//! An index of the ledger's certificate records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -16,11 +16,12 @@ use tradewind_model::record_kind::RecordKind;
 
 use super::ledger_index::LedgerIndex;
 
-/// The records about certificates, as of the last question.
+/// The decoded certificate records. Each query first brings them up to date with the ledger.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRecords(Mutex<LedgerIndex<Versioned<CertificateRecord>>>);
 
-/// A record, and the version that a change of it has to name; 0 for one that does not exist.
+/// A record with its version, which a write must name to change the record. The version is 0 if the
+/// record does not exist.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Versioned<T> {
     pub(crate) version: u64,
@@ -30,13 +31,13 @@ pub(crate) struct Versioned<T> {
 /// The records about uploaded certificates.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldUploads {
-    /// The generation of the key that seals the next ones.
+    /// The generation of the key that seals new uploads.
     pub(crate) generation: Versioned<u64>,
-    /// In the order of their names and sources.
+    /// The uploads, sorted by name and then by source.
     pub(crate) all: Vec<Versioned<Upload>>,
 }
 
-/// The records about ordered certificates, put together.
+/// The ACME account, and the names for which certificates are ordered.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldCertificates {
     pub(crate) account: Option<Versioned<AcmeAccount>>,
@@ -53,21 +54,23 @@ pub(crate) struct HeldName {
 }
 
 impl HeldName {
-    /// When the next certificate is due; 0 for at once.
+    /// Returns when the certificate is due for renewal. 0 means immediately.
     pub(crate) fn renewal(&self) -> WallTime {
         if self.is_of_former_ca { WallTime(0) } else { self.state.value.renew }
     }
 }
 
-/// Nodes of earlier releases: they take these records for rules, and reject them.
+/// The nodes of earlier releases, which mistake certificate records for rules and reject them.
 #[derive(Debug, Default)]
 pub(crate) struct OlderNodes(Mutex<BTreeSet<NodeId>>);
 
 impl OlderNodes {
-    /// Takes such rejections out of a report.
+    /// Removes rejected certificate records from a node's report, and remembers whether there were
+    /// any.
     pub(crate) fn hear(&self, node: &NodeId, report: &mut Report) {
         let before = report.rejected.len();
         report.rejected.retain(|rejected| rejected.id.kind() != RecordKind::Certificate);
+
         let mut older = self.0.locked();
         if report.rejected.len() < before {
             older.insert(node.clone());
@@ -89,6 +92,7 @@ impl CertificateRecords {
         read: impl Fn(&ManagedName, Option<&FleetCertificate>) -> T,
     ) -> Vec<T> {
         let index = self.index(ledger);
+
         let (mut names, mut certificates) = (Vec::new(), BTreeMap::new());
         for record in index.rules.values() {
             match &record.value {
@@ -101,6 +105,7 @@ impl CertificateRecords {
                 }
             }
         }
+
         names.into_iter().map(|name| read(name, certificates.get(&name.name).copied())).collect()
     }
 
@@ -118,6 +123,7 @@ impl CertificateRecords {
                 _ => {}
             }
         }
+
         held.all.sort_by(|Versioned { value: one, .. }, Versioned { value: other, .. }| {
             one.name().cmp(other.name()).then_with(|| one.source.cmp(&other.source))
         });
@@ -130,6 +136,7 @@ impl CertificateRecords {
             if record.id.kind() != RecordKind::Certificate {
                 return None;
             }
+
             let (version, value) = (record.version.get(), decode(record.body.data()?).ok()??);
             Some(Versioned { version, value })
         });
@@ -138,6 +145,7 @@ impl CertificateRecords {
 
     pub(crate) fn of(&self, ledger: &Ledger) -> HeldCertificates {
         let index = self.index(ledger);
+
         let mut held = HeldCertificates::default();
         let mut certificates = BTreeMap::new();
         for Versioned { version, value } in index.rules.values() {
@@ -159,6 +167,8 @@ impl CertificateRecords {
                 CertificateRecord::Upload(_) | CertificateRecord::UploadKey(_) => {}
             }
         }
+
+        // Attach each certificate to its name.
         let directory = held.account.as_ref().map_or("", |account| &account.value.directory);
         for (name, certificate) in certificates {
             if let Some(held) = held.names.get_mut(&name) {

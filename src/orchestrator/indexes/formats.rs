@@ -17,8 +17,8 @@ use tradewind_rules::wire::format::newest_feature;
 use tradewind_rules::wire::pools::pool_field;
 use tradewind_rules::wire::protection::{StoredRules, format_already_lacking, names_peer, newest};
 
-/// Earlier formats are checked only for protection: releases have accepted their other fields beside
-/// older nodes.
+/// The first rule format of which every field is checked. Earlier formats are checked only for
+/// protection, because releases have accepted their other fields in fleets with older nodes.
 const FIRST_CHECKED_FORMAT: u32 = 6;
 
 /// A rule has a field that some nodes do not know. Nothing was written.
@@ -49,8 +49,9 @@ pub(crate) fn check_formats(
     if lowest == RULE_FORMAT {
         return Ok(());
     }
+
     for (id, data) in changed(ledger, intents) {
-        // Pools are for all nodes, whatever `nodes` says.
+        // Pools apply at all nodes, regardless of the `nodes` selector.
         if lowest < POOLS_FORMAT
             && let Some(field) = pool_field(data)
         {
@@ -81,16 +82,18 @@ pub(crate) fn check_formats(
                 " and would keep the previous version",
             ),
         };
+
         let versions: Vec<&Outline> = before.iter().chain([&after]).collect();
         let mut nodes = nodes_below(feature.format, &versions, followers);
 
-        // A node that has joined without this rule does not keep it from being updated.
+        // A node that already cannot apply the stored version does not block the update.
         if let (Some(held), Some(before)) = (held_data(ledger, id), &before) {
             let lacking =
                 nodes_below(format_already_lacking(id, held, &data), &[before], followers);
             let lacking = BTreeSet::from_iter(lacking);
             nodes.retain(|node| !lacking.contains(node));
         }
+
         if !nodes.is_empty() {
             return Err(UnknownField { cause, nodes, effect });
         }

@@ -1,6 +1,7 @@
-//! Decides whether a new node of an earlier release would do harm with the rules that the fleet has.
+//! Decides whether a node of an earlier release can safely join with the fleet's current rules.
 //!
-//! It does if it opens or closes a host. A node that merely lacks some rules may join.
+//! A node is refused if it would serve a host without its protection (open it) or answer 503 for it
+//! (close it). A node that merely lacks some rules may join.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -20,13 +21,15 @@ use tradewind_rules::wire::rollout_proto::versions;
 
 use super::ledger_index::LedgerIndex;
 
-/// The versions of rules that may open or close a host. It stays empty until an older node joins.
+/// The rule versions for which an older node may open or close a host. The index stays empty until
+/// such a node joins.
 #[derive(Default)]
 pub(crate) struct JoiningIndex(Mutex<LedgerIndex<Vec<Entry>>>);
 
 struct Entry {
     held: Held,
-    /// A node below this format takes one of its filters for protection.
+    /// A node below this format does not know one of the rule's filters, and treats that filter as
+    /// protection.
     format_of_filters: u32,
     names_peer: bool,
 }
@@ -39,7 +42,8 @@ enum Harm {
 }
 
 impl JoiningIndex {
-    /// Why a node must not join, if so. `members` are those of `members_as_old_as`. It may read all rules.
+    /// Returns the reason why a node must not join, if there is one. `members` is the result of
+    /// `members_as_old_as`. This call may read all rules.
     pub(crate) fn refusal(
         &self,
         ledger: &Ledger,
@@ -48,6 +52,7 @@ impl JoiningIndex {
     ) -> Option<String> {
         let mut index = self.0.locked();
         index.follow(ledger, entries_of);
+
         // A deleted rule may have been forgotten before the index saw its deletion.
         let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
         let entries: Vec<&Entry> =
@@ -63,6 +68,7 @@ impl JoiningIndex {
         // If a member cannot apply the rule either, an operator has accepted that with `--force`.
         let (rule, harm) =
             harms.into_iter().find(|(rule, _)| !members.iter().any(|it| is_for(rule, it)))?;
+
         let host = host_text(rule.outline.hosts.first());
         let effect = match harm {
             Harm::Opens => format!("serve {host} without that protection"),
@@ -86,13 +92,15 @@ impl Entry {
         if format >= FAILS_CLOSED && (outline.protects() || format < self.format_of_filters) {
             return Some(Harm::Closes);
         }
+
         let restricts =
             outline.protects() || self.names_peer || outline.is_site && outline.has_limits;
         restricts.then_some(Harm::Opens)
     }
 }
 
-/// The known nodes that understand no more than this one. Of those with the same rules, one is enough.
+/// Returns the known nodes whose rule format is no newer than that of `node`. Nodes with equal
+/// region and labels use the same rules, so only one of them is listed.
 pub(crate) fn members_as_old_as(node: &Hello, followers: &Followers) -> Vec<Hello> {
     let older =
         followers.iter().map(|it| &it.hello).filter(|it| it.rule_format <= node.rule_format);
@@ -108,6 +116,7 @@ fn entries_of(record: &Record) -> Option<Vec<Entry>> {
     if !record.is_live_rule() {
         return None;
     }
+
     let entry = |data: Bytes| {
         let format_of_filters = format_of_closing_filters(&data);
         let names_peer = names_peer(&data);

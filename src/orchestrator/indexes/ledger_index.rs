@@ -1,5 +1,5 @@
-//! What some rules of the ledger say, kept up to date by its changes: looking costs nothing while no
-//! rule changes.
+//! An incremental index over the ledger. An update reads only the records that have changed, so it
+//! costs nothing while no rule changes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 
-/// What was read of the rules that have it.
+/// Values that are derived from the ledger's records, by rule id. Records that yield no value are
+/// left out.
 #[derive(Debug)]
 pub(crate) struct LedgerIndex<T> {
     seen: Option<Position>,
@@ -22,19 +23,20 @@ impl<T> Default for LedgerIndex<T> {
 }
 
 impl<T> LedgerIndex<T> {
-    /// Reads what has changed.
+    /// Updates the index by calling `read` for each changed record. `None` removes the record from
+    /// the index.
     pub(crate) fn follow(&mut self, ledger: &Ledger, read: impl Fn(&Record) -> Option<T>) {
         self.follow_versions(ledger, |record, _| read(record));
     }
 
-    /// The same where `read` also gets what was last read of the rule.
+    /// Updates the index like `follow`, but also passes the record's previous value to `read`.
     pub(crate) fn follow_versions(
         &mut self,
         ledger: &Ledger,
         read: impl Fn(&Record, Option<&T>) -> Option<T>,
     ) {
         let position = ledger.position();
-        // A reader may come with an older view than the last one.
+        // The caller's ledger may be older than the one that is already indexed.
         if self.seen >= Some(position) {
             return;
         }
@@ -44,6 +46,7 @@ impl<T> LedgerIndex<T> {
             self.rules.retain(|id, _| is_same_epoch && ledger.record(id).is_some());
             ledger.records().cloned().collect()
         });
+
         for record in changed {
             match read(&record, self.rules.get(&record.id)) {
                 Some(found) => self.rules.insert(record.id.clone(), found),

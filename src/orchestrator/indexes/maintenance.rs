@@ -1,4 +1,4 @@
-//! Which hosts are in maintenance: nobody should forget one.
+//! An index of the hosts in maintenance, so that operators can be reminded of them.
 
 use std::sync::Mutex;
 
@@ -9,19 +9,21 @@ use tradewind_rules::wire::document::maintenance_hosts;
 
 use crate::indexes::ledger_index::LedgerIndex;
 
-/// The rules for maintenance, as of the last question: their hosts, and since when.
+/// The hosts of each maintenance rule, and when the rule last changed.
 #[derive(Debug, Default)]
 pub(crate) struct Maintenance(Mutex<LedgerIndex<(Vec<String>, WallTime)>>);
 
 impl Maintenance {
-    /// Each host in maintenance, `*` for all, and since when.
+    /// Returns each host in maintenance, with the time at which its rule last changed. `*` means
+    /// all hosts.
     pub(crate) fn hosts(&self, ledger: &Ledger) -> Vec<(String, WallTime)> {
         let mut index = self.0.locked();
         index.follow(ledger, |record| {
             let hosts = maintenance_hosts(record.body.data()?)?;
             Some((hosts, record.changed))
         });
-        // A retired rule may have been forgotten since.
+
+        // A deleted rule may have been forgotten before the index saw its deletion.
         index.rules.retain(|id, _| ledger.record(id).is_some());
         let rules = index.rules.values();
         rules.flat_map(|(hosts, at)| hosts.iter().map(|host| (host.clone(), *at))).collect()

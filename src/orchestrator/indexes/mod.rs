@@ -1,5 +1,5 @@
-//! What the rules of the ledger say about certificates, maintenance, protection and rollouts, kept up
-//! to date by each commit.
+//! Indexes over the ledger's rules, such as for certificates, maintenance, protection and rollouts.
+//! They are updated from the changes of each commit.
 
 mod admitted_certificates;
 pub(super) mod balance;

@@ -1,7 +1,7 @@
-//! The rules of the ledger that can never match, found anew after each change.
+//! Finds the rules that can never match, after each change of the ledger.
 //!
-//! Reading a large ledger takes a second: a task of its own does that, and readers take what was
-//! found last. What is certain stands in `routing/matching/shadowing.rs`.
+//! Reading a large ledger takes a second, so a background task does the search and readers use its
+//! latest result. `routing/matching/shadowing.rs` defines when a rule is certainly shadowed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,15 +26,15 @@ use tradewind_rules::wire::protection::StoredRules;
 
 use crate::view::Published;
 
-/// Rules that can never match, each with the one that takes its requests.
+/// Pairs of a rule that can never match and the rule that takes its requests.
 pub(crate) type Pairs = Vec<(RuleId, RuleId)>;
 
-/// What the rules of the ledger ask for.
+/// The index of the rules that another rule shadows completely.
 #[derive(Default)]
 pub(crate) struct NeverMatching {
     state: Mutex<State>,
     found: ArcSwap<Pairs>,
-    /// The kinds of protection that rules in `found` have, and the rules that take their requests lack.
+    /// For each shadowed rule, the kinds of protection that it has and the shadowing rule lacks.
     unenforced: ArcSwap<BTreeMap<RuleId, String>>,
 }
 
@@ -45,12 +45,13 @@ struct State {
 }
 
 impl NeverMatching {
-    /// What was found last.
+    /// Returns the result of the latest search.
     pub(crate) fn found(&self) -> Arc<Pairs> {
         self.found.load_full()
     }
 
-    /// What was found, as problems. A rule whose protection does not apply is an error, and comes first.
+    /// Returns a problem for each shadowed rule. Rules whose protection is not enforced are errors,
+    /// and come first.
     pub(crate) fn problems(&self) -> Vec<Finding> {
         let (found, unenforced) = (self.found(), self.unenforced.load());
         let problem = |(rule, by): &(RuleId, RuleId)| {
@@ -71,12 +72,13 @@ impl NeverMatching {
             let about = Finding::new(severity, ProblemKind::RuleNeverMatches, text, next);
             about.with_rule(rule.clone())
         };
+
         let errors = found.iter().filter(|(rule, _)| unenforced.contains_key(rule));
         let warnings = found.iter().filter(|(rule, _)| !unenforced.contains_key(rule));
         errors.chain(warnings).map(problem).collect()
     }
 
-    /// Follows the ledger until the orchestrator ends.
+    /// Repeats the search after each change of the ledger, until the orchestrator stops.
     pub(crate) async fn follow(
         self: Arc<Self>,
         published: Arc<Published>,
@@ -91,7 +93,7 @@ impl NeverMatching {
         }
     }
 
-    /// Catches up with the newest commit, on a thread that may take its time.
+    /// Updates the index to the newest commit on a blocking thread.
     pub(crate) async fn refresh(self: Arc<Self>, published: Arc<Published>) -> Option<Arc<Pairs>> {
         let updated = tokio::task::spawn_blocking(move || self.update(&published.load().ledger));
         let log =
@@ -99,17 +101,18 @@ impl NeverMatching {
         updated.await.inspect_err(log).ok()
     }
 
-    /// Takes in what has changed, and gives what is found now; may take a second.
+    /// Applies the ledger's changes and returns the shadowed rules. This may take a second.
     fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
         let mut state = self.state.locked();
         let position = ledger.position();
-        // A reader may come with an older view than the last one.
+        // The caller's ledger may be older than the one that is already indexed.
         if state.at >= Some(position) {
             return self.found();
         }
+
         match ledger.changes_for_index(state.at) {
             Some(mut changed) => {
-                // Pools may change many times a second, and hide no rule.
+                // Pools may change many times a second, and never shadow a rule.
                 changed.retain(|record| {
                     state.shadowing.contains(&record.id)
                         || !record.body.data().is_some_and(|data| is_pool(data))
@@ -118,6 +121,7 @@ impl NeverMatching {
                     state.at = Some(position);
                     return self.found();
                 }
+
                 changed.iter().for_each(|record| state.take(record));
             }
             None => {
@@ -126,12 +130,15 @@ impl NeverMatching {
             }
         }
         state.at = Some(position);
+
         let mut found = state.shadowing.all();
         let data = |id: &RuleId| ledger.record(id)?.body.data();
-        // Two sources may write the same route, which then stays when one of them is gone.
+        // Identical routes are no mistake: two sources may write the same route, so that it
+        // outlives either source.
         found.retain(|(rule, by)| {
             !data(rule).zip(data(by)).is_some_and(|(a, b)| is_same_route(a, b))
         });
+
         self.unenforced.store(Arc::new(unenforced(ledger, &found)));
         self.found.store(Arc::new(found));
         self.found()
@@ -147,7 +154,7 @@ impl State {
     }
 }
 
-/// The protection that these rules have in vain, by rule.
+/// Returns, for each shadowed rule, the kinds of protection that the shadowing rule lacks.
 fn unenforced(ledger: &Ledger, pairs: &Pairs) -> BTreeMap<RuleId, String> {
     let data = |id: &RuleId| ledger.record(id)?.body.data();
     let of_pair = |(rule, by): &(RuleId, RuleId)| {

@@ -1,4 +1,5 @@
-//! The rules with `passthrough` or `tcp`, the sites that close their hosts, and the protection that they bypass.
+//! Finds conflicts between protection and rules with `passthrough` or `tcp`. A site may close the
+//! connections of such a rule, or the rule may bypass the protection of another rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,13 +35,14 @@ const BYPASS_REMEDY: &str = "if its target checks clients itself, limit the othe
 #[derive(Default)]
 pub(crate) struct PassthroughIndex(Mutex<LedgerIndex<Arc<Entry>>>);
 
-/// The newest version of a rule with `passthrough`, or of a rule or site that protects.
+/// The newest version of a rule with `passthrough` or `tcp`, or of a protecting rule or site.
 struct Entry {
     id: RuleId,
     outline: Outline,
     passes: bool,
     data: Bytes,
-    /// This compiles expressions, so it waits until a passed host needs it.
+    /// The decoded rule. Decoding compiles expressions, so it is deferred until a conflict check
+    /// needs it.
     decoded: OnceLock<Option<Box<Decoded>>>,
 }
 
@@ -49,20 +51,22 @@ struct Decoded {
     checks: Vec<ConnectionCheck>,
 }
 
-/// A passed host that a site closes, or at which the protection of another rule does not apply.
+/// A host of a passthrough rule that a site closes, or where the protection of another rule is
+/// bypassed.
 struct Conflict<'e> {
     passing: &'e Entry,
     other: &'e Entry,
     text: String,
-    /// Whether the other rule has a wider host pattern. Any more specific rule takes hosts from that, so
-    /// only the write that begins it gets a warning.
+    /// Whether the other rule has a wider host pattern. It is normal for a specific rule to take
+    /// hosts from a wider one, so only the write that creates the conflict gets a warning.
     is_exception: bool,
 }
 
 type Entries = BTreeMap<RuleId, Arc<Entry>>;
 
 impl PassthroughIndex {
-    /// An error for each rule whose connections a site closes, and a warning for each that bypasses a lock.
+    /// Returns an error for each rule whose connections a site closes, and a warning for each rule
+    /// that bypasses protection.
     pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
         let problem = |Conflict { passing, other, text, .. }| {
             let finding = if other.outline.is_site {
@@ -81,13 +85,13 @@ impl PassthroughIndex {
         conflicts(&entries).into_iter().filter(|it| !it.is_exception).map(problem).collect()
     }
 
-    /// The same for the rules and sites of a write.
+    /// Returns warnings about the conflicts that involve the rules and sites of a write.
     pub(crate) fn warnings(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
         let writes = intents.iter().map(|intent| (&intent.id, intent.body.data())).collect();
         warnings(|| self.entries(ledger), &writes)
     }
 
-    /// The hosts that rules with `passthrough` name, as they are written, with the ports of these rules.
+    /// Maps each host pattern of the `passthrough` rules, as written, to the ports of those rules.
     pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeMap<String, Vec<Ports>> {
         let mut hosts: BTreeMap<String, Vec<Ports>> = BTreeMap::new();
         for entry in
@@ -125,7 +129,7 @@ impl Entry {
         self.decoded.get_or_init(decode).as_deref()
     }
 
-    /// Whether both can apply to one client.
+    /// Whether the two rules have a node and a port in common.
     fn meets(&self, other: &Entry) -> bool {
         self.outline.nodes.overlaps(&other.outline.nodes)
             && self.outline.ports().overlaps(&other.outline.ports())
@@ -145,8 +149,8 @@ impl Decoded {
     }
 }
 
-/// The warnings about `passthrough` and `tcp` that these writes would get from an orchestrator with the
-/// rules `held`. A write without data deletes its rule.
+/// Returns the warnings about `passthrough` and `tcp` that an orchestrator with the rules `held`
+/// would report for `writes`. A write without data deletes its rule.
 pub fn passthrough_warnings(
     held: &BTreeMap<&RuleId, &Bytes>,
     writes: &BTreeMap<&RuleId, Option<&Bytes>>,
@@ -162,11 +166,14 @@ fn warnings(
     if written.is_empty() {
         return Vec::new();
     }
+
     let mut entries = held();
     let exceptions = conflicts(&entries).into_iter().filter(|it| it.is_exception);
     let known: BTreeSet<String> = exceptions.map(|it| it.text).collect();
+
     entries.retain(|id, _| !writes.contains_key(id));
     entries.extend(written.clone());
+
     let warning = |Conflict { passing, other, text, is_exception }| {
         let cause = [passing, other].into_iter().find(|it| written.contains_key(&it.id))?;
         let remedy = if other.outline.is_site { CLOSED_REMEDY } else { BYPASS_REMEDY };
@@ -187,18 +194,22 @@ fn conflicts(entries: &Entries) -> Vec<Conflict<'_>> {
     if rules.is_empty() {
         return Vec::new();
     }
+
     let mut by_host = HostIndex::default();
     others.into_iter().for_each(|other| by_host.insert_rule(&other.outline, other));
+
     let mut found = Vec::new();
     for passing in rules {
         let mut own = Vec::new();
         for host in passing.outline.patterns() {
-            // A site for one host below a wildcard closes only that host, which may well be served.
+            // Sites for a single host below the rule's wildcard are ignored. They close only that
+            // host, which another rule may serve.
             let others = by_host.including(host).into_iter().filter(|other| other.meets(passing));
             let (sites, rules): (Vec<_>, Vec<_>) = others.partition(|it| it.outline.is_site);
             own.extend(sites.iter().find_map(|site| closed(passing, site, host)));
             own.extend(rules.iter().rev().find_map(|rule| bypassed(passing, rule, &sites, host)));
         }
+
         found.extend(own.into_iter().min_by_key(|it| (!it.other.outline.is_site, it.is_exception)));
     }
     found
@@ -213,6 +224,7 @@ fn closed<'e>(
     let carried = Passthrough::of(&passing.decoded()?.rule)?.carried;
     let closing =
         site.decoded()?.checks.iter().find(|it| it.closes(&connection(&name, None), carried))?;
+
     let text = format!(
         "nodes close the connections for {}, because the {} of site {} needs a request, and with \
          {} they see none",
@@ -235,20 +247,24 @@ fn bypassed<'e>(
     if protected.rule.alternatives.iter().all(|it| it.scheme == Some(ClientScheme::Http)) {
         return None;
     }
+
     let everywhere = sites.iter().filter(|site| {
         site.outline.nodes == NodeSelector::default()
             && site.outline.ports().includes(&passing.outline.ports())
     });
     let levels: Vec<&Decoded> =
         everywhere.chain([&passing]).filter_map(|it| it.decoded()).collect();
+
     // The decisions of filters change only where one of their networks begins or ends.
     let networks = levels.iter().chain([&protected]).flat_map(|level| level.networks());
     let clients = Network::everywhere().into_iter().chain(networks).flat_map(Network::bounds);
+
     let name = host_text(host);
     let lock = clients
         .map(|client| connection(&name, Some(client)))
         .filter(|connection| levels.iter().all(|level| level.lock(connection).is_none()))
         .find_map(|connection| protected.lock(&connection))?;
+
     let text = format!(
         "rule {} takes HTTPS for {name} from rule {}, and lets in clients that its {} refuses",
         passing.id, other.id, lock.name

@@ -1,4 +1,4 @@
-//! The pools of the ledger, the rules that use them and the rules with `home`, and their problems.
+//! An index of pools, of the rules that use them, and of rules with `home`.
 //!
 //! The index follows the changes of the ledger. Finding the problems costs O(rules that use pools).
 
@@ -26,10 +26,9 @@ use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_uses
 /// How long the rules of different regions may differ without a warning: a change that goes from
 /// cluster to cluster takes a while.
 const MAX_DIFFERENCE_AGE: Duration = Duration::from_secs(3_600);
-/// Problems of one kind that are listed.
+/// The maximum number of problems about differing `home` rules.
 const MAX_LISTED: usize = 20;
 
-/// The index of pools.
 #[derive(Default)]
 pub(crate) struct PoolIndex(Mutex<State>);
 
@@ -37,7 +36,7 @@ pub(crate) struct PoolIndex(Mutex<State>);
 struct State {
     seen: Option<Position>,
     pools: Pools,
-    /// One entry for each version of the rule.
+    /// The rules that use pools, with one entry for each version of the rule.
     users: BTreeMap<RuleId, Vec<PoolUse>>,
     /// The rules with `home`, and when each was last changed.
     homes: BTreeMap<RuleId, (HomeRule, WallTime)>,
@@ -46,23 +45,26 @@ struct State {
 /// What is wrong with the pools of a rule. Rules with the same fault are one problem.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Fault<'a> {
-    /// The rule has no target at all. These are its pools; none for a service without endpoints.
+    /// The rule has no targets. The list names its pools, and is empty for a service without
+    /// endpoints.
     NoTargets(Vec<&'a PoolName>),
-    /// The same for a rule that no client depends on.
+    /// A rule that only receives mirrored requests has no targets, which affects no client.
     EmptyMirror,
     /// The rule has other targets, but no rule adds to this pool.
     Unknown(&'a PoolName),
-    /// These pools have this many targets together with those of the rule.
+    /// The rule has too many targets. Holds its pools and the total, including the rule's own
+    /// targets.
     TooLarge(Vec<&'a PoolName>, usize),
 }
 
 impl PoolIndex {
-    /// The pools of this ledger, or of a newer one.
+    /// Returns the pools of `ledger`, or of a newer ledger if one is already indexed.
     pub(crate) fn of(&self, ledger: &Ledger) -> Pools {
         self.follow(ledger).pools.clone()
     }
 
-    /// Rules without targets or with too many, and rules of different regions that differ for long.
+    /// Reports rules with no targets or too many, and `home` rules that have long differed between
+    /// regions.
     pub(crate) fn problems(&self, ledger: &Ledger, now: WallTime) -> Vec<Finding> {
         let state = self.follow(ledger);
         let mut faults: BTreeMap<Fault<'_>, Vec<&RuleId>> = BTreeMap::new();
@@ -81,7 +83,8 @@ impl PoolIndex {
         problems
     }
 
-    /// Warnings about changed rules that use a pool to which no rule adds, even after this write.
+    /// Returns a warning for each changed rule that uses a pool which no rule defines, even after
+    /// this write.
     pub(crate) fn warnings(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
         let mut used = BTreeSet::new();
         for intent in intents.iter().filter(|intent| changes_rule(ledger, intent)) {
@@ -91,11 +94,13 @@ impl PoolIndex {
         if used.is_empty() {
             return Vec::new();
         }
+
         let mut pools = self.of(ledger);
         for intent in intents.iter().filter(|intent| changes_rule(ledger, intent)) {
             pools.set(&intent.id, intent.body.data().and_then(|data| pool(data)).as_ref());
         }
         used.retain(|(_, name)| pools.sources(name).next().is_none());
+
         let warning = |(id, name): (&RuleId, PoolName)| {
             let text = format!(
                 "no rule adds to pool {name}, so it has no targets; compare the name with the pools in \
@@ -109,7 +114,7 @@ impl PoolIndex {
     fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, State> {
         let mut state = self.0.locked();
         let position = ledger.position();
-        // A reader may come with an older view than the last one.
+        // The caller's ledger may be older than the one that is already indexed.
         if state.seen >= Some(position) {
             return state;
         }
@@ -135,28 +140,33 @@ impl State {
     fn take(&mut self, record: &Record) {
         let (id, data) = (&record.id, record.body.data().filter(|_| record.is_live_rule()));
         self.pools.set(id, data.and_then(|data| pool(data)).as_ref());
+
         match data.map(pool_uses).filter(|uses| !uses.is_empty()) {
             Some(used) => self.users.insert(id.clone(), used),
             None => self.users.remove(id),
         };
+
         match data.and_then(home_rule) {
             Some(rule) => self.homes.insert(id.clone(), (rule, record.changed)),
             None => self.homes.remove(id),
         };
     }
 
-    /// Rules of different regions for the same requests that have differed for `MAX_DIFFERENCE_AGE`.
+    /// Reports rules of different regions that match the same requests, but whose settings have
+    /// differed for `MAX_DIFFERENCE_AGE`.
     fn differing_homes(&self, now: WallTime) -> Vec<Finding> {
         let mut first: BTreeMap<[u8; 32], (&RuleId, &HomeRule)> = BTreeMap::new();
         let mut reported = BTreeSet::new();
         let mut problems = Vec::new();
         let is_settled = |changed: &WallTime| now.0 >= changed.0 + millis(MAX_DIFFERENCE_AGE);
+
         for (id, (rule, _)) in self.homes.iter().filter(|(_, (_, changed))| is_settled(changed)) {
             let (other_id, other) = *first.entry(rule.requests).or_insert((id, rule));
             let differs = other.region != rule.region && other.settings != rule.settings;
             if !differs || !reported.insert(rule.requests) || problems.len() >= MAX_LISTED {
                 continue;
             }
+
             let text = format!(
                 "rules {other_id} (home {}) and {id} (home {}) match the same requests, and have \
                  differed in other settings for more than an hour",
@@ -178,6 +188,7 @@ impl<'a> Fault<'a> {
         let weighted =
             used.pools.iter().filter(|(_, has_weight)| *has_weight).map(|(name, _)| name);
         let targets = |name: &'a PoolName| pools.sources(name).flat_map(|(_, targets)| targets);
+
         if !used.has_own_weight && !weighted.clone().flat_map(targets).any(|it| it.weight > 0) {
             let empty: Vec<&PoolName> = weighted.collect();
             // A rule whose pools all have weight 0 is meant to get no requests.
@@ -187,8 +198,10 @@ impl<'a> Fault<'a> {
             let fault = if used.is_mirror { Fault::EmptyMirror } else { Fault::NoTargets(empty) };
             return if is_meant || is_asleep { Vec::new() } else { vec![fault] };
         }
+
         let unknown = weighted.filter(|name| pools.sources(name).next().is_none());
         let mut faults: Vec<Fault<'a>> = unknown.map(Fault::Unknown).collect();
+
         let all = used.pools.iter().map(|(name, _)| name);
         if used.own + all.clone().flat_map(targets).count() > TARGETS_PER_RULE {
             let distinct: BTreeSet<_> =
@@ -207,6 +220,7 @@ impl<'a> Fault<'a> {
         };
         let compare =
             || Next::run("tradewind rule list").within("compare the name with the pools in `", "`");
+
         let problem = match self {
             Fault::NoTargets(names) if names.is_empty() => {
                 let text = format!("{rules}: the service has no endpoints, so requests get a 503");
@@ -246,6 +260,7 @@ impl<'a> Fault<'a> {
                 Finding::new(Severity::Warning, ProblemKind::PoolTooLarge, text, next.to_owned())
             }
         };
+
         problem.with_rule(ids.first().map(|id| (*id).clone())).with_rules(ids.iter().copied())
     }
 }

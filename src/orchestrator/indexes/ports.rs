@@ -1,4 +1,5 @@
-//! The rules that name ports: whether nodes have these ports, and whether the rules can share them.
+//! Checks rules that name ports: their nodes must have the ports, and the rules must not conflict
+//! there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -38,8 +39,9 @@ pub(crate) enum PortError {
 }
 
 impl PortIndex {
-    /// Checks that a write to `before` leaves each TCP rule alone at its ports. The index follows only the
-    /// `published` ledger, because later writes may never be stored.
+    /// Checks that no TCP rule shares a port with another rule once `intents` are applied to
+    /// `before`. The index follows only the `published` ledger, because later writes may never be
+    /// stored.
     pub(crate) fn check_conflicts(
         &self,
         published: &Ledger,
@@ -54,11 +56,13 @@ impl PortIndex {
             claims.extend(later.iter().filter_map(|record| claims_of(record)).flatten());
             claims
         };
+
         let written = intents.iter().map(|intent| (&intent.id, intent.body.data())).collect();
         PortConflict::of_write(&written, held).map_or(Ok(()), |it| Err(PortError::Conflict(it)))
     }
 
-    /// Ports that no node has, and conflicts that arose without an orchestrator.
+    /// Reports ports that no node has, and conflicts between rules that were written without an
+    /// orchestrator.
     pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
         let mut claims = self.claims(ledger);
         let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
@@ -66,6 +70,7 @@ impl PortIndex {
             Finding::new(Severity::Warning, ProblemKind::PortUnknown, text, UNKNOWN_REMEDY)
                 .with_rule(rule)
         });
+
         // A rollout may pass a port from one rule to another, so only the newest versions are compared.
         claims.retain(|claim| {
             held_data(ledger, &claim.id).is_some_and(|data| newest(data) == claim.data)
@@ -79,6 +84,7 @@ impl PortIndex {
             )
             .with_rule(it.other)
         });
+
         conflicts.chain(unknown).collect()
     }
 
@@ -104,6 +110,7 @@ pub(crate) fn check_names(
         claim.ports.retain(|port| !held.iter().flatten().any(|it| it.ports.contains(port)));
         Some(claim)
     });
+
     match unknown_ports(&added.collect::<Vec<_>>(), followers).pop() {
         // After a restart, the node with the port may not have reported yet.
         Some((rule, port)) if followers.iter().all(|node| node.ports().is_some()) => {
@@ -113,7 +120,8 @@ pub(crate) fn check_names(
     }
 }
 
-/// Warnings about the rules that a write brings from named ports to the ordinary ones.
+/// Returns a warning for each rule that was served only at named ports, and that the write exposes
+/// at the ordinary ports.
 pub(crate) fn published_rules(ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
     let warnings = changed(ledger, intents).filter_map(|(id, data)| {
         let before = ports_of(&newest(held_data(ledger, id)?));
@@ -135,7 +143,8 @@ fn claims_of(record: &Record) -> Option<Vec<PortClaim>> {
     (record.is_live_rule() && !claims.is_empty()).then_some(claims)
 }
 
-/// Each port that none of a rule's nodes has, with the first such rule. Without nodes, nothing is known.
+/// Returns each port that none of a rule's nodes has, with the first rule that names it. A rule is
+/// skipped if none of its nodes has reported its ports.
 fn unknown_ports(claims: &[PortClaim], followers: &Followers) -> Vec<(RuleId, String)> {
     // Many rules have the same port and selector, and a fleet may have thousands of nodes.
     let mut distinct = BTreeMap::new();
@@ -144,6 +153,7 @@ fn unknown_ports(claims: &[PortClaim], followers: &Followers) -> Vec<(RuleId, St
             distinct.entry((port, &claim.nodes.regions, &claim.nodes.labels)).or_insert(claim);
         }
     }
+
     let unknown = distinct.into_iter().filter(|((port, ..), claim)| {
         let selected =
             followers.iter().filter(|it| claim.nodes.selects(&it.hello.region, &it.hello.labels));

@@ -1,6 +1,8 @@
-//! The protecting rules and the sites of the ledger: warnings about writes, and problems of the fleet.
+//! An index of protecting rules and sites, which yields warnings about writes and problems of the
+//! fleet.
 //!
-//! Collects what `engine/protection` decides on. Of a rule in a rollout both versions are kept.
+//! This module collects the input for the decisions in `engine/protection`. It keeps both versions
+//! of a rule that is in a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -45,26 +47,25 @@ use super::formats::held_data;
 use super::ledger_index::LedgerIndex;
 use crate::rules_by_host::{Listing, RulesByHost};
 
-/// The index of protecting rules and of sites.
 #[derive(Default)]
 pub(crate) struct ProtectionIndex(Mutex<LedgerIndex<Arc<Entry>>>);
 
 /// The protecting rules and the sites of one ledger.
 pub(crate) struct Protection(Vec<Arc<Entry>>);
 
-/// A rule of which a version protects or is a site.
+/// A rule that, in at least one of its versions, has protection or is a site.
 struct Entry {
     /// The version at the nodes that no rollout has reached.
     settled: Option<Held>,
-    /// The version that a rollout is putting in force.
+    /// The version that is being rolled out.
     next: Option<Held>,
     /// Whether `next` has protection that `settled` lacks.
     is_tightened: bool,
-    /// Whether its newest version has `forwardAuth.remember` without `rememberBy`.
+    /// Whether the rule's newest version has `forwardAuth.remember` without `rememberBy`.
     remembers_by_url: bool,
-    /// Those of each `clientCertificate` filter of its newest version.
+    /// The CAs of each `clientCertificate` filter in the rule's newest version.
     authorities: Vec<Authorities>,
-    /// The change by which one of its filters has begun to admit strangers, and the time of that.
+    /// The change that made one of the rule's protecting filters optional, and when it happened.
     opened: Option<Box<(RuleChange, WallTime)>>,
 }
 
@@ -74,7 +75,8 @@ pub(crate) struct ProtectionChanges {
 }
 
 impl ProtectionIndex {
-    /// What this ledger has, or a newer one.
+    /// Returns the protecting rules and sites of `ledger`, or of a newer ledger if one is already
+    /// indexed.
     pub(crate) fn of(&self, ledger: &Ledger) -> Protection {
         Protection(self.follow(ledger).rules.values().cloned().collect())
     }
@@ -87,8 +89,8 @@ impl ProtectionIndex {
         index
     }
 
-    /// The warnings about a write to this ledger. Most writes have nothing to do with protection, and
-    /// cost no look at other rules.
+    /// Returns the protection warnings for a write. Most writes do not involve protection, and then
+    /// no other rules are read.
     pub(crate) fn warnings(
         &self,
         rules: &RulesByHost,
@@ -104,10 +106,12 @@ impl ProtectionIndex {
         let mut warnings =
             removed_protection(&changes.changes, sites, || served_hosts(rules, &hosts, intents));
 
-        // The index has to see each version of a protecting rule, to notice a lock that becomes optional.
+        // The index has to see each version of a protecting rule, to notice a filter that becomes
+        // optional.
         if !changes.changes.is_empty() {
             drop(self.follow(ledger));
         }
+
         if has_rollouts {
             warnings.extend(self.of(ledger).ahead_of_rollouts(ledger, intents));
         }
@@ -117,10 +121,12 @@ impl ProtectionIndex {
 }
 
 impl Protection {
-    /// Hosts that are open at nodes of earlier releases, and protection that applies at no node.
+    /// Reports problems such as hosts that nodes of earlier releases leave unprotected, and
+    /// protection that applies at no node.
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
         let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
         let versions = Vec::from_iter(versions);
+
         let mut problems = open_hosts(&versions, followers);
         problems.extend(closed_hosts(&versions, followers));
         problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
@@ -147,14 +153,17 @@ impl Protection {
         problems
     }
 
-    /// The locks that have lately become optional. Such a rule still looks protected.
+    /// Reports protecting filters that have recently become optional, because their rules still
+    /// look protected.
     pub(crate) fn opened_locks(&self, now: WallTime) -> Vec<Finding> {
         let opened = self.0.iter().filter_map(|entry| entry.opened.as_deref());
         let recent = opened.filter(|(_, since)| now.0 < since.0 + OPENED_WARNING_MS);
         let changes: Vec<RuleChange> = recent.map(|(change, _)| change.clone()).collect();
+
         let others = self.0.iter().filter_map(|it| it.newest()).map(|it| (&it.id, &it.outline));
         let mut losses = lost_protection(&changes, others, Compared::Kinds);
         losses.dedup_by_key(|loss| loss.rule);
+
         let problem = |Loss { rule, host, .. }| {
             let text =
                 format!("since its recent change, {rule} lets strangers in at {}", host_text(host));
@@ -168,7 +177,7 @@ impl Protection {
         losses.into_iter().map(problem).collect()
     }
 
-    /// The CAs for client certificates that expire.
+    /// Reports expiring CAs of `clientCertificate` filters.
     pub(crate) fn expiring_authorities(&self, now: WallTime) -> Vec<Finding> {
         let rules = self.0.iter().filter_map(|it| Some((&it.newest()?.id, &it.authorities)));
         authority_problems(rules.flat_map(|(id, all)| all.iter().map(move |it| (id, it))), now)
@@ -181,6 +190,7 @@ impl Protection {
         if ids.is_empty() {
             return None;
         }
+
         let text = format!(
             "forwardAuth.remember of {} reuses an approval only for the same URL, so the auth \
              service is asked for each file of a page",
@@ -203,11 +213,12 @@ impl Protection {
             );
             Some(problem.with_rule(id.clone()))
         };
+
         self.0.iter().filter_map(|entry| entry.newest()).filter_map(problem).collect()
     }
 
-    /// Warnings about rules that a write puts in force everywhere, while protection of their hosts is
-    /// still being rolled out.
+    /// Returns warnings about rules that a write activates at all nodes while the protection of
+    /// their hosts is still being rolled out.
     fn ahead_of_rollouts(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
         let tightened = self.0.iter().filter(|entry| entry.is_tightened);
         let mut staged: BTreeMap<&RuleId, &Held> = tightened
@@ -221,13 +232,16 @@ impl Protection {
         if staged.is_empty() {
             return Vec::new();
         }
+
         let mut by_host = HostIndex::default();
         staged.values().for_each(|next| by_host.insert_rule(&next.outline, *next));
+
         let warning = |intent: &Intent| {
             let data = intent.body.data().filter(|data| staged_data(data).is_none())?;
             let is_changed = held_data(ledger, &intent.id) != Some(data);
             let rule = StoredRules.outline(data).filter(|rule| is_changed && !rule.is_site)?;
             let Held { id, outline, .. } = *by_host.overlapping_rule(&rule).first()?;
+
             let text = format!(
                 "it is in force at all nodes, but the {} of {} {id} is still being rolled out",
                 outline.kinds(),
@@ -240,7 +254,8 @@ impl Protection {
 }
 
 impl ProtectionChanges {
-    /// What these intents change in a ledger. Of rules in a rollout the new versions are compared.
+    /// Collects the changes that `intents` make to protecting rules and sites. For a rule in a
+    /// rollout, the new version is compared.
     pub(crate) fn of(ledger: &Ledger, intents: &[Intent]) -> ProtectionChanges {
         let change = |intent: &Intent| {
             let (before, after) = (held_data(ledger, &intent.id), intent.body.data());
@@ -263,7 +278,8 @@ impl ProtectionChanges {
         self.changes.iter().any(|change| change.after.as_ref().is_some_and(|after| after.is_site))
     }
 
-    /// Checks that no protecting site gets behind an older one at nodes that apply only that.
+    /// Checks that no protecting site is hidden by an older site at nodes that apply only a host's
+    /// oldest site.
     pub(crate) fn check_sites(
         &self,
         protection: &Protection,
@@ -272,6 +288,7 @@ impl ProtectionChanges {
         let newest = protection.0.iter().filter_map(|entry| entry.newest());
         let mut after: BTreeMap<&RuleId, &Held> = newest.map(|held| (&held.id, held)).collect();
         let before: Vec<&Held> = after.values().copied().filter(|it| it.outline.is_site).collect();
+
         let mut written = Vec::new();
         for RuleChange { id, after: outline, .. } in &self.changes {
             // A new site is younger than all others.
@@ -282,6 +299,7 @@ impl ProtectionChanges {
                 outline,
             }));
         }
+
         let after = after.into_values().chain(&written).filter(|held| held.outline.is_site);
         check_sites(&before, &after.collect::<Vec<_>>(), followers)
     }
@@ -313,7 +331,7 @@ impl Entry {
         self.next.as_ref().or(self.settled.as_ref())
     }
 
-    /// The field `opened` of the next version.
+    /// Computes the field `opened` for the rule's next version.
     fn opened_by(&self, record: &Record, next: &Outline) -> Option<Box<(RuleChange, WallTime)>> {
         let open_filters =
             |it: &Outline| it.protections.iter().filter(|one| one.admits_strangers()).count();
@@ -323,6 +341,7 @@ impl Entry {
         } else {
             self.opened.as_deref().map(|(change, since)| (change.before.clone(), *since))?
         };
+
         Some(Box::new((
             RuleChange { id: record.id.clone(), before, after: Some(next.clone()) },
             since,
@@ -331,6 +350,7 @@ impl Entry {
 
     fn of(record: &Record, last: Option<&Entry>) -> Option<Entry> {
         let data = record.body.data().filter(|_| record.is_live_rule())?;
+
         let (settled, next) = match staged_data(data) {
             Some(StagedData { old, rollout }) => (old, Some(rollout.next)),
             None => (Some(data.clone()), None),
@@ -338,9 +358,11 @@ impl Entry {
         if !settled.iter().chain(&next).any(|data| is_indexed(data)) {
             return None;
         }
+
         let (before, after) = (outline(settled.as_ref()), outline(next.as_ref()));
         let change = RuleChange { id: record.id.clone(), before, after };
         let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
+
         Some(Entry {
             opened: last.and_then(|last| {
                 last.opened_by(record, change.after.as_ref().or(change.before.as_ref())?)
@@ -354,7 +376,7 @@ impl Entry {
     }
 }
 
-/// The sites of these hosts, as they are at the nodes that no rollout has reached.
+/// Returns the sites of `hosts`. For a site in a rollout, the old version is returned.
 fn settled_sites<'r>(
     rules: &'r RulesByHost,
     hosts: &BTreeSet<Option<&HostPattern>>,
@@ -384,6 +406,7 @@ fn served_hosts(
     let takes_requests = |data: &Bytes| {
         scope::rule_scope(data).is_some() && ports.iter().any(|it| it.overlaps(&ports_of(data)))
     };
+
     for host in hosts {
         let others = rules.overlapping(Listing::All, *host).filter(|id| !written.contains_key(id));
         let mut others = others.filter_map(|id| rules.rule(id));
@@ -419,5 +442,5 @@ fn staged_data(data: &Bytes) -> Option<StagedData> {
     rollout_proto::decode(data).ok().flatten()
 }
 
-/// For how long `check` warns of a lock that has become optional: an hour.
+/// How long `tradewind check` warns of a protecting filter that has become optional: one hour.
 const OPENED_WARNING_MS: u64 = 3_600_000;

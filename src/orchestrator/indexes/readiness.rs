@@ -16,7 +16,6 @@ use tradewind_model::readiness::Drain;
 use super::ledger_index::LedgerIndex;
 use crate::store::Store;
 
-/// The index of `ready` rules and drains.
 #[derive(Debug, Default)]
 pub(crate) struct ReadinessIndex(Mutex<LedgerIndex<Entry>>);
 
@@ -27,7 +26,6 @@ enum Entry {
 }
 
 impl ReadinessIndex {
-    /// The `ready` rules.
     pub(crate) fn ready_rules(&self, ledger: &Ledger) -> Vec<ReadyRule> {
         let rules = self.entries(ledger).into_iter().filter_map(|(_, entry)| match entry {
             Entry::Ready(rule) => Some(rule),
@@ -41,7 +39,8 @@ impl ReadinessIndex {
         let drains = self.entries(ledger).into_iter().filter_map(|(id, entry)| {
             let Entry::Drain(drain) = entry else { return None };
             let record = ledger.record(&id)?;
-            // A store that fails is a problem of its own.
+
+            // A failing store is reported as a separate problem.
             let history = store.history(&id).unwrap_or_default();
             let written = history.iter().find(|it| it.filed.record.version == record.version);
             let author = written.map(|it| it.filed.note.author().to_owned()).unwrap_or_default();

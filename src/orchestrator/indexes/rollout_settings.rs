@@ -1,4 +1,4 @@
-//! Which rules are rolled out without being asked for, by the beginnings of their ids.
+//! Settings that select, by id prefix, the rules that are rolled out in stages by default.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,23 +6,24 @@ use std::str::FromStr;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::rollout::Stage;
 
-/// How rules whose ids begin with a prefix take over: `shop-`, `shop-=node,10%,fra,iad` or
-/// `shop-test-=now`.
+/// The default rollout for rules whose ids start with a prefix. Written as `shop-`,
+/// `shop-=node,10%,fra,iad` or `shop-test-=now`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutSetting {
-    /// The beginning of the ids; may be empty.
+    /// The prefix of the rule ids, which may be empty.
     pub prefix: String,
-    /// None puts them in force everywhere at once.
+    /// The stages of the rollout. `None` activates the rules at all nodes at once.
     pub stages: Option<Vec<Stage>>,
 }
 
-/// The stages for a rule: of the longest prefix. None where it is in force everywhere at once.
+/// Returns the stages of the setting with the longest matching prefix, or `None` if the rule is
+/// activated at all nodes at once.
 pub(crate) fn stages_for<'a>(settings: &'a [RolloutSetting], id: &RuleId) -> Option<&'a [Stage]> {
     let fitting = settings.iter().filter(|one| id.as_str().starts_with(&one.prefix));
     fitting.max_by_key(|one| one.prefix.len())?.stages.as_deref()
 }
 
-/// Stages as they stand in a list with commas.
+/// Parses a comma-separated list of stages.
 pub(crate) fn read_stages(text: &str) -> Result<Vec<Stage>, String> {
     let read = |text: &str| {
         Stage::parse(text.trim()).ok_or_else(|| {
@@ -41,6 +42,7 @@ impl FromStr for RolloutSetting {
         if !prefix.bytes().all(is_known) {
             return Err(format!("no id of a rule begins with {prefix:?}"));
         }
+
         let stages = match stages {
             "" => Some(Stage::usual()),
             "now" => None,

@@ -26,6 +26,7 @@ impl SearchIndex {
                 Some(search_text(&record.id, &rule))
             });
         }
+
         let text = |id| index.rules.get(id).map_or("", String::as_str);
         let live = ledger.records().filter(|record| record.is_live_rule()).map(|record| &record.id);
         live.filter(|id| selection.includes(id.as_str(), || text(*id))).cloned().collect()

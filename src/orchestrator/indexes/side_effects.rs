@@ -1,7 +1,7 @@
 //! Warnings about valid writes whose effect is easy to overlook: a website loses HTTPS, more client
 //! certificates get in, or a mirror copies nothing.
 //!
-//! Only the write that begins such an effect gets the warning.
+//! Only the write that introduces such an effect gets the warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::rules_by_host::{Listing, RulesByHost};
 /// The newest version of each rule.
 type Rules<'a> = BTreeMap<&'a RuleId, Bytes>;
 
-/// The warnings about a write to the ledger of this index.
+/// Returns the warnings about a write. Only the rules that are related to the write are read.
 pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> {
     let mut writes = BTreeMap::new();
     let mut related = BTreeSet::new();
@@ -51,6 +51,7 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
         let rivals = if written.terminates_tls { Listing::All } else { Listing::TerminatingTls };
         hosts.extend(written.patterns.into_iter().map(|host| (rivals, host)));
     }
+
     for (rivals, host) in &hosts {
         related.extend(rules.with_pattern(*rivals, Some(host)).cloned());
     }
@@ -58,7 +59,8 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
     side_effect_warnings(&related.iter().filter_map(|id| rules.rule(id)).collect(), &writes)
 }
 
-/// The warnings that these writes get beside the rules `held`. A write without data deletes its rule.
+/// Returns the warnings about applying `writes` to the rules `held`. A write without data deletes
+/// its rule.
 pub fn side_effect_warnings(
     held: &BTreeMap<&RuleId, &Bytes>,
     writes: &BTreeMap<&RuleId, Option<&Bytes>>,
@@ -79,6 +81,7 @@ pub fn side_effect_warnings(
     if !conflicts.is_empty() {
         conflicts = &conflicts - &conflicts_among(&before);
     }
+
     // A rule that takes HTTPS from a website with many rules gets one warning.
     let mut warned = BTreeSet::new();
     for conflict in conflicts {
@@ -96,9 +99,10 @@ pub fn side_effect_warnings(
 /// Two rules that do not work together as their authors expect.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Conflict {
-    /// Both name the same host. A name below the wildcard of a website is the usual way to share a port.
+    /// A rule that terminates TLS names exactly the same host as a website. A name below the
+    /// website's wildcard is no conflict, because that is the usual way to share a port.
     TakesHttps { tcp: RuleId, host: HostPattern, website: RuleId },
-    /// The rule that should get the copies is missing, or is the one that makes them.
+    /// A mirror names a missing rule or its own rule, and so copies nothing.
     IdleMirror { from: RuleId, to: RuleId },
 }
 
@@ -146,6 +150,7 @@ fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<Conflict> {
                 conflicts.insert(Conflict::IdleMirror { from: id.clone(), to });
             }
         }
+
         for host in &rule.patterns {
             for &tcp in terminating.get(host).into_iter().flatten() {
                 if serves_https(&rules[id]) && share_clients(&rules[tcp], &rules[id]) {

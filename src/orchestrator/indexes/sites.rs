@@ -1,7 +1,7 @@
 //! The sites of the ledger and the rules that they affect, for the fleet document.
 //!
-//! Each rule is read once per version, and the summary is made once per position of the ledger that
-//! somebody asks about. A ledger without sites keeps nothing about its rules.
+//! Each version of a rule is read once. The summary is built on demand, at most once for each
+//! position of the ledger. Rules are not indexed while the ledger has no sites.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +20,6 @@ use tradewind_rules::wire::protection::{is_site, ports_of};
 
 use super::ledger_index::LedgerIndex;
 
-/// The index of the sites.
 #[derive(Default)]
 pub(crate) struct SitesIndex(Mutex<State>);
 
@@ -33,7 +32,7 @@ struct State {
 }
 
 impl SitesIndex {
-    /// The summary of this ledger, or of a newer one.
+    /// Returns the summary of `ledger`, or of a newer ledger if one is already indexed.
     pub(crate) fn of(&self, ledger: &Ledger) -> Arc<SiteSummary> {
         let state = &mut *self.0.locked();
         if state.summarized < Some(ledger.position()) {
@@ -44,6 +43,7 @@ impl SitesIndex {
                 ))
             };
             state.sites.follow(ledger, site);
+
             if state.sites.rules.is_empty() {
                 state.scopes = LedgerIndex::default();
             } else {
@@ -51,11 +51,13 @@ impl SitesIndex {
                     data(record).and_then(|data| Some((rule_scope(data)?, ports_of(data))))
                 });
             }
+
             let sites = state.sites.rules.iter().map(|(id, (created, site))| (*created, id, site));
             let summary = SiteSummary::new(sites, state.scopes.rules.values());
             state.summary = Arc::new(summary);
             state.summarized = Some(ledger.position());
         }
+
         state.summary.clone()
     }
 }

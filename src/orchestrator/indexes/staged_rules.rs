@@ -1,7 +1,7 @@
-//! The rollouts under way, as the ledger has them.
+//! An index of the rollouts in progress.
 //!
-//! Beside what the ledger has there is only since when this process knows a stage: the time limit of
-//! a stage begins anew with another orchestrator.
+//! All state comes from the ledger, except for the time at which this process first saw a stage. A
+//! stage's time limit therefore restarts when another orchestrator takes over.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,10 +20,9 @@ use tradewind_rules::wire::rollout_proto::{StagedData, decode};
 use super::ledger_index::LedgerIndex;
 use super::rollout_settings::RolloutSetting;
 
-/// The rollouts of an orchestrator.
 #[derive(Debug, Default)]
 pub(crate) struct Rollouts {
-    /// Which rules are rolled out without being asked for.
+    /// The settings that select which rules are rolled out by default.
     pub(crate) settings: Vec<RolloutSetting>,
     staged: Mutex<LedgerIndex<Arc<Staged>>>,
     /// The rollouts for the dashboard, as of their last evaluation.
@@ -38,13 +37,13 @@ pub(crate) struct Staged {
     pub(crate) data: StagedData,
     /// When this stage was written.
     pub(crate) changed: WallTime,
-    /// When this orchestrator first saw it.
+    /// When this orchestrator first saw this stage.
     pub(crate) since: Moment,
-    /// The nodes that either version is for.
+    /// The node selectors of the old and the new version.
     pub(crate) nodes: Vec<NodeSelector>,
 }
 
-/// Rules that are rolled out together. Invariant: there is at least one.
+/// Rules that are rolled out together. Invariant: the list is not empty.
 #[derive(Clone, Debug)]
 pub(crate) struct Group(pub(crate) Vec<Arc<Staged>>);
 
@@ -53,12 +52,11 @@ impl Rollouts {
         Rollouts { settings, ..Rollouts::default() }
     }
 
-    /// For the document of the dashboard.
     pub(crate) fn documents(&self) -> Vec<RolloutEntry> {
         self.documents.locked().clone()
     }
 
-    /// The controller has looked.
+    /// Stores the result of the rollout controller's latest evaluation, for the dashboard.
     pub(crate) fn set_documents(&self, documents: Vec<RolloutEntry>) {
         *self.documents.locked() = documents;
     }
@@ -67,6 +65,7 @@ impl Rollouts {
     pub(crate) fn groups(&self, ledger: &Ledger, now: Moment) -> Vec<Group> {
         let mut staged = self.staged.locked();
         staged.follow(ledger, |record| Staged::of(record, now).map(Arc::new));
+
         let mut groups: BTreeMap<&str, Vec<Arc<Staged>>> = BTreeMap::new();
         for staged in staged.rules.values() {
             groups.entry(&staged.data.rollout.id).or_default().push(staged.clone());
@@ -74,7 +73,7 @@ impl Rollouts {
         groups.into_values().map(Group).collect()
     }
 
-    /// The rollout with this name, or the one of the rule with this id.
+    /// Finds a rollout by its own id or by the id of one of its rules.
     pub(crate) fn find(&self, ledger: &Ledger, name: &str, now: Moment) -> Option<Group> {
         let is_meant = |group: &Group| {
             group.rollout().id == name || group.0.iter().any(|one| one.id.as_str() == name)
@@ -84,18 +83,20 @@ impl Rollouts {
 }
 
 impl Group {
-    /// What all of its rules share.
+    /// Returns the rollout that all rules of the group share.
     pub(crate) fn rollout(&self) -> &Rollout {
         &self.0[0].data.rollout
     }
 }
 
 impl Staged {
-    /// None where the rule has one version, or a rollout of a later release.
+    /// Reads a rule in a rollout. Returns `None` if the rule is in no rollout, or if the rollout
+    /// has the format of a later release.
     pub(crate) fn of(record: &Record, now: Moment) -> Option<Staged> {
         let data = decode(record.body.data()?).ok()??;
         let both = data.old.iter().chain([&data.rollout.next]);
         let nodes = both.filter_map(|data| Some(decode_rule_data(data).ok()?.nodes)).collect();
+
         let (id, version, changed) = (record.id.clone(), record.version, record.changed);
         Some(Staged { id, version, data, changed, since: now, nodes })
     }

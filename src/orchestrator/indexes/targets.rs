@@ -1,6 +1,8 @@
-//! The targets of all rules, for the list of targets. An overview has only those of the busy rules.
+//! An index of the targets of all rules. It completes the list of targets, because a traffic
+//! overview covers only busy rules.
 //!
-//! The index is built when that list is first asked for, and then reads only the rules that have changed.
+//! The index is built on the first request for the list of targets, and then reads only the rules
+//! that have changed.
 
 use std::sync::Mutex;
 
@@ -18,7 +20,7 @@ pub(crate) struct TargetIndex(Mutex<LedgerIndex<RuleTargets>>);
 
 enum RuleTargets {
     Own(Vec<Target>),
-    /// Its targets change with other rules.
+    /// A rule that uses pools. It is kept whole, because its targets change with other rules.
     WithPools(Box<Rule>),
 }
 
@@ -40,6 +42,7 @@ impl TargetIndex {
             }
             (!rule.targets().is_empty()).then(|| RuleTargets::Own(rule.targets().to_vec()))
         });
+
         for (id, targets) in index.rules.iter().filter(|(id, _)| !rules.contains_key(id)) {
             match targets {
                 RuleTargets::Own(targets) => overview.add_idle_rule(id, targets),

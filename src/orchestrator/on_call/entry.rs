@@ -1,4 +1,5 @@
-//! One problem in the journal: one kind and one subject, with its beginning, its end and its recurrences.
+//! An entry of the problem journal. It tracks one kind of problem for one subject: when the problem
+//! began, when it ended and how often it recurred.
 
 use std::collections::BTreeMap;
 
@@ -9,46 +10,56 @@ use tradewind_engine::fleet::problem::{Finding, Urgency, named, problem_id};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::moment::{Moment, millis};
 
-/// An error that is over sooner, such as the restart of a node, wakes nobody.
+/// How long an error must last before it pages anybody. A shorter one, such as the restart of a
+/// node, does not.
 pub(super) const LASTING_MS: u64 = 20_000;
-/// A problem ends when it has been absent for this long. One that keeps returning gets more time.
+/// A problem ends once it has been absent for its hold time, which is at least this long. The hold
+/// time grows if the problem keeps recurring.
 pub(super) const MIN_HOLD_MS: u64 = 30_000;
 const MAX_HOLD_MS: u64 = 600_000;
-/// An urgent problem with few requests is also held for so many of the gaps between them.
+/// An urgent problem is held open for this many average gaps between its failed requests, so that
+/// sparse traffic does not end it.
 const HELD_GAPS: u64 = 20;
-/// The rules and nodes that an entry keeps after its end.
+/// The maximum number of rule names, and of node names, that an ended entry keeps.
 pub(super) const MAX_NAMES: usize = 100;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
-    /// The worst that it has ever been, and the worst since `opened`.
+    /// The problem at its worst, over all recurrences.
     pub(super) worst: ProblemEntry,
+    /// The problem at its worst since `opened`.
     pub(super) problem: ProblemEntry,
-    /// The subject with the time at which it was last seen. Files of 0.5.0 have several.
+    /// The subject, and when it was last seen. Only entries that release 0.5.0 wrote have several
+    /// subjects.
     subjects: BTreeMap<String, u64>,
-    /// The id of the first problem that began with this one, for the same cause.
+    /// The id of the first of the problems that began together for the same cause.
     pub(super) group: String,
-    /// Whether the last evaluation has found it, and the severity with which it was last found.
+    /// Whether the last evaluation found the problem.
     pub(super) is_present: bool,
+    /// The severity with which the problem was last found.
     severity: String,
-    /// Whether it was last found as a part of another problem, and whether its rules were muted.
+    /// Whether the problem was last found as a part of another problem.
     pub(super) is_part: bool,
+    /// Whether the problem's rules were muted when it was last found.
     pub(super) is_muted: bool,
-    /// When it began, or returned after an end.
+    /// When the problem began, or recurred after it had ended.
     pub(super) opened: u64,
     pub(super) last_seen: u64,
-    /// When it last was an error, or still cost requests after it had been one.
+    /// When the problem was last an error, or last affected requests after a lasting error.
     last_error: u64,
-    /// For how long it has been an error since `opened`, and an urgent one.
+    /// How long the problem has been an error since `opened`.
     pub(super) error_ms: u64,
+    /// How long the problem has been urgent since `opened`.
     urgent_ms: u64,
-    /// For how long it has been a part of another problem.
+    /// How long the problem has been a part of another problem.
     pub(super) part_ms: u64,
-    /// A part that outlasts its whole by a few seconds is no new problem.
+    /// Until when the problem is still treated as a part. A part that outlasts the larger problem
+    /// by a few seconds is not a new problem.
     part_until: u64,
+    /// How long the problem must be absent before it ends.
     hold_ms: u64,
-    /// When its last bad request was reported, if it is known through those.
+    /// When the last bad request was reported, for a problem that was detected from requests.
     #[serde(skip)]
     pub(super) last_failure: Option<Moment>,
 }
@@ -60,11 +71,13 @@ impl Entry {
         Entry { problem, hold_ms: MIN_HOLD_MS, ..Entry::default() }
     }
 
-    /// Gives each subject of an open entry from 0.5.0 an entry of its own.
+    /// Converts an entry that release 0.5.0 wrote. An open entry is split into one entry per
+    /// subject.
     pub(super) fn migrated(mut self) -> Vec<Entry> {
         if !self.group.is_empty() {
             return vec![self];
         }
+
         self.group.clone_from(&self.problem.id);
         self.urgent_ms = self.error_ms;
         if !self.is_open() {
@@ -102,39 +115,44 @@ impl Entry {
         self.subjects.keys().next().map_or("", String::as_str)
     }
 
-    /// Whether the last evaluation has found it as an error.
+    /// Whether the last evaluation found the problem to be an error.
     pub(super) fn is_failing(&self) -> bool {
         self.is_present && self.last_error == self.last_seen
     }
 
-    /// Whether it has been an error for a while, and has not recovered for long.
+    /// Whether the problem has been an error for `LASTING_MS`. This stays true until the error has
+    /// been absent for the hold time.
     pub(super) fn is_lasting_error(&self) -> bool {
         self.error_ms >= LASTING_MS || self.wakes()
     }
 
-    /// Whether it has been urgent for long enough to wake somebody.
+    /// Whether the problem has been urgent for long enough to page somebody.
     pub(super) fn wakes(&self) -> bool {
         self.urgent_ms >= LASTING_MS
     }
 
-    /// Whether it has been urgent since it became an error. Alerts keep that label until the error ends.
+    /// Whether the problem has been urgent at some point of the current error. Alerts keep that
+    /// label until the error ends.
     pub(super) fn was_urgent(&self) -> bool {
-        // A restart makes these urgent for some seconds.
+        // A restart makes these kinds urgent for a few seconds, so they have to last.
         let may_pass =
             |kind: ProblemKind| kind.is_failure_of_rules() || kind == ProblemKind::NodeSilent;
         self.wakes() || self.urgent_ms > 0 && !ProblemKind::parse(self.kind()).is_some_and(may_pass)
     }
 
-    /// Whether it is only open because this process was not running. It may have ended long ago.
+    /// Whether the entry is open only because this process was not running. The problem may have
+    /// ended long ago.
     pub(super) fn is_unconfirmed(&self, now: u64) -> bool {
         now > self.last_seen + self.hold_ms
     }
 
-    /// What alerts see. They do not see the pauses of a problem that has lasted.
+    /// Returns the severity for alerts, or `None` if no alert should fire. A lasting problem keeps
+    /// its severity while it is briefly absent.
     pub(super) fn alert_severity(&self) -> Option<&str> {
         if self.is_lasting_error() {
             return Some(Severity::Error.as_str());
         }
+
         let is_held =
             self.last_error != self.last_seen && self.last_seen >= self.opened + LASTING_MS;
         (self.is_present || is_held).then_some(&self.severity)
@@ -149,13 +167,14 @@ impl Entry {
         }
     }
 
-    /// Gives a problem the identity and the past of this entry.
+    /// Copies the entry's id, first occurrence and number of recurrences into `problem`.
     pub(super) fn with_history(&self, problem: ProblemEntry) -> ProblemEntry {
         let ProblemEntry { first_seen, recurrences, .. } = self.problem;
         ProblemEntry { id: self.problem.id.clone(), first_seen, recurrences, ..problem }
     }
 
-    /// Takes a finding with its description. Returns whether it has begun, or has a worse severity than before.
+    /// Updates the entry with a finding and its description. Returns whether the problem has just
+    /// begun or become more severe.
     pub(super) fn see(
         &mut self,
         finding: &Finding,
@@ -188,6 +207,7 @@ impl Entry {
             self.opened = now;
             self.group.clone_from(&self.problem.id);
         }
+
         if is_first || is_as_bad(&problem, &self.worst) {
             self.worst = with_peak(&problem, &self.worst);
         }
@@ -202,6 +222,7 @@ impl Entry {
         let goes_on = self.is_lasting_error()
             && finding.affected > 0.0
             && finding.kind != ProblemKind::RuleSlow;
+
         if finding.severity == Severity::Error {
             self.error_ms += elapsed;
         }
@@ -223,7 +244,8 @@ impl Entry {
         }
     }
 
-    /// Forgets an error that has been absent for long enough, and returns whether the whole problem has ended.
+    /// Resets the error, and ends the problem, once each has been absent for the hold time. Returns
+    /// whether the problem has ended.
     pub(super) fn expire(&mut self, now: u64) -> bool {
         if now.abs_diff(self.last_error) >= self.hold_ms {
             self.error_ms = 0;
@@ -242,7 +264,8 @@ impl Entry {
     }
 }
 
-/// Divides entries into those that began together for one cause, and are in the same state.
+/// Groups the entries that began together for the same cause. Open and ended entries are never in
+/// one group.
 pub(super) fn grouped<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<Vec<&'a Entry>> {
     let mut groups: Vec<Vec<&Entry>> = Vec::new();
     let mut latest: BTreeMap<_, usize> = BTreeMap::new();
@@ -261,7 +284,7 @@ pub(super) fn grouped<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<V
     groups
 }
 
-/// Such entries as one problem, with the text of the worst.
+/// Merges a group of entries into one problem, which has the text of the worst entry.
 pub(super) fn together(
     group: &[&Entry],
     describe: impl Fn(&Entry) -> ProblemEntry,
@@ -280,6 +303,7 @@ pub(super) fn together(
     whole.text.extend(["; ", &likewise]);
     whole.title = whole.title.map(|title| format!("{title}; {likewise}"));
     whole.evidence.push(likewise);
+
     for (_, other) in all {
         whole.rules.extend(other.rules);
         whole.nodes.extend(other.nodes);
@@ -287,6 +311,7 @@ pub(super) fn together(
         whole.ended = whole.ended.max(other.ended);
         whole.silence = whole.silence.and(other.silence);
     }
+
     for names in [&mut whole.rules, &mut whole.nodes] {
         names.sort();
         names.dedup();
@@ -294,7 +319,7 @@ pub(super) fn together(
     whole
 }
 
-/// The worst is the least.
+/// Parses a problem's severity. The worst severity sorts first.
 pub(super) fn severity(problem: &ProblemEntry) -> Option<Severity> {
     Severity::parse(&problem.severity)
 }
@@ -303,7 +328,8 @@ fn rank(problem: &ProblemEntry) -> impl Ord + use<> {
     (severity(problem), problem.part_of.is_some(), !problem.is_urgent())
 }
 
-/// Keeps the highest figures. A problem that fades slowly would otherwise lower them step by step.
+/// Returns `new` with the higher figures of both problems, if their location and rank are equal. A
+/// problem that fades slowly would otherwise lower the recorded peak step by step.
 fn with_peak(new: &ProblemEntry, known: &ProblemEntry) -> ProblemEntry {
     let mut peak = new.clone();
     let is_same_place =
@@ -315,15 +341,18 @@ fn with_peak(new: &ProblemEntry, known: &ProblemEntry) -> ProblemEntry {
     peak
 }
 
-/// A later text often knows the cause, but that of a fading problem understates it.
+/// Whether `new` is bad enough to replace the `known` description. A later description is preferred
+/// because it often names the cause, unless the problem is fading.
 fn is_as_bad(new: &ProblemEntry, known: &ProblemEntry) -> bool {
-    /// Rates vary from one evaluation to the next.
+    /// The tolerance for rates, which vary from one evaluation to the next.
     const SIMILAR_SHARE: f64 = 0.9;
+
     let has_more_subjects =
         new.rules.len() > known.rules.len() || new.nodes.len() > known.nodes.len();
     let has_shrunk = new.affected < known.affected * SIMILAR_SHARE
         || new.rules.len() < known.rules.len()
         || new.nodes.len() < known.nodes.len()
         || new.target.is_none() && known.target.is_some();
+
     rank(new) < rank(known) || rank(new) == rank(known) && (has_more_subjects || !has_shrunk)
 }

@@ -1,4 +1,5 @@
-//! The problems of the last week. Each finding has an entry, however `check` groups them.
+//! The journal of the last week's problems. Each finding has its own entry, even if `tradewind
+//! check` shows several in one line.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,28 +15,29 @@ use tradewind_model::ids::RuleId;
 
 use super::entry::{Entry, LASTING_MS, MIN_HOLD_MS, grouped, severity, together};
 
-/// A problem that returns within this time is the same one again.
+/// A problem that recurs within this time continues its earlier entry.
 const RECURRENCE_MS: u64 = 1_800_000;
 const RETENTION_MS: u64 = 7 * 86_400_000;
-/// Open errors and warnings are kept in any number.
+/// The maximum number of entries, not counting open errors and warnings, which are always kept.
 pub(super) const MAX_ENTRIES: usize = 2_000;
-/// The dashboard's history leaves out what was over sooner.
+/// The dashboard's history leaves out problems that were shorter than this.
 const MIN_SHOWN_MS: u64 = 8_000;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Journal {
-    /// The oldest first.
+    /// The entries, oldest first.
     pub(super) entries: Vec<Entry>,
-    /// The last evaluation, and the first one after a start or a pause of this process.
+    /// The time of the last evaluation.
     #[serde(skip)]
     evaluated: u64,
+    /// The time of the first evaluation after this process started or was paused.
     #[serde(skip)]
     resumed: u64,
 }
 
 impl Journal {
-    /// Takes the findings of one evaluation, the worst first. Returns the problems that have begun,
-    /// become worse or ended.
+    /// Records the findings of one evaluation, which are sorted worst first. Returns the problems
+    /// that have begun, become worse or ended.
     pub(super) fn record(
         &mut self,
         found: &[Finding],
@@ -51,7 +53,8 @@ impl Journal {
         let mut index = self.index(now);
         let mut present = BTreeMap::new();
         let mut changed = Vec::new();
-        // Notices raise nothing, so one entry stands for all of a group.
+
+        // Notices raise no alert, so one entry is enough for a whole group of them.
         let mut noticed = BTreeSet::new();
         for mut finding in found {
             if let Some(group) = &finding.group
@@ -75,7 +78,7 @@ impl Journal {
         }
         self.join_groups(&present, now);
 
-        // After a start, nodes have to report before an absence means anything.
+        // After a start, a problem may be absent only because the nodes have not reported yet.
         let can_end = now >= self.resumed + MIN_HOLD_MS;
         for (at, entry) in self.entries.iter_mut().enumerate().filter(|(_, it)| it.is_open()) {
             entry.is_present = present.contains_key(&at);
@@ -90,11 +93,13 @@ impl Journal {
             .filter(|it| it.problem.part_of.is_none());
         let changes =
             grouped(changed).iter().map(|group| together(group, |it| it.problem.clone())).collect();
+
         self.trim(now);
         changes
     }
 
-    /// Says of each problem that is no longer found whether a good request has followed its last bad one.
+    /// Sets the resolution of each open problem that is no longer found. The resolution depends on
+    /// whether a successful request has followed the last bad one.
     pub(super) fn note_recoveries(&mut self, traffic: &FleetTraffic) {
         for entry in self.entries.iter_mut().filter(|it| it.is_open() && !it.is_present) {
             let mut rules =
@@ -102,6 +107,7 @@ impl Journal {
             let is_served = entry.last_failure.is_none()
                 || rules.peek().is_none()
                 || rules.any(|id| traffic.last_served(&id) > entry.last_failure);
+
             let resolution = if !is_served {
                 Resolution::NoTraffic
             } else if entry.problem.path.is_some() || entry.problem.host.is_some() {
@@ -117,7 +123,8 @@ impl Journal {
         self.entries.iter().filter(|entry| entry.is_open())
     }
 
-    /// The last errors and warnings that are no longer found, also those that are held open for a return.
+    /// Returns the most recent errors and warnings that are no longer found, including those that
+    /// are still within their hold time.
     pub(super) fn past(&self, most: usize) -> Vec<ProblemEntry> {
         let alone_ms = |it: &Entry| {
             it.last_seen.saturating_sub(it.problem.first_seen.unwrap_or(0) + it.part_ms)
@@ -135,14 +142,16 @@ impl Journal {
         groups.iter().take(most).map(|group| together(group, ended)).collect()
     }
 
-    /// The position of the latest entry for each id, among those that can still be continued.
+    /// Maps each problem id to the position of its latest entry. Entries that are too old to be
+    /// continued are left out.
     pub(super) fn index(&self, now: u64) -> BTreeMap<String, usize> {
         let all = self.entries.iter().enumerate();
         let recent = all.filter(|(_, it)| it.is_open() || now < it.last_seen + RECURRENCE_MS);
         recent.map(|(at, entry)| (entry.problem.id.clone(), at)).collect()
     }
 
-    /// Joins the new problems that `check` shows in one line. A rule, node or target that fails later is news.
+    /// Groups the new problems that `tradewind check` shows in one line. A rule, node or target
+    /// that fails later stays separate, so that it is reported too.
     fn join_groups(&mut self, present: &BTreeMap<usize, &Finding>, now: u64) {
         let mut firsts = BTreeMap::new();
         for (at, finding) in present {
@@ -158,9 +167,11 @@ impl Journal {
         }
     }
 
-    /// A full journal first loses what other entries include, then notices and warnings, and of each the oldest.
+    /// Removes expired entries and enforces `MAX_ENTRIES`. A full journal first drops entries that
+    /// others include, then notices, then warnings, and in each class the oldest first.
     fn trim(&mut self, now: u64) {
         self.entries.retain(|it| it.is_open() || now < it.last_seen + RETENTION_MS);
+
         let is_needed = |it: &Entry| it.is_open() && severity(&it.worst) != Some(Severity::Notice);
         let room = MAX_ENTRIES + self.entries.iter().filter(|it| is_needed(it)).count();
         if self.entries.len() <= room {

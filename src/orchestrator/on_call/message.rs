@@ -7,14 +7,15 @@ use tradewind_model::text::invisible::is_invisible;
 use tradewind_model::words;
 use tradewind_platform::http_client::service_url::ServiceUrl;
 
-/// Discord refuses more than 2,000 UTF-16 units. Slack divides a text only from 4,000 on.
+/// The maximum length of a message in UTF-16 units. Discord refuses more than 2,000, and Slack
+/// splits a text at 4,000.
 const MAX_TEXT_UNITS: usize = 1_900;
 const MAX_SHOWN: usize = 6;
 const MAX_CHARACTERS: usize = 300;
-/// Slack finds links even in code, unless this divides them.
+/// Breaks up links, which Slack would otherwise detect even inside backticks.
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
-/// Discord's flag against previews of links.
+/// The Discord flag that turns off link previews.
 const SUPPRESS_EMBEDS: u32 = 1 << 2;
 
 words! {
@@ -25,7 +26,7 @@ words! {
         Discord = "discord",
         /// An Adaptive Card, for a workflow of Microsoft Teams.
         Teams = "teams",
-        /// Google Chat refuses a body with unknown fields.
+        /// Only the text, because Google Chat refuses a body with unknown fields.
         GoogleChat = "google-chat",
     }
 }
@@ -36,7 +37,8 @@ impl MessageFormat {
         let is_at = |domains: &[&str]| {
             domains.iter().any(|it| host == *it || host.ends_with(&format!(".{it}")))
         };
-        // Discord takes Slack's format at a path of its own.
+
+        // Discord also accepts Slack's format, at a path with `/slack`.
         if is_at(&["discord.com", "discordapp.com"]) && !url.path.path().contains("/slack") {
             MessageFormat::Discord
         } else if is_at(&["logic.azure.com", "api.powerplatform.com", "webhook.office.com"]) {
@@ -48,7 +50,8 @@ impl MessageFormat {
         }
     }
 
-    /// The body for a text. A workflow may also read the `fields`.
+    /// Builds the request body for `text`. The JSON and Teams formats also include `fields`, for
+    /// programs and workflows.
     fn body(self, text: &str, mut fields: Value) -> Value {
         fields["text"] = text.into();
         match self {
@@ -58,7 +61,7 @@ impl MessageFormat {
             }
             MessageFormat::GoogleChat => json!({ "text": text }),
             MessageFormat::Teams => {
-                // A TextRun has no Markdown.
+                // Teams does not interpret Markdown in a `TextRun`.
                 let block = |line: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line.replace('`', "") }] });
                 let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": Value::from_iter(text.lines().map(block)) });
                 fields["type"] = "message".into();
@@ -125,13 +128,15 @@ fn line(cluster: &str, problem: &ProblemEntry) -> String {
     let again = if problem.recurrences > 0 { " again" } else { "" };
     let urgency = if problem.is_urgent() { "" } else { " (not urgent)" };
     let next = problem.next.as_deref().filter(|next| !next.is_empty()).unwrap_or("tradewind check");
+
     // A command with invisible characters would fail when it is pasted.
     let is_spoilt = problem.command.as_ref().is_some_and(|it| !escaped(next).contains(it));
     let hint = if is_spoilt { " (copy the command from `tradewind check`)" } else { "" };
     format!("Error in `{cluster}`{again}{urgency}: `{text}`\nNext: `{}`{hint}", escaped(next))
 }
 
-/// A text that stays plain between backticks. Mattermost would show Slack's `&lt;` there as it is.
+/// Shortens a text, and neutralises markup, mentions and links for display between backticks. Angle
+/// brackets become look-alikes, because Mattermost would show Slack's `&lt;` literally.
 fn escaped(text: &str) -> String {
     let mut plain = String::new();
     let mut characters = text.chars().take(MAX_CHARACTERS).peekable();
@@ -143,11 +148,13 @@ fn escaped(text: &str) -> String {
             _ if character.is_control() || is_invisible(character) => ' ',
             _ => character,
         });
+
         let next = characters.peek().copied().unwrap_or(' ');
         if "@#&.:".contains(character) && (next.is_alphanumeric() || "/_#".contains(next)) {
             plain.push(ZERO_WIDTH_SPACE);
         }
     }
+
     plain.extend(text.chars().nth(MAX_CHARACTERS).map(|_| '…'));
     plain
 }

@@ -11,12 +11,13 @@ use tradewind_platform::telemetry::metric_text::samples;
 use super::entry::{Entry, grouped};
 
 const MAX_SERIES_PER_PROBLEM: usize = 20;
-/// Beyond so many series, only urgent problems get one. The oldest come first, so that no alert ends early.
+/// Beyond this many series, only urgent problems get one. Older problems take precedence, so that
+/// no alert ends early.
 const MAX_SERIES: usize = 1_000;
 const MAX_URGENT_SERIES: usize = 10_000;
 const MAX_LABEL_CHARACTERS: usize = 256;
 
-/// Writes the metrics of these open entries, each with whether it is silenced.
+/// Writes the metrics of the open entries. The flag beside each entry is whether it is silenced.
 pub(super) fn write(open: &[(&Entry, bool)], now: u64, text: &mut String) {
     let (parts, wholes): (Vec<_>, Vec<_>) =
         open.iter().copied().partition(|(entry, _)| entry.is_part);
@@ -55,6 +56,7 @@ fn series(open: &[(&Entry, bool)], now: u64) -> BTreeMap<String, u64> {
             ));
         }
     }
+
     all.sort_by_key(|(order, ..)| *order);
     all.truncate(
         open.iter()

@@ -1,7 +1,8 @@
 //! What happens to problems once they are found: their history, silences, a metric and notifications.
 //!
-//! `journal`, `silences` and `notifications` decide, and get the time as milliseconds since 1970.
-//! None of this is in the ledger, so it also works while the orchestrator accepts no writes.
+//! `journal`, `silences` and `notifications` make the decisions, and receive the time in
+//! milliseconds since 1970. Their state is not in the ledger, so they also work while the
+//! orchestrator accepts no writes.
 
 pub mod state;
 pub(crate) mod webhook;

@@ -1,7 +1,8 @@
-//! Decides which errors are reported to the URL of `--notify`, once when they last and once when they end.
+//! Decides which errors are posted to the URL of `--notify`. An error is posted once when it has
+//! lasted long enough, and once when it ends.
 //!
-//! Orchestrators merge their lists, so any of them can send what is due. An error is over when none of
-//! them has it any more.
+//! Orchestrators merge their lists of notifications, so any of them can send those that are due. An
+//! error has ended when no orchestrator sees it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +12,14 @@ use tradewind_engine::fleet::problem::Urgency;
 
 use super::entry::{Entry, LASTING_MS, MAX_NAMES, grouped, together};
 
-/// An orchestrator that has an error confirms it at least twice in this time.
+/// An error is resolved if no orchestrator confirms it for this long. An orchestrator that sees the
+/// error confirms it at least twice in this time.
 const CONFIRMATION_MS: u64 = 12_000;
-/// For how long a message is retried after its error has ended, and a sent one is remembered.
+/// How long a notification is kept after its error has ended, whether to retry it or to remember
+/// that it was sent.
 const RETENTION_MS: u64 = 86_400_000;
-/// Beyond so many open ones, all errors of a turn share one notification.
+/// Beyond this many unresolved notifications, all further errors of an orchestrator's turn share
+/// one notification.
 const MAX_NOTIFICATIONS: usize = 200;
 const MAX_KEPT: usize = 1_000;
 
@@ -23,6 +27,7 @@ const MAX_KEPT: usize = 1_000;
 pub(super) fn confirm(all: &mut [Notification], open: &[&Entry], now: u64) {
     let errors = open.iter().copied().filter(|it| it.is_failing() || it.is_lasting_error());
     let errors: BTreeMap<&String, &Entry> = errors.map(|it| (&it.problem.id, it)).collect();
+
     let reported = reported(all);
     let unreported: Vec<&Entry> = errors
         .values()
@@ -44,13 +49,14 @@ pub(super) fn confirm(all: &mut [Notification], open: &[&Entry], now: u64) {
                 unreported.iter().filter(|it| is_successor(&notification.problem, &subjects, it)),
             );
         }
+
         notification.seen.extend(own.iter().map(|it| (it.problem.id.clone(), now)));
         forget_recovered(notification);
     }
 }
 
-/// Adds notifications for the errors among these entries that have lasted. Those that are not urgent have to
-/// last for `delay_ms`, and are reported again if they become urgent.
+/// Adds notifications for the lasting errors among `unsilenced`. An error that is not urgent has to
+/// last for `delay_ms`, and is reported again if it becomes urgent.
 pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: u64, now: u64) {
     let reported = reported(all);
     let is_news = |it: &&Entry| {
@@ -58,6 +64,7 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
             .get(&it.problem.id)
             .is_none_or(|was_urgent| it.wakes() && !was_urgent && delay_ms > LASTING_MS)
     };
+
     let errors = unsilenced
         .iter()
         .copied()
@@ -80,7 +87,8 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
         problem.rules.truncate(MAX_NAMES);
         problem.nodes.truncate(MAX_NAMES);
 
-        // The end of an error that has become urgent is reported only once.
+        // The new notification supersedes earlier ones for the same errors, so that the end of an
+        // error that has become urgent is reported only once.
         let seen: BTreeMap<_, _> = group.iter().map(|it| (it.problem.id.clone(), now)).collect();
         for earlier in all.iter_mut() {
             earlier.is_resolved |= earlier.seen.keys().all(|id| seen.contains_key(id));
@@ -89,7 +97,8 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
     }
 }
 
-/// What has to be sent, in the state that it has once the receiver has accepted it.
+/// Returns the notifications to send. Each is already marked as sent, ready to be merged once the
+/// receiver accepts it.
 pub(super) fn due(all: &[Notification], entries: &[Entry], now: u64) -> Vec<Notification> {
     let changed = all.iter().filter(|it| !it.is_resolved).filter_map(|it| {
         let is_resolved = now > last_seen(it) + CONFIRMATION_MS;
@@ -105,7 +114,7 @@ pub(super) fn due(all: &[Notification], entries: &[Entry], now: u64) -> Vec<Noti
     changed.collect()
 }
 
-/// Adds what another orchestrator knows, or what was just sent.
+/// Merges notifications that come from another orchestrator, or that were just sent, into `all`.
 pub(super) fn merge(all: &mut Vec<Notification>, more: Vec<Notification>, now: u64) {
     for other in more {
         let is_same = |it: &&mut Notification| {
@@ -115,6 +124,7 @@ pub(super) fn merge(all: &mut Vec<Notification>, more: Vec<Notification>, now: u
             all.push(other);
             continue;
         };
+
         known.is_sent |= other.is_sent;
         known.is_resolved |= other.is_resolved;
         for (id, seen) in other.seen {
@@ -123,12 +133,13 @@ pub(super) fn merge(all: &mut Vec<Notification>, more: Vec<Notification>, now: u
         }
         forget_recovered(known);
     }
+
     all.retain(|it| now.saturating_sub(last_seen(it)) < RETENTION_MS);
     all.sort_by_key(|it| (it.is_resolved, std::cmp::Reverse(it.created)));
     all.truncate(MAX_KEPT);
 }
 
-/// The ids that open notifications stand for, each with whether it was reported as urgent.
+/// Maps the id of each problem in an unresolved notification to whether it was reported as urgent.
 fn reported(all: &[Notification]) -> BTreeMap<String, bool> {
     let mut ids = BTreeMap::new();
     for notification in all.iter().filter(|it| !it.is_resolved) {
@@ -139,10 +150,11 @@ fn reported(all: &[Notification]) -> BTreeMap<String, bool> {
     ids
 }
 
-/// Why the errors of a notification are over, if this orchestrator has seen them.
+/// Returns why the errors of a notification have ended, if this orchestrator has seen them.
 fn resolution(notification: &Notification, entries: &[Entry]) -> Option<String> {
     let own = entries.iter().filter(|it| notification.seen.contains_key(&it.problem.id));
     let latest: BTreeMap<&String, &Entry> = own.map(|it| (&it.problem.id, it)).collect();
+
     let all = latest.values().filter_map(|it| {
         if it.is_present {
             Some(Resolution::NoError)
@@ -153,8 +165,8 @@ fn resolution(notification: &Notification, entries: &[Entry]) -> Option<String> 
     all.min().map(|it| it.as_str().to_owned())
 }
 
-/// Whether an error is the same incident under another kind, as when a rule that hung begins to fail.
-/// It is news if it is the first to cost requests.
+/// Whether `entry` continues the incident `before` under another kind, as when a rule that hung
+/// begins to fail. An error that affects requests never continues one that did not.
 fn is_successor(before: &ProblemEntry, subjects: &BTreeSet<&str>, entry: &Entry) -> bool {
     let after = &entry.problem;
     let is_related = subjects.contains(entry.subject())
@@ -163,7 +175,8 @@ fn is_successor(before: &ProblemEntry, subjects: &BTreeSet<&str>, entry: &Entry)
     is_related && (before.affected > 0.0 || after.affected == 0.0)
 }
 
-/// A subject that has recovered while others still fail is reported again if it fails again.
+/// Removes the subjects that have recovered while others still fail, so that they are reported
+/// again if they fail again.
 fn forget_recovered(notification: &mut Notification) {
     let last = last_seen(notification);
     notification.seen.retain(|_, seen| last - *seen <= CONFIRMATION_MS);

@@ -1,7 +1,8 @@
 //! Which silence applies to a problem, and how the silences of several orchestrators are merged.
 //!
-//! Of two silences for the same name, the later one applies. An ended one is kept for as long as the
-//! one that it replaced could last, so that an orchestrator which was away does not bring that back.
+//! Of two silences for the same name, the later one applies. An ended silence is kept for as long
+//! as its predecessor could have lasted. Otherwise an orchestrator that was away could bring the
+//! predecessor back.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +13,15 @@ use tradewind_engine::fleet::problem_kind::ProblemKind;
 use super::entry::Entry;
 
 pub(super) const MAX_DURATION_MS: u64 = 30 * 86_400_000;
-/// Those that apply at one time. As many again are kept after their end.
+/// The maximum number of active silences. Twice as many are stored, including ended ones.
 pub(super) const MAX_SILENCES: usize = 500;
 
 /// Adds silences, unless there are later ones for their names.
 pub(super) fn merge(all: &mut Vec<Silence>, more: Vec<Silence>, now: u64) {
     all.extend(more);
     all.retain(|it| now < it.since.saturating_add(MAX_DURATION_MS));
+
+    // Keep only the latest silence for each scope and name.
     all.sort_by(|one, other| {
         (&one.scope, &one.name, other.since, other.until).cmp(&(
             &other.scope,
@@ -28,6 +31,7 @@ pub(super) fn merge(all: &mut Vec<Silence>, more: Vec<Silence>, now: u64) {
         ))
     });
     all.dedup_by(|one, other| one.scope == other.scope && one.name == other.name);
+
     all.sort_by_key(|it| std::cmp::Reverse(it.until));
     all.truncate(2 * MAX_SILENCES);
     all.sort_by_key(|it| it.since);
@@ -45,28 +49,33 @@ impl Active {
         Active(SilenceScope::ALL.map(of_scope).into())
     }
 
-    /// The silence for one finding. If it concerns several rules or nodes, all of them have to be silenced.
+    /// Returns the silence that applies to a finding. If the finding concerns several rules or
+    /// nodes, all of them have to be silenced.
     pub(super) fn find(&self, problem: &ProblemEntry, subject: &str) -> Option<&Silence> {
         let kind = problem.kind.as_deref().unwrap_or_default();
         let for_each = |scope, names: &[String]| {
-            // An auth service is a rule too, but its problem is also that of the rules behind it.
+            // Silencing the subject is enough, except for an auth service, whose problem also
+            // affects the rules that use it.
             if names.iter().any(|it| it == subject) && kind != ProblemKind::AuthUnavailable.as_str()
             {
                 return self.named(scope, subject);
             }
             names.iter().map(|name| self.named(scope, name)).collect::<Option<Vec<_>>>()?.pop()
         };
+
         self.named(SilenceScope::Problem, &problem.id)
             .or_else(|| self.named(SilenceScope::Problem, kind))
             .or_else(|| for_each(SilenceScope::Rule, &problem.rules))
             .or_else(|| for_each(SilenceScope::Node, &problem.nodes))
     }
 
-    /// The silence for an open entry. The id of its group stands for it only if the operator could see it there.
+    /// Returns the silence that applies to an open entry. A silence for the entry's group applies
+    /// only if the entry was already open, so that the operator could see it in the group.
     pub(super) fn of_entry(&self, entry: &Entry) -> Option<&Silence> {
         if !entry.is_open() {
             return None;
         }
+
         let of_group = || {
             self.named(SilenceScope::Problem, &entry.group).filter(|it| entry.opened <= it.since)
         };

@@ -35,14 +35,15 @@ const MAX_TEXT_BYTES: usize = 512;
 pub struct OnCall {
     path: PathBuf,
     journal: Mutex<Journal>,
-    /// Other orchestrators get it whenever this one changes it.
+    /// The silences and notifications. Each change is sent to the other orchestrators.
     pub(crate) paging: watch::Sender<Paging>,
     /// Notified of changes that a crash should not lose.
     pub(crate) unsaved: Notify,
     webhook: Option<Webhook>,
-    /// The last failure, and the time from which the receiver wants the next try.
+    /// The last delivery failure, and the earliest time for the next attempt.
     undelivered: Mutex<Option<(Undelivered, u64)>>,
-    /// What was usual before the open incidents. Without it, a restart would take them for normal.
+    /// The baselines from before the open incidents. Without them, a restarted orchestrator would
+    /// regard the incidents as normal.
     pub(crate) baselines: Mutex<Vec<Baseline>>,
 }
 
@@ -69,7 +70,8 @@ pub(crate) enum SilenceError {
 }
 
 impl OnCall {
-    /// Reads the file in this directory. One that is unusable is set aside.
+    /// Loads the state from `directory`. An unreadable file is renamed, and the state then starts
+    /// empty.
     pub fn open(directory: &Path, webhook: Option<Webhook>) -> OnCall {
         let path = directory.join(FILE_NAME);
         let Stored { journal, paging, baselines, .. } = read(&path).unwrap_or_else(|error| {
@@ -80,6 +82,7 @@ impl OnCall {
             }
             Stored::default()
         });
+
         OnCall {
             path,
             journal: Mutex::new(journal),
@@ -104,7 +107,8 @@ impl OnCall {
         private_file::replace(&self.path, &bytes)
     }
 
-    /// Takes the findings of one evaluation, and returns the problems that have begun, become worse or ended.
+    /// Records the findings of one evaluation, and returns the problems that have begun, become
+    /// worse or ended.
     pub fn record(
         &self,
         found: &[Finding],
@@ -130,7 +134,7 @@ impl OnCall {
         self.journal.locked().open().next().is_some()
     }
 
-    /// Describes the lines of `check`, each with its past and its silence.
+    /// Describes the lines of `tradewind check`, each with its history and its silence.
     pub(crate) fn annotated(
         &self,
         lines: &[Line<'_>],
@@ -140,6 +144,7 @@ impl OnCall {
         let journal = self.journal.locked();
         let index = journal.index(now);
         let silences = self.active_silences(now);
+
         let entry_of = |finding: &Finding| index.get(&finding.id()).map(|at| &journal.entries[*at]);
         let silence_of = |finding: &&Finding| match entry_of(finding).filter(|it| it.is_open()) {
             Some(entry) => silences.of_entry(entry),
@@ -151,6 +156,7 @@ impl OnCall {
             let mut entries: Vec<&Entry> =
                 line.members.iter().filter_map(|it| entry_of(it)).collect();
             entries.sort_by_key(|it| (it.opened, it.group != it.problem.id));
+
             let id_of = |group: &Vec<&Entry>| {
                 if group.len() > 1 { group[0].group.clone() } else { group[0].problem.id.clone() }
             };
@@ -168,7 +174,8 @@ impl OnCall {
         lines.iter().map(annotate).collect()
     }
 
-    /// The problems that are open, or have ended within this period. Of too many, the worst are listed.
+    /// Returns the problems that are open or have ended within `period_ms`. If there are too many,
+    /// only the worst are returned.
     pub(crate) fn history(&self, period_ms: u64, now: u64) -> Vec<ProblemEntry> {
         let journal = self.journal.locked();
         let from = now.saturating_sub(period_ms);
@@ -189,7 +196,7 @@ impl OnCall {
         groups.iter().map(|group| together(group, describe)).collect()
     }
 
-    /// The last errors and warnings that are no longer found.
+    /// Returns the most recent errors and warnings that are no longer found.
     pub(crate) fn past(&self, most: usize) -> Vec<ProblemEntry> {
         self.journal.locked().past(most)
     }
@@ -199,7 +206,8 @@ impl OnCall {
         metric::write(&self.confirmed(&journal, now), now, text);
     }
 
-    /// The open entries that this process has seen lately, each with whether it is silenced or muted.
+    /// Returns the open entries that were seen recently. The flag beside each entry is whether it
+    /// is silenced or muted.
     fn confirmed<'a>(&self, journal: &'a Journal, now: u64) -> Vec<(&'a Entry, bool)> {
         let silences = self.active_silences(now);
         let open = journal.open().filter(|it| !it.is_unconfirmed(now));
@@ -215,12 +223,14 @@ impl OnCall {
         self.paging.borrow().silences.iter().filter(|it| now < it.until).cloned().collect()
     }
 
-    /// Records a silence that begins now. One without a duration ends the silence of its name.
+    /// Records a silence that begins now. A duration of zero ends the active silence with the same
+    /// scope and name.
     pub(crate) fn set_silence(&self, mut silence: Silence) -> Result<(), SilenceError> {
         let now = silence.since;
         let is_same = |it: &Silence| it.scope == silence.scope && it.name == silence.name;
         let active = self.silences(now);
         let is_new = !active.iter().any(is_same);
+
         let is_valid = |text: &str| !text.trim().is_empty() && text.len() <= MAX_TEXT_BYTES;
         match silence.until - now {
             0 if is_new => return Err(SilenceError::NotFound),
@@ -232,7 +242,9 @@ impl OnCall {
             _ if is_new && active.len() >= MAX_SILENCES => return Err(SilenceError::TooMany),
             _ => {}
         }
-        // The orchestrator that recorded the previous one may have a clock that is ahead.
+
+        // The new silence must be later than the previous one, which may come from an orchestrator
+        // whose clock is ahead.
         let previous =
             self.paging.borrow().silences.iter().find(|it| is_same(it)).map(|it| it.since);
         silence.since = previous.map_or(now, |since| now.max(since + 1));
@@ -242,12 +254,14 @@ impl OnCall {
 
     /// Adds silences and notifications of this or another orchestrator.
     pub fn merge(&self, more: Paging, now: u64) {
-        // Confirmations come every few seconds, and are neither passed on nor worth a write to the disk.
+        // Confirmations are not treated as changes. They arrive every few seconds, and are not
+        // worth forwarding or saving.
         let essence = |paging: &Paging| {
             let states =
                 paging.notifications.iter().map(|it| (it.created, it.is_sent, it.is_resolved));
             (paging.silences.clone(), Vec::from_iter(states))
         };
+
         let has_changed = self.paging.send_if_modified(|paging| {
             let before = essence(paging);
             silences::merge(&mut paging.silences, more.silences, now);
@@ -259,7 +273,8 @@ impl OnCall {
         }
     }
 
-    /// Posts what is due as one message. What the receiver does not accept stays due.
+    /// Posts all due notifications as one message. They stay due if the receiver does not accept
+    /// it.
     pub(crate) async fn notify(&self, cluster: &str, now: u64) {
         let Some(webhook) = &self.webhook else { return };
         let notifications = self.due(now);
@@ -272,6 +287,7 @@ impl OnCall {
             let problems = notifications.iter().map(|it| &it.problem).collect();
             result = webhook.post(&message::of_problems(webhook.format, cluster, problems)).await;
         }
+
         if result.is_ok() {
             self.merge(Paging { notifications, ..Paging::default() }, now);
         }
@@ -281,7 +297,7 @@ impl OnCall {
         });
     }
 
-    /// The notifications that have to be sent now. `merge` records that they were.
+    /// Returns the notifications to send now. Pass them to `merge` once they are delivered.
     pub fn due(&self, now: u64) -> Vec<Notification> {
         let journal = self.journal.locked();
         let open = self.confirmed(&journal, now).into_iter();
@@ -297,13 +313,13 @@ impl OnCall {
         notifications::due(&self.paging.borrow().notifications, &journal.entries, now)
     }
 
-    /// Posts a test, if there is a receiver.
+    /// Posts a test message. Returns `None` if no webhook is configured.
     pub(crate) async fn send_test(&self, cluster: &str) -> Option<Result<(), Undelivered>> {
         let webhook = self.webhook.as_ref()?;
         Some(webhook.post(&message::test(webhook.format, cluster)).await)
     }
 
-    /// The warning that notifications do not arrive.
+    /// Returns a warning if the last delivery failed.
     pub(crate) fn delivery_problem(&self) -> Option<Finding> {
         let text = self.undelivered.locked().as_ref()?.0.to_string();
         let next = Next::advise(Undelivered::NEXT, "tradewind notify test");

@@ -1,4 +1,5 @@
-//! The receiver of `--notify`. Its path and its credentials are secret, so errors name only its host.
+//! The webhook of `--notify`. Its path and its credentials are secret, so errors name only its
+//! host.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,12 +13,13 @@ use tradewind_platform::http_client::service_url::ServiceUrl;
 
 use super::message::MessageFormat;
 
-/// Shorter than an orchestrator's turn, so that the next one knows the result.
+/// The timeout of a delivery. It is shorter than an orchestrator's turn to send, so that the next
+/// orchestrator knows the result.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A receiver that asks for a longer pause would keep errors from everybody.
+/// The limit for `Retry-After`, because no errors are reported during the pause.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
-/// For how long an error that is not urgent has to last.
+/// The default for how long an error that is not urgent has to last before it is posted.
 pub(super) const DEFAULT_DELAY: Duration = Duration::from_secs(600);
 
 /// Where notifications are posted.
@@ -36,7 +38,7 @@ pub struct Webhook {
 pub(crate) struct Undelivered {
     origin: String,
     why: String,
-    /// How long after the start of this try the receiver wants the next one.
+    /// The delay that the receiver has requested, measured from the start of the failed attempt.
     pub(super) retry_after: Duration,
 }
 
@@ -56,6 +58,7 @@ impl Webhook {
         let ServiceUrl { origin, path, authorization } = &self.url;
         let undelivered =
             |why: String| Undelivered { origin: origin.clone(), why, retry_after: Duration::ZERO };
+
         let mut request = Request::post(format!("{origin}{path}"))
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, "tradewind");
@@ -79,7 +82,7 @@ impl Webhook {
     }
 }
 
-/// The header `Retry-After` is a date or a number of seconds, which has decimals at Discord.
+/// Parses `Retry-After`, which is a date or a number of seconds. Discord sends fractional seconds.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
     let wait = match text.parse() {

@@ -1,5 +1,5 @@
-//! Checks who calls before a service sees the call. What each method requires is in
-//! `control/port/caller.rs`.
+//! Authenticates and authorises each gRPC call before its service sees it. `control/port/caller.rs`
+//! defines the right that each method requires.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -20,7 +20,8 @@ use tradewind_control::port::token::{BadCredential, Token};
 use super::grpc_connection::GrpcConnectInfo;
 use super::status;
 
-/// A service that receives only calls that their callers may make. The `Caller` is an extension.
+/// Wraps a service so that it receives only authorised calls, with the `Caller` as a request
+/// extension.
 #[derive(Clone)]
 pub(super) struct Authorized<S> {
     inner: S,
@@ -32,18 +33,20 @@ impl<S> Authorized<S> {
         Authorized { inner, token }
     }
 
-    /// Whether the response may still be read, for calls whose response lasts; the stream of a node has
-    /// a check of its own.
+    /// Returns a check that the caller's credential is still valid, with which a long-lived
+    /// response is ended. A node's stream needs none, because its session checks that itself.
     fn may_read(&self, request: &Request<Body>, caller: &Caller) -> Option<MayRead> {
         let is_followed = request.uri().path().starts_with("/tradewind.v1.FollowService/");
         if is_followed || !matches!(caller, Caller::Known(_)) {
             return None;
         }
+
         let info = request.extensions().get::<GrpcConnectInfo>();
         let peer = info.and_then(|info| info.peer.clone());
         let is_exposed = info.is_some_and(|info| info.is_exposed);
         let authorization = request.headers().get(AUTHORIZATION).cloned();
         let token = self.token.clone();
+
         Some(Box::new(move || {
             let authorization = authorization.as_ref().map(HeaderValue::as_bytes);
             token.caller(authorization, peer.as_ref(), is_exposed).is_ok()
@@ -55,11 +58,13 @@ impl<S> Authorized<S> {
             let detail = "control ports refuse calls that a node forwarded";
             return Err(Status::permission_denied(detail));
         }
+
         let info = request.extensions().get::<GrpcConnectInfo>();
         let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let peer = info.and_then(|info| info.peer.as_ref());
         let right = required(request.method(), request.uri().path());
         let is_exposed = info.is_some_and(|info| info.is_exposed);
+
         match self.token.caller(authorization, peer, is_exposed) {
             Ok(caller) if caller.has(right) => {
                 if let Some(info) = info {
@@ -68,7 +73,7 @@ impl<S> Authorized<S> {
                 Ok(caller)
             }
             Ok(caller) => Err(Status::permission_denied(caller.refusal(right))),
-            // For those that have no credentials yet.
+            // Some methods, such as `Join`, are open to callers that have no credentials yet.
             Err(_) if Caller::Nobody.has(right) => Ok(Caller::Nobody),
             Err(why) => {
                 self.token.log_refusal(info.and_then(|info| info.tcp.remote_addr()));
@@ -106,9 +111,11 @@ where
                 let may_read = self.may_read(&request, &caller);
                 request.extensions_mut().insert(caller);
                 let answering = self.inner.call(request);
+
                 Box::pin(async move {
                     let response = answering.await?;
                     let Some(may_read) = may_read else { return Ok(response) };
+
                     let end = Status::unauthenticated("the credential was revoked or has expired");
                     let end = end.into_http::<Body>().headers().clone();
                     Ok(response.map(|body| Body::new(Lasting::new(body, may_read, Some(end)))))

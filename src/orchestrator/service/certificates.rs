@@ -1,5 +1,5 @@
-//! The certificate service: names that the fleet has certificates for, and the keys that nodes open private
-//! keys with.
+//! The certificate service. It manages the fleet's certificates, and gives nodes the sealing keys
+//! that decrypt the private keys.
 
 use std::sync::Arc;
 
@@ -39,33 +39,37 @@ use crate::records::Records;
 pub(crate) struct FleetCertificates {
     pub(crate) records: ErasedArc<Records>,
     pub(crate) cluster: ErasedArc<ClusterIdentity>,
-    /// Where this orchestrator orders certificates; none if it does not.
+    /// The ACME settings, or `None` if this orchestrator orders no certificates.
     pub(crate) acme: Option<AcmeSettings>,
     pub(crate) status: Arc<AcmeStatus>,
 }
 
 impl FleetCertificates {
-    /// The names in their normal form, if the caller may manage their certificates.
+    /// Normalises the names, and checks that the caller may manage their certificates.
     async fn allowed_names(&self, rights: Rights, names: &[String]) -> Result<Vec<String>, Status> {
         let names: Result<Vec<String>, NameError> =
             names.iter().map(|name| read_name(name)).collect();
         let names = names.map_err(|error| refused(&error))?;
+
         let patterns: Result<Vec<_>, _> = names.iter().map(|name| host_pattern(name)).collect();
         let patterns = patterns.map_err(|flaw| Status::invalid_argument(flaw.detail))?;
         rights.check_certificates(&self.records, patterns).await?;
         Ok(names)
     }
 
-    /// The managed names, then the hosts of rules that were skipped.
+    /// Returns the status of each managed name, followed by the hosts of rules for which no
+    /// certificate was ordered.
     fn rows(&self) -> Vec<CertificateStatus> {
         let held = self.records.certificates();
         let skipped = self.status.skipped_hosts().clone().into_iter();
         let skipped = skipped.filter(|(host, _)| !held.names.contains_key(host));
         let skipped: Vec<_> = skipped.map(|(host, skipped)| skipped_row(host, skipped)).collect();
+
         let account = held.account.as_ref().map(|held| &held.value);
         let directory = account.map_or("", |it| self.status.directory(self.acme.as_ref(), it));
         let is_moving = account.is_some_and(|account| account.directory != directory);
         let account_failure = self.status.account_failure().clone();
+
         let managed = held.names.into_values().map(|held| {
             let is_of_other_ca = held.state.value.is_of_other_ca(directory);
             let mut row = row(held);
@@ -80,13 +84,14 @@ impl FleetCertificates {
         managed.chain(skipped).collect()
     }
 
-    /// The keys that seal the ordered certificates and the next ones, the newest first.
+    /// Returns the keys that seal the existing ACME certificates and future ones, newest first.
     fn keys_of_ordered(&self) -> Vec<SealingKey> {
         let held = self.records.certificates();
         let Some(account) = held.account else { return Vec::new() };
         let sealed = held.names.values().filter_map(|held| held.certificate.as_ref());
         let mut needed: Vec<_> = sealed.map(|held| held.value.key.key).collect();
         needed.push(account.value.next_key);
+
         let newest = account.value.generation;
         let generations = (newest.saturating_sub(GENERATIONS)..=newest).rev();
         generations
@@ -102,6 +107,7 @@ impl FleetCertificates {
         if is_wildcard && chosen == Some(Challenge::Http) {
             return Err(status::with_next(&wildcard(), "add it without --http"));
         }
+
         // An orchestrator without --acme leaves all orders to the others, whose flags it does not know.
         let has_no_hook = self.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
         let next = "start the orchestrator with --acme-dns-hook PROGRAM";
@@ -132,16 +138,19 @@ impl CertificateService for FleetCertificates {
             let why = "this fleet orders no certificates";
             return Err(status::with_next(why, "start the orchestrator with --acme letsencrypt"));
         }
+
         let (names, challenge) = requested_names(request.get_ref())?;
         if names.is_empty() || names.len() > limits::MANAGED_NAMES {
             return Err(Status::invalid_argument("give at least one name"));
         }
+
         let mut names = self.allowed_names(Rights::of(&request), names).await?;
         names.sort_unstable();
         names.dedup();
         for name in &names {
             self.check_challenge(name, challenge)?;
         }
+
         let origin = NameOrigin::Operator;
         let added = names::add_with_challenge(&self.records, &names, origin, challenge, &author);
         let added = added.await.map_err(|error| refused(&error))?;
@@ -202,13 +211,16 @@ impl CertificateService for FleetCertificates {
         let Some(acme) = &self.acme else { return reply(false) };
         let name = read_name(&request.get_ref().name).ok().filter(|name| !name.starts_with("*."));
         let (Some(url), Some(name)) = (&acme.ask, name) else { return reply(false) };
+
         if let Some(held) = self.records.certificates().names.get(&name) {
-            // Its clients need not wait for what has failed.
+            // If the order has failed, the node should not keep clients waiting for it.
             return reply(held.state.value.failure.is_empty());
         }
+
         if agrees(&acme.ask_dialer, url, &name).await != Some(true) {
             return reply(false);
         }
+
         let added = names::add(&self.records, &[name], NameOrigin::Demand, "").await;
         added.map_err(|error| refused(&error))?;
         reply(true)
@@ -224,6 +236,7 @@ impl CertificateService for FleetCertificates {
             let detail = "only nodes that show their certificate get these keys";
             return Err(Status::permission_denied(detail));
         }
+
         let mut keys = self.keys_of_ordered();
         keys.extend(UploadKeys::of(&self.records.uploads(), &self.cluster.keys).used().cloned());
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(&key.bytes()));
@@ -248,6 +261,7 @@ fn row(held: HeldName) -> CertificateStatus {
     let certificate = held.certificate.map(|certificate| certificate.value);
     let (begins, ends) =
         certificate.map_or((0, 0), |certificate| (certificate.begins.0, certificate.ends.0));
+
     CertificateStatus {
         name: state.name,
         origin: state.origin.as_str().to_owned(),
@@ -279,5 +293,6 @@ fn author<T>(request: &Request<T>) -> String {
     caller.and_then(Caller::author).unwrap_or_default().to_owned()
 }
 
-/// After so many revocations of nodes no certificate has an old key any more.
+/// How many generations of sealing keys are searched. Revoking a node starts a new generation, and
+/// after this many no certificate still uses an older key.
 const GENERATIONS: u64 = 1_000;

@@ -1,7 +1,8 @@
 //! The names in a node's certificate, for clients such as curl that verify a host name.
 //!
-//! No node may pass for an orchestrator or for another node. So a certificate never has a host name
-//! that its holder chose, and has only an address from which the holder can send.
+//! A node must not be able to impersonate an orchestrator or another node. A certificate therefore
+//! never has a host name that the node chose, and has an IP address only if the node has connected
+//! from it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use std::time::Duration;
 use tradewind_control::port::own_address::source_towards;
 use tradewind_platform::identity::authority::NODE_HOST;
 
-/// The names for a node that advertises `peer_ip`, and calls from `source`. The orchestrators are
-/// given as `HOST:PORT`.
+/// Returns the certificate names for a node that advertises `peer_ip` and calls from `source`.
+/// `orchestrators` are given as `HOST:PORT`.
 pub(super) async fn of_node(
     peer_ip: &str,
     source: IpAddr,
@@ -23,8 +24,8 @@ pub(super) async fn of_node(
     std::iter::once(NODE_HOST.to_owned()).chain(is_named.then(|| source.to_string())).collect()
 }
 
-/// Whether the address is one of this machine, or one at which an orchestrator is advertised. The
-/// latter may be a load balancer, from which all calls seem to come.
+/// Whether `ip` belongs to this machine, or is the advertised address of an orchestrator. An
+/// advertised address may be a load balancer, from which all calls seem to come.
 async fn is_of_orchestrator(ip: IpAddr, orchestrators: &[String]) -> bool {
     let is_advertised = async {
         for orchestrator in orchestrators {
@@ -35,11 +36,13 @@ async fn is_of_orchestrator(ip: IpAddr, orchestrators: &[String]) -> bool {
         }
         false
     };
+
     source_towards(ip) == Some(ip)
         || tokio::time::timeout(LOOKUP_TIMEOUT, is_advertised).await.unwrap_or(true)
 }
 
-/// A node waits longer for its certificate.
+/// The timeout for resolving the orchestrators' names. It is shorter than a node's wait for its
+/// certificate.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

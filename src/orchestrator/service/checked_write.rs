@@ -1,4 +1,4 @@
-//! Commits the write of a person or a program, and finds what its author should be warned of.
+//! Commits a client's write, and collects the warnings for its author.
 
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::rules::relay_use::relay_use;
@@ -24,7 +24,8 @@ pub(crate) async fn write_and_warn(
     claim: Option<Box<HostClaim>>,
 ) -> Result<(Answer, Vec<Warning>), DriverError> {
     let (reading, fleet) = (records.clone(), fleet.clone());
-    // A whole configuration takes long to compare, and so does the first look at a large ledger.
+    // The checks need a blocking thread, because comparing a whole configuration or indexing a
+    // large ledger takes long.
     let comparing = tokio::task::spawn_blocking(move || {
         if !write.note.is_forced() {
             let checked = reading.readiness.check(&reading.view().ledger, &write.intents);
@@ -33,10 +34,13 @@ pub(crate) async fn write_and_warn(
         let warnings = warnings(&reading, &fleet, &write);
         Ok::<_, DriverError>((write, warnings))
     });
+
     let failed = |_| DriverError::Unavailable("the rules cannot be compared".to_owned());
     let (write, warnings) = comparing.await.map_err(failed)??;
+
     let (author, is_dry_run) = (write.note.author().to_owned(), write.dry_run);
     let answer = records.ask(|reply| Command::Write(write, claim, reply)).await??;
+
     if !is_dry_run {
         for (rule, warning) in &warnings {
             tracing::warn!(%rule, %author, "{warning}");
@@ -49,6 +53,7 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let (view, intents) = (records.view(), &write.intents);
     let changes = ProtectionChanges::of(&view.ledger, intents);
     let has_rollouts = !records.rollouts_under_way().is_empty();
+
     let mut warnings = records.protection.warnings(&view.hosts, intents, &changes, has_rollouts);
     warnings.extend(records.passthrough.warnings(&view.ledger, intents));
     warnings.extend(published_rules(&view.ledger, intents));
@@ -67,6 +72,7 @@ fn warnings_about_relays(fleet: &FleetState, intents: &[Intent]) -> Vec<Warning>
     if written.is_empty() {
         return Vec::new();
     }
+
     let traffic = fleet.intake.relay_reports();
     relay_warnings(&written, &relay_regions(&fleet.followers()), &traffic, fleet.clock.now())
 }

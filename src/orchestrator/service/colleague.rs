@@ -1,7 +1,8 @@
-//! The other orchestrators of the cluster: receives their node reports, and passes orders on.
+//! The client for the cluster's other orchestrators. It receives their node reports, and forwards
+//! drain orders to them.
 //!
-//! Nodes that follow another orchestrator stand among the own followers, so that status, propagation
-//! and the dashboard have all of them.
+//! Nodes that follow another orchestrator are added to this orchestrator's followers, so that the
+//! status, propagation and the dashboard cover the whole fleet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,14 +41,17 @@ use crate::fleet::others::Others;
 use crate::identity::ClusterIdentity;
 use crate::shared::Shared;
 
-/// Listens to all orchestrators that the shared log names, until this one ends.
+/// Runs a listening task for each other orchestrator in the shared log, until shutdown.
 pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
     let mut members = shared.others.members.subscribe();
     let mut listening: BTreeMap<String, Listener> = BTreeMap::new();
+
     loop {
         let named = members.borrow_and_update().clone();
         listening.retain(|url, _| named.contains(url));
-        // Once it is known, it is among them, which wakes this task.
+
+        // This orchestrator's URL may not be known yet. It is then added to the members later,
+        // which wakes this task.
         let own = shared.others.own_url.get();
         let others = || named.iter().filter(|url| own.is_some_and(|own| own != *url));
         shared.others.colleagues().named(others(), shared.clock.now());
@@ -55,6 +59,7 @@ pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
             let listen = || Listener(background::spawn(listen_to(shared.clone(), url.clone())));
             listening.entry(url.clone()).or_insert_with(listen);
         }
+
         tokio::select! {
             changed = members.changed() => if changed.is_err() { return },
             () = shared.stopping.cancelled() => return,
@@ -62,7 +67,7 @@ pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
     }
 }
 
-/// Ends with its entry.
+/// The task that listens to one orchestrator. It is aborted on drop.
 struct Listener(JoinHandle<()>);
 
 impl Drop for Listener {
@@ -71,12 +76,15 @@ impl Drop for Listener {
     }
 }
 
-/// The nodes of another orchestrator, by name: its number of their stream, and the own one.
+/// The nodes that follow another orchestrator.
 struct RemoteNodes {
     shared: ErasedArc<Shared>,
     url: Arc<str>,
+    /// For each node, the other orchestrator's number for its stream, and the local id of that
+    /// stream.
     streams: BTreeMap<NodeId, (u64, StreamId)>,
-    /// A revision that nodes report and that has not come from the shared log in time.
+    /// A position that a node has reported, but that did not arrive from the shared log within
+    /// `MAX_LAG`.
     missing: Option<Position>,
 }
 
@@ -89,14 +97,16 @@ async fn listen_to(shared: ErasedArc<Shared>, url: String) {
             Some(channel) => remote.listen(channel.clone()).await,
             None => Err(Status::invalid_argument("a malformed URL")),
         };
+
         match ended {
-            // It is this one, under another address.
+            // The URL is another address of this orchestrator.
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
                 tracing::debug!(%url, ?ended, "another orchestrator cannot be reached");
                 remote.shared.others.colleagues().lost(&url, remote.shared.clock.now());
             }
         }
+
         drop(remote);
         sleep(RETRY_INTERVAL).await;
     }
@@ -112,18 +122,21 @@ impl RemoteNodes {
                 purges: Some(self.shared.purges.logs().positions().to_wire()),
             },
         );
+
         let mut client =
             RelayServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let answer = timeout(RESPONSE_TIMEOUT, client.relay(request)).await;
         let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         self.shared.others.colleagues().heard(&self.url, "");
+
         while let Some(message) = reports.message().await? {
             if let Some(state) = &message.state {
                 self.take_state(state);
                 continue;
             }
             if let Some(update) = &message.purges {
-                // The next stream begins at this orchestrator's positions, so nothing is skipped.
+                // An error here loses no purges, because the next stream resumes at this
+                // orchestrator's positions.
                 let update = PurgeUpdate::from_wire(update, "purges").map_err(status::malformed)?;
                 self.shared.purges.receive(update.batches);
                 continue;
@@ -137,6 +150,7 @@ impl RemoteNodes {
                 self.take_heartbeat(heartbeat);
                 continue;
             }
+
             match read_node_report(&message) {
                 Ok(Some(report)) => self.take(report).await,
                 Ok(None) => {}
@@ -155,7 +169,8 @@ impl RemoteNodes {
     }
 
     fn take_heartbeat(&self, message: SendHeartbeatRequest) {
-        // A later release may know further kinds of sources.
+        // An unreadable heartbeat is ignored, because a later release may have new kinds of
+        // sources.
         let Ok(heartbeat) = read_heartbeat(message) else { return };
         let view = self.shared.records.view();
         if let Err(error) = self.shared.fleet.heartbeats.record(&heartbeat, &view.ledger) {
@@ -173,14 +188,17 @@ impl RemoteNodes {
             let entry = self.shared.fleet.followers().hello_via(*hello.clone(), via, age, now);
             let Some((own, is_new)) = entry else { return };
             self.streams.insert(node.clone(), (stream, own));
+
             if is_new {
                 let greeted = Command::Greeted(node, Some(hello));
                 drop(self.shared.records.commands.send(greeted).await);
             }
             return;
         }
+
         let held = self.streams.get(&node).filter(|(number, _)| *number == stream);
         let Some((_, own)) = held.copied() else { return };
+
         match said {
             None => {
                 self.streams.remove(&node);
@@ -217,21 +235,23 @@ impl RemoteNodes {
 }
 
 impl RemoteNodes {
-    /// Waits a moment until this orchestrator has a revision, too: a node may be faster, and what it
-    /// says of an unknown revision does not count.
+    /// Waits up to `MAX_LAG` for the local ledger to reach `active`. A node may receive a commit
+    /// before this orchestrator does, and its report of an unknown revision would be ignored.
     async fn wait_for(&mut self, active: Position) {
         let mut changed = self.shared.records.published.subscribe();
         let is_here = || self.shared.records.view().ledger.position() >= active;
         if is_here() || self.missing.is_some_and(|missing| missing >= active) {
             return;
         }
+
         let waiting = async { while !is_here() && changed.changed().await.is_ok() {} };
         self.missing = timeout(MAX_LAG, waiting).await.err().map(|_| active);
     }
 }
 
 impl Drop for RemoteNodes {
-    /// Whether the nodes still follow the other one is not known any more.
+    /// Marks the nodes as gone, because it is no longer known whether they follow the other
+    /// orchestrator.
     fn drop(&mut self) {
         let (now, mut followers) = (self.shared.clock.now(), self.shared.fleet.followers());
         for (node, (_, own)) in &self.streams {
@@ -240,7 +260,7 @@ impl Drop for RemoteNodes {
     }
 }
 
-/// Has another orchestrator send an order to a node that follows it.
+/// Forwards a drain order to the orchestrator that the node follows.
 pub(super) async fn order(
     cluster: &ClusterIdentity,
     others: &Others,
@@ -263,7 +283,6 @@ fn channel(cluster: &ClusterIdentity, url: &str) -> Option<Channel> {
     Some(endpoint.connect_with_connector_lazy(connector))
 }
 
-/// A request to another orchestrator.
 fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(bearer) = others.bearer(cluster)
@@ -274,13 +293,15 @@ fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -
     request
 }
 
-/// By how much the shared log may reach one orchestrator later than the nodes of another.
+/// How much later a commit may reach this orchestrator than the nodes of another one.
 const MAX_LAG: Duration = Duration::from_millis(300);
-/// More than full lists of silences and notifications with the longest names need.
+/// The size limit of a message. It fits full lists of silences and notifications with the longest
+/// names.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
 /// The pause between two attempts to reach another orchestrator.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long another orchestrator may take to accept a connection, and to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Finds out that an orchestrator is gone without a word.
+/// The interval of HTTP/2 pings, which detect an orchestrator that has vanished without closing the
+/// connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);

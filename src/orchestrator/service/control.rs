@@ -33,10 +33,9 @@ use crate::store::archive::Archived;
 use crate::store::error::StoreError;
 use crate::{command, recover};
 
-/// Mends the orchestrator.
 pub(crate) struct Control {
     pub(crate) shared: ErasedArc<Shared>,
-    /// For the nodes that are asked.
+    /// The token with which a recovery fetches ledgers from nodes.
     pub(crate) token: Option<Arc<str>>,
 }
 
@@ -46,12 +45,14 @@ impl ControlService for Control {
         let RecoverRequest { from, new_fleet, accept_loss, dry_run } = request.into_inner();
         let consent = Consent { new_fleet, loss: accept_loss };
         let request = command::Request { consent, dry_run };
+
         let done = recover::recover(&self.shared, &from, self.token.as_deref(), request).await;
         let Done { outcome, failures } = done.map_err(|failure| match failure {
             Failure::Recover(error) => status::not_recovered(&error),
             Failure::Driver(error) => status::failed(&error),
             Failure::TooManyNodes => Status::invalid_argument("too many nodes are named"),
         })?;
+
         let changes = outcome.recovered.filed.iter().take(CHANGES).map(words::historic_rule);
         let failure = |(from, why): (String, String)| RecoverFailure { from, why };
         Ok(Response::new(RecoverResponse {
@@ -79,15 +80,18 @@ impl ControlService for Control {
             "" => None,
             rule => Some(read_id(rule)?),
         };
+
         let (begin, number) = page_token.rsplit_once('/').unwrap_or((&rule, "0"));
         let after = (begin.to_owned(), number.parse().unwrap_or(0));
         let read = move |store: &Store| store.archived((&after.0, after.1), size);
         let (mut versions, total) = self.store(read).await?;
+
         let full = versions.len() == size;
         versions.retain(|one| only.as_ref().is_none_or(|rule| one.filed.record.id == *rule));
         let last = versions.last().filter(|_| full && versions.len() == size);
         let next_page_token = last
             .map_or_else(String::new, |last| format!("{}/{}", last.filed.record.id, last.number));
+
         let versions = versions.iter().map(|archived| archived_rule(archived, &reader)).collect();
         Ok(Response::new(ListArchivedResponse { versions, next_page_token, total }))
     }
@@ -100,6 +104,7 @@ impl ControlService for Control {
         let note = caller.sign(note_from_headers(request.metadata().as_ref()));
         let RestoreArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
+
         let wanted = id.clone();
         let archived = self.store(move |store| store.archived_of(&wanted)).await?;
         let mut named =
@@ -107,13 +112,16 @@ impl ControlService for Control {
         let named = named.next().ok_or_else(|| {
             Status::not_found(format!("there is no such archived version of rule {id}"))
         })?;
+
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
         let claim = Rights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
+
         let write = Write { intents, note, ..Write::default() };
         let written = write_and_warn(&self.shared.records, &self.shared.fleet, write, claim).await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Put))?;
+
         self.discard(id, Some(named.number)).await?;
         let mut response = words::put_response(&answer);
         words::add_warnings(response.result.as_mut_slice(), warnings);
@@ -129,18 +137,21 @@ impl ControlService for Control {
         let DiscardArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
         let number = (number > 0).then_some(number);
+
         // A caller may discard the versions that it may restore.
         let wanted = id.clone();
         let named = self.store(move |store| store.discardable(&wanted, number)).await?;
         let changes = named.iter().map(|one| (id.clone(), one.record.body.data().cloned()));
         rights.check_changes(&self.shared.records, changes.collect()).await?;
+
         let discarded = self.discard(id, number).await?;
         Ok(Response::new(DiscardArchivedResponse { discarded }))
     }
 }
 
 impl Control {
-    /// Takes archived versions out: one, or all of a rule. Gives how many.
+    /// Discards one archived version of a rule, or all of them if `number` is `None`. Returns how
+    /// many were discarded.
     async fn discard(&self, rule: RuleId, number: Option<u64>) -> Result<u64, Status> {
         let discarded =
             self.shared.records.ask(|reply| Command::Discard(rule, number, reply)).await;
@@ -148,7 +159,7 @@ impl Control {
         discarded.map_err(|error| status::refused(&error, WriteMethod::Delete))
     }
 
-    /// Reads the store on a thread that may wait for the disk.
+    /// Reads the store on a blocking thread.
     async fn store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
@@ -162,7 +173,7 @@ impl Control {
     }
 }
 
-/// The nodes that are known, with those that hold rules they have not sent.
+/// Lists the known nodes, and marks those that hold rules which the recovery did not receive.
 fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
     let followers = fleet.followers();
     let mut nodes: Vec<RecoveryNode> = followers
@@ -178,6 +189,7 @@ fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
             }
         })
         .collect();
+
     for (node, position) in &recovered.lacking {
         let position: Option<&Position> = Some(position);
         match nodes.iter_mut().find(|row| row.node == node.as_str()) {
@@ -199,7 +211,7 @@ fn archived_rule(archived: &Archived, reader: &Rights) -> ArchivedRule {
     ArchivedRule { number: archived.number, version: Some(version) }
 }
 
-/// Rules that an answer to `Recover` names.
+/// The maximum number of changed rules in a response to `Recover`.
 const CHANGES: usize = 1_000;
-/// Archived versions on one page.
+/// The maximum number of archived versions on one page.
 const PAGE: usize = 1_000;

@@ -1,4 +1,5 @@
-//! The fleet service: who has what, as the orchestrator heard it.
+//! The fleet service: the state of the nodes as they have reported it, and calls to drain or forget
+//! them.
 
 mod progress;
 
@@ -42,7 +43,6 @@ use crate::indexes::formats::lowest_format;
 use crate::problems::{all_problems, listed};
 use crate::shared::Shared;
 
-/// Shows the fleet.
 pub(crate) struct Fleet {
     pub(crate) shared: ErasedArc<Shared>,
 }
@@ -62,6 +62,7 @@ impl FleetService for Fleet {
         let wanted = Wanted::read(request.metadata());
         let selection = Selection::from(request.into_inner()).checked();
         let selection = selection.map_err(|why| Status::invalid_argument(why.to_string()))?;
+
         let shared = self.shared.clone();
         let make = move || match wanted {
             None => fleet_document::text(&shared, Reader::Command, &selection),
@@ -70,7 +71,8 @@ impl FleetService for Fleet {
         };
         let made = tokio::task::spawn_blocking(make).await;
         let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
-        // It is JSON, and so it is UTF-8.
+
+        // The document is JSON, so the conversion to UTF-8 loses nothing.
         let document = String::from_utf8_lossy(&made).into_owned();
         Ok(Response::new(GetFleetResponse { document }))
     }
@@ -97,6 +99,7 @@ impl FleetService for Fleet {
         let node = read_node(&request.into_inner().node)?;
         let forgetting =
             self.shared.records.ask(|reply| Command::Forget(node.clone(), reply)).await;
+
         match forgetting.and_then(|done| done).map_err(|error| status::failed(&error))? {
             Forgetting::Done => Ok(Response::new(ForgetNodeResponse {})),
             Forgetting::Unknown => Err(status::no_node(&node)),
@@ -121,8 +124,10 @@ impl FleetService for Fleet {
         if known == 0 {
             return Err(Status::not_found(format!("no node of group {group} is known")));
         }
+
         let forgotten = forget_all(&self.shared.records, nodes).await;
         let forgotten = forgotten.map_err(|error| status::failed(&error))?;
+
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let connected = count(known - forgotten);
         Ok(Response::new(ForgetGroupResponse { forgotten: count(forgotten), connected }))
@@ -135,6 +140,7 @@ impl FleetService for Fleet {
         let SetDrainingRequest { node, draining, keep } = request.into_inner();
         let node = read_node(&node)?;
         drain(&self.shared, &node, draining, draining && keep).await?;
+
         let kept = self
             .shared
             .fleet
@@ -145,7 +151,7 @@ impl FleetService for Fleet {
     }
 }
 
-/// Takes a node out of service or back in, and waits until it reports that.
+/// Drains or undrains a node, and waits until the node reports its new state.
 pub(crate) async fn drain(
     shared: &Shared,
     node: &NodeId,
@@ -154,6 +160,7 @@ pub(crate) async fn drain(
 ) -> Result<(), Status> {
     let order = DrainOrder { draining, keep };
     let stream = stream_for_orders(&shared.fleet, node, order)?;
+
     let reported = || {
         let followers = shared.fleet.followers();
         let report = followers.get(node).and_then(|follower| follower.report.as_ref());
@@ -161,6 +168,7 @@ pub(crate) async fn drain(
             keep && followers.get(node).is_some_and(|it| it.keeps_drain() == Some(false));
         report.is_some_and(|report| report.draining == draining) && !has_yet_to_keep
     };
+
     let via = shared.fleet.followers().get(node).and_then(|follower| follower.via.clone());
     let done = async {
         let sent = match via {
@@ -174,6 +182,7 @@ pub(crate) async fn drain(
         }
         sent
     };
+
     match timeout(TIMES.drained, done).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(status::not_at_node(node, "its stream has just ended", "try again")),
@@ -184,7 +193,8 @@ pub(crate) async fn drain(
     }
 }
 
-/// The stream over which a node takes this order.
+/// Returns the stream on which to send a drain order. Fails if the node is not connected, or is too
+/// old for such orders.
 fn stream_for_orders(
     fleet: &FleetState,
     node: &NodeId,
@@ -197,6 +207,7 @@ fn stream_for_orders(
         let flag = if keep { " --keep" } else { "" };
         format!("at its peer port: tradewind {command} {node}{flag} --node {node}")
     };
+
     match follower.stream {
         None => {
             let why = format!("node {node} is not connected to this orchestrator");
@@ -216,12 +227,11 @@ pub(super) fn read_node(name: &str) -> Result<NodeId, Status> {
     NodeId::parse(name).ok_or_else(refused)
 }
 
-/// How often the last report of a node is checked while its answer is awaited.
+/// How often `drain` checks the node's latest report.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A page of the fleet table; the first one with everything that needs attention, or only what concerns
-/// a `rule`. `here` is where the
-/// caller reaches this orchestrator.
+/// Returns a page of the node table. The first page also lists the fleet's problems, or only those
+/// of `rule`. `here` is the address at which the caller reached this orchestrator.
 pub(crate) fn nodes(
     shared: &Shared,
     page: &NodePage,
@@ -232,6 +242,7 @@ pub(crate) fn nodes(
     let fenced = view.fence.as_ref().map_or_else(String::new, ToString::to_string);
     let problems =
         if page.is_first() { listed(shared, &all_problems(shared), rule) } else { Vec::new() };
+
     let followers = shared.fleet.followers();
     let seen = shared.fleet.observe(&followers, view.ledger.position());
     let (mut nodes, next_page_token) = words::node_rows(&followers, page, &seen);
@@ -241,6 +252,7 @@ pub(crate) fn nodes(
             row.peer_address = address.to_string();
         }
     }
+
     let groups = if page.is_first() { groups(&followers, &seen) } else { Vec::new() };
     ListNodesResponse {
         nodes,

@@ -1,7 +1,7 @@
-//! The follow service, wired by hand: tonic's generated server would encode every message anew
-//! for every follower.
+//! The follow service, which streams rule changes to nodes. It is written by hand, because tonic's
+//! generated server would encode every message again for each node.
 //!
-//! Only the wiring; what is said on a stream stands in `session`.
+//! This module is only the gRPC plumbing. `session` implements the protocol.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -52,6 +52,7 @@ impl Service<http::Request<Body>> for FollowServer {
             if request.uri().path() != PATH {
                 return Ok(Status::unimplemented("there is only Follow").into_http());
             }
+
             let (head, body) = request.into_parts();
             let most = limits::FRAME_BYTES + limits::FRAME_SLACK;
             let decoder = ProstDecoder::<FollowRequest>::default();
@@ -67,19 +68,23 @@ fn serve(
     extensions: &http::Extensions,
     inbound: Streaming<FollowRequest>,
 ) -> http::Response<Body> {
-    // One frame waits; everything else is a cursor.
+    // The channel holds only one frame. A session tracks its position in the ledger instead of
+    // queueing commits.
     let (out, frames) = mpsc::channel(1);
+
     let certified = extensions.get::<Caller>().and_then(Caller::certificate).cloned();
     let local = local_ip(extensions);
     let peer = extensions.get::<GrpcConnectInfo>().and_then(|info| info.peer.as_ref());
     tokio::spawn(Session::new(shared, inbound, out, certified, peer.cloned(), local).run());
+
     let mut response = http::Response::new(Body::new(Frames { frames, is_over: false }));
     let grpc = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(CONTENT_TYPE, grpc);
     response
 }
 
-/// The frames of a stream, as they are: all followers are sent the same bytes, which are not copied.
+/// A response body of frames that are already encoded. All streams share the same bytes without
+/// copying them.
 struct Frames {
     frames: mpsc::Receiver<Result<Bytes, Status>>,
     is_over: bool,
@@ -96,14 +101,16 @@ impl http_body::Body for Frames {
         if self.is_over {
             return Poll::Ready(None);
         }
+
         let status = match std::task::ready!(self.frames.poll_recv(context)) {
             Some(Ok(frame)) => return Poll::Ready(Some(Ok(http_body::Frame::data(frame)))),
             Some(Err(status)) => status,
             None => Status::ok(""),
         };
+
         self.is_over = true;
         let mut trailers = HeaderMap::new();
-        // It fails only for details that are no header value.
+        // This fails only if the status details are not a valid header value.
         let _ = status.add_header(&mut trailers);
         Poll::Ready(Some(Ok(http_body::Frame::trailers(trailers))))
     }

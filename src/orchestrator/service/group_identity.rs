@@ -1,6 +1,6 @@
-//! The part of the identity service that is about groups: their tokens, joining and renewal.
+//! The part of the identity service for node groups: their tokens, joining and renewal.
 //!
-//! Joining and renewing write no record, so they also work while the store takes no writes.
+//! Joining and renewing write no record, so they also work while the store accepts no writes.
 
 use std::net::IpAddr;
 
@@ -17,13 +17,13 @@ use tradewind_proto::v1::{CreateGroupTokenRequest, CreateTokenResponse};
 use super::identity::{Identities, check_key};
 use super::token_limits::{check_lengths, lifetime};
 
-/// Networks that one token names.
+/// The maximum number of networks in one token.
 const MAX_NETWORKS: usize = 64;
-/// Bytes of a token, so that it fits into a request to join and into an HTTP header.
+/// The maximum size of a token, which has to fit into a join request and into an HTTP header.
 const MAX_TOKEN_BYTES: usize = 8 << 10;
 
 impl Identities {
-    /// The identity of a node that joins with the token of a group.
+    /// Checks a group token, and returns the identity of the node that joins with it.
     pub(super) fn admit_to_group(
         &self,
         token: &GroupToken,
@@ -33,6 +33,7 @@ impl Identities {
         let issued = self.cluster.issue_time();
         self.check_group_token(token, caller)?;
         check_key(public_key)?;
+
         let identity = token.identity(public_key, issued);
         if identity.revocation().is_some_and(|id| self.written(&id).is_some()) {
             let why = format!("{identity} was revoked: start it with an empty data directory");
@@ -41,8 +42,8 @@ impl Identities {
         Ok(identity)
     }
 
-    /// The identity in the next certificate of a node of this group. The node keeps its name, and gets
-    /// the rights of the token that it shows now.
+    /// Returns the identity for the renewed certificate of a group member. The node keeps its name,
+    /// and gets the rights of the token that it presents now.
     pub(super) fn renew_in_group(
         &self,
         node: &Identity,
@@ -57,6 +58,7 @@ impl Identities {
                  --join"
             )));
         };
+
         self.check_group_token(&token, caller)?;
         if token.region != node.region {
             return Err(self.refuse_group_token(&format!(
@@ -65,7 +67,9 @@ impl Identities {
                 token.region, node.region
             )));
         }
-        // A revoked node joins anew with a token that is newer than its certificate.
+
+        // The certificate must not be older than its token. Once revoked, a node would use a newer
+        // token to join again.
         let issued = node.issued.max(token.group.token_issued);
         Ok(Identity { name: node.name.clone(), ..token.identity(&[], issued) })
     }
@@ -76,8 +80,9 @@ impl Identities {
         checked.map_err(|why| self.refuse_group_token(&why.to_string()))
     }
 
-    /// Earlier releases answer every token of a group with UNAUTHENTICATED. Another code lets a node
-    /// tell a refusal from an orchestrator that has to be upgraded.
+    /// Logs a refusal and returns `PERMISSION_DENIED`. Earlier releases answer every group token
+    /// with `UNAUTHENTICATED`, so the code lets a node distinguish a refusal from an outdated
+    /// orchestrator.
     fn refuse_group_token(&self, why: &str) -> Status {
         self.log_refusal(why);
         Status::permission_denied(why)
@@ -90,9 +95,11 @@ impl Identities {
         self.authority()?;
         let caller = request.extensions().get();
         let issuer = self.admit_issuer(caller).await?;
+
         let CreateGroupTokenRequest { group, region, from, write, valid_ms } =
             request.get_ref().clone();
         check_lengths(&region, &write)?;
+
         let expires = WallTime(self.records.clock.wall().0.saturating_add(valid_ms));
         let token = GroupToken {
             cluster: self.cluster.id,
@@ -108,18 +115,19 @@ impl Identities {
             writes: write_prefixes(write)?,
             addresses: self.addresses(),
         };
+
         let record = TokenRecord::of_group(&token, rand::random(), issuer);
         let token = token.sign(&self.cluster.keys.key);
         if token.len() > MAX_TOKEN_BYTES {
             let detail = "the token would be too long: name fewer networks and prefixes";
             return Err(Status::invalid_argument(detail));
         }
+
         self.record_token(&record, caller).await?;
         Ok(CreateTokenResponse { token, expires_ms: expires.0 })
     }
 }
 
-/// Reads the name of a group in a request.
 pub(super) fn group_name(text: &str) -> Result<GroupName, Status> {
     GroupName::parse(text).ok_or_else(|| {
         Status::invalid_argument(format!(
@@ -134,6 +142,7 @@ fn networks(texts: &[String]) -> Result<Vec<Network>, Status> {
         let detail = format!("a token names at most {MAX_NETWORKS} networks");
         return Err(Status::invalid_argument(detail));
     }
+
     let network = |text: &String| {
         Network::parse(text).ok_or_else(|| {
             Status::invalid_argument(format!("{text:?} is not a network such as 10.1.0.0/16"))
@@ -142,17 +151,20 @@ fn networks(texts: &[String]) -> Result<Vec<Network>, Status> {
     texts.iter().map(network).collect()
 }
 
-/// The prefixes of a token, in which the empty one stands for `*`.
+/// Validates the write prefixes of a group token. `*` becomes the empty prefix, which matches every
+/// rule.
 fn write_prefixes(wanted: Vec<String>) -> Result<Vec<String>, Status> {
-    // The group takes one place among the prefixes of a certificate.
+    // A certificate uses one of its prefixes to name the group.
     let most = limits::WRITE_PREFIXES - 1;
     if wanted.len() > most {
         let detail = format!("the token of a group names at most {most} prefixes");
         return Err(Status::invalid_argument(detail));
     }
+
     if wanted.iter().any(|prefix| prefix.is_empty() || prefix.starts_with(GROUP_PREFIX)) {
         let detail = "a prefix is empty or begins no rule id: use '*' to allow every rule";
         return Err(Status::invalid_argument(detail));
     }
+
     Ok(if wanted.iter().any(|prefix| prefix == "*") { vec![String::new()] } else { wanted })
 }

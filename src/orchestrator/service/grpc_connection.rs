@@ -31,7 +31,7 @@ pub(crate) const BOUNDS: PortBounds = PortBounds {
     spare: 256,
 };
 
-/// Connections as they are accepted.
+/// Accepts connections, and yields each one when its handshake is complete.
 pub(super) fn incoming(
     listener: TcpListener,
     bounds: PortBounds,
@@ -46,20 +46,23 @@ pub(super) fn incoming(
                 () = sender.closed() => return,
             };
             let Some((stream, permit)) = next else { return };
+
             let (sender, tls) = (sender.clone(), tls.clone());
             // A slow handshake holds up no other connection.
             tokio::spawn(async move {
                 let Ok((stream, peer)) = stream::accept(stream, &tls).await else {
                     return;
                 };
+
                 let preface = Some((0, Box::pin(tokio::time::sleep(bounds.head))));
                 let permit = Arc::new(permit);
                 let connection = GrpcConnection { stream, peer, preface, permit };
-                // Fails only while the port is closed.
+                // Sending fails only if the port has been closed.
                 let _ = sender.send(Ok(connection)).await;
             });
         }
     });
+
     ReceiverStream::new(receiver)
 }
 
@@ -67,7 +70,7 @@ pub(super) fn incoming(
 pub(super) struct GrpcConnection {
     stream: ServerStream,
     peer: Option<Peer>,
-    /// Bytes received and the deadline, until the preface is complete.
+    /// The number of bytes received, and the deadline. `None` once the preface is complete.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
     permit: Arc<ConnectionPermit>,
 }
@@ -81,13 +84,15 @@ impl AsyncRead for GrpcConnection {
         let connection = &mut *self;
         let before = buffer.filled().len();
         let read = Pin::new(&mut connection.stream).poll_read(cx, buffer);
+
         let Some((heard, late)) = &mut connection.preface else { return read };
         *heard += buffer.filled().len() - before;
         if *heard >= PREFACE {
             connection.preface = None;
             return read;
         }
-        // Also when bytes arrived: a byte now and then must not extend the deadline.
+
+        // The deadline is checked even if bytes have arrived, so that a trickle cannot extend it.
         if late.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
@@ -135,31 +140,32 @@ impl Connected for GrpcConnection {
     }
 }
 
-/// The other end of a connection; an extension of each request.
+/// Information about the client's connection, which each request carries as an extension.
 #[derive(Clone)]
 pub(super) struct GrpcConnectInfo {
     pub(super) tcp: TcpConnectInfo,
-    /// Who is there, where a certificate says so.
+    /// The client's identity, if it has presented a certificate.
     pub(super) peer: Option<Peer>,
-    /// See `ServerStream::is_exposed`.
+    /// Whether the connection comes from another machine without TLS. See
+    /// `ServerStream::is_exposed`.
     pub(super) is_exposed: bool,
     pub(super) permit: Arc<ConnectionPermit>,
 }
 
-/// Where the caller reaches this port.
+/// Returns the address at which the caller reached this port.
 pub(super) fn local_ip(extensions: &http::Extensions) -> Option<IpAddr> {
     let tcp = &extensions.get::<GrpcConnectInfo>()?.tcp;
     Some(tcp.local_addr()?.ip().to_canonical())
 }
 
-/// The address from which the caller connects.
 pub(super) fn remote_ip(extensions: &tonic::Extensions) -> Option<IpAddr> {
     Some(extensions.get::<GrpcConnectInfo>()?.tcp.remote_addr()?.ip())
 }
 
-/// Connections whose handshake is over, and that are not served yet.
+/// The maximum number of connections that have completed their handshake and wait to be served.
 const HANDSHAKES: usize = 64;
-/// The preface and the head of the SETTINGS frame that has to follow it (RFC 9113, section 3.4).
+/// The length of the HTTP/2 preface and of the header of the SETTINGS frame that must follow it
+/// (RFC 9113, section 3.4).
 const PREFACE: usize = 24 + 9;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which rules that were written at nodes an orchestrator may adopt.
+//! Checks whether the orchestrator may adopt the overrides that a node hands in.
 
 use tonic::{Code, Status};
 use tradewind_control::port::caller::Caller;
@@ -17,34 +17,39 @@ use super::rights::Rights;
 use crate::records::Records;
 use crate::shared::Shared;
 
-/// Whether these are the bytes of a rule, of this release or a later one: only such bytes may
-/// become history, for nobody could ever show or edit others.
+/// Whether an override is a deletion, or decodes as a rule of this or a later release. Other bytes
+/// must stay out of the ledger, because nobody could show or edit them.
 pub(super) fn says_a_rule(offered: &Override) -> bool {
     offered.body.data().is_none_or(|data| rule_to_proto(&offered.id, data).is_ok())
 }
 
-/// Whether a rule may have been written at a node, as its certificate says. It may come through another
-/// node, and the author may be gone. One that showed no certificate may write all.
+/// Whether the certificate of the node `author` allows it to write this rule. A node without a
+/// certificate may write any rule. The author need not be connected, because another node may hand
+/// in its overrides.
 pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bool {
     let is_allowed = match shared.fleet.followers().get(author) {
         Some(author) => may_write(&author.hello.writes, id.as_str()),
-        // A node of a group can have itself forgotten, and must not lose its limits by that.
+        // A member of a node group can have itself forgotten, which must not lift its limits.
         None => shared.cluster.authority.is_none() || GroupName::suggested_by(author).is_none(),
     };
     is_allowed && id.kind() == RecordKind::Rule
 }
 
-/// Why the person who wrote a rule at a node may not write it for its hosts, if so.
+/// Checks the rights of the token holder who wrote an override to its hosts. Returns the reason for
+/// a refusal, or `None` if the write is allowed.
 pub(super) async fn refused_hosts(
     records: &ErasedArc<Records>,
     offered: &Override,
 ) -> Result<Option<String>, Status> {
     let Some(writer) = &offered.writer else { return Ok(None) };
     let identity = Identity::from(&writer.certificate);
-    // A writer's certificate has no role. The node that signed a drain has checked for an operator.
+
+    // A writer's certificate has no role. The node that signed a drain has already checked that the
+    // writer is an operator.
     if is_drain_rule_id(offered.id.as_str()) && !identity.is_limited() {
         return Ok(None);
     }
+
     let rights = Rights::new(Some(Caller::Known(identity)));
     let change = (offered.id.clone(), offered.body.data().cloned());
     match rights.check_changes(records, vec![change]).await {

@@ -1,7 +1,8 @@
-//! The identity service: join tokens become certificates, persons get tokens, and both are revoked.
+//! The identity service. It exchanges join tokens for certificates, issues tokens, and revokes
+//! both.
 //!
-//! A used join token and a revocation are records of the ledger, so a restored store keeps them once
-//! the fleet has told it, and nodes know them, too.
+//! Used join tokens and revocations are records of the ledger. Nodes therefore know them too, and a
+//! store that is restored from a backup gets them back from the fleet.
 
 use std::net::IpAddr;
 use std::sync::Mutex;
@@ -40,14 +41,13 @@ use crate::fleet::state::FleetState;
 use crate::identity::ClusterIdentity;
 use crate::records::Records;
 
-/// Issues what the CA certifies.
 pub(crate) struct Identities {
     pub(crate) records: ErasedArc<Records>,
     pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) cluster: ErasedArc<ClusterIdentity>,
     /// The gRPC URLs of all orchestrators that share a log.
     pub(crate) members: watch::Receiver<Vec<String>>,
-    /// When a refusal was logged last.
+    /// When a refused join was last logged.
     pub(crate) logged: Mutex<Option<Instant>>,
 }
 
@@ -59,7 +59,7 @@ impl Identities {
         })
     }
 
-    /// Logs why a node may not join; at most once in a few seconds, as this call needs no credentials.
+    /// Logs why a node may not join. The log is rate-limited, because anybody can call `Join`.
     pub(super) fn log_refusal(&self, why: &str) {
         let mut logged = self.logged.locked();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
@@ -73,6 +73,7 @@ impl Identities {
         Status::unauthenticated(why)
     }
 
+    /// Returns when the record with this id was written, if it exists.
     pub(super) fn written(&self, id: &RuleId) -> Option<WallTime> {
         self.records.view().written(id)
     }
@@ -86,14 +87,15 @@ impl Identities {
         std::iter::once(own.clone()).chain(others).take(MAX_ADDRESSES).collect()
     }
 
-    /// Waits until the nodes have reported what a restored store may lack. Fails while revocations may
-    /// be missing, and if the caller turns out to be revoked.
+    /// Waits until the nodes have had the chance to supply revocations that a restored store lacks.
+    /// Fails if revocations may still be missing, or if the caller turns out to be revoked.
     pub(super) async fn await_revocations(&self, caller: Option<&Caller>) -> Result<(), Status> {
         let mut awaits_nodes = self.records.awaits_nodes.subscribe();
         tokio::select! {
             _ = awaits_nodes.wait_for(|waits| !waits) => {}
             () = self.records.commands.closed() => return Err(status::failed(&DriverError::Stopped)),
         }
+
         self.check_caller(caller)?;
         match (&self.records.view().fence, caller) {
             (None | Some(Fence::StoreFailed(_)), _) => Ok(()),
@@ -117,7 +119,7 @@ impl Identities {
         }
     }
 
-    /// Adds records that are no rules.
+    /// Commits marks, which are ledger records other than rules, such as revocations.
     pub(super) async fn mark(
         &self,
         marks: Vec<RuleId>,
@@ -140,17 +142,19 @@ impl Identities {
             tracing::error!(%error, "a certificate cannot be issued");
             Status::internal("the certificate cannot be issued")
         })?;
+
         Ok(chain
             .iter()
             .map(|one: &CertificateDer<'_>| bytes::Bytes::copy_from_slice(one))
             .collect())
     }
 
-    /// Uses up the join token of one node, and gives the identity of that node.
+    /// Consumes a single-use join token, and returns the identity of its node.
     async fn admit_node(&self, grant: Grant, public_key: &[u8]) -> Result<Identity, Status> {
         let refuse = |why: &str| self.refuse_join(why);
         let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
         grant.check_validity((self.cluster.id, &keys), now).map_err(|bad| refuse(bad.as_str()))?;
+
         let joined = grant.identity.joining();
         let joined = joined.ok_or_else(|| Status::internal("the token has no name"))?;
         let check_revocation = || {
@@ -161,7 +165,9 @@ impl Identities {
         };
         check_revocation()?;
         check_key(public_key)?;
-        // The token is used before anything is certified: another orchestrator may have it, too.
+
+        // The token is marked as used before a certificate is issued, because it may also have been
+        // presented to another orchestrator.
         let since = Some(grant.identity.issued);
         let note = CommitNote::new("", &format!("node {} joined", grant.identity.name));
         let write = Write { marks: vec![joined], unmarked_since: since, note, ..Write::default() };
@@ -175,6 +181,7 @@ impl Identities {
             }
             Err(error) => return Err(status::failed(&error)),
         }
+
         let issued = self.cluster.issue_time();
         // The write may have waited for a merge, which can bring a revocation.
         check_revocation()?;
@@ -188,12 +195,14 @@ impl IdentityService for Identities {
         let caller = caller_address(&request)?;
         let JoinRequest { token, public_key, peer_ip } = request.into_inner();
         let token = JoinToken::read(&token).map_err(|bad| self.refuse_join(bad.as_str()))?;
+
         let names = certified_names::of_node(&peer_ip, caller, &self.addresses()).await;
         self.await_revocations(None).await?;
         let identity = match token {
             JoinToken::Group(token) => self.admit_to_group(&token, &public_key, caller)?,
             JoinToken::Node(grant) => self.admit_node(*grant, &public_key).await?,
         };
+
         let certificates = self.certify(&identity, &public_key, &names)?;
         tracing::info!(node = %identity.name, region = %identity.region, "a node joined");
         Ok(Response::new(JoinResponse { certificates }))
@@ -205,17 +214,21 @@ impl IdentityService for Identities {
             Some(Caller::Known(identity) | Caller::Expired(identity)) => identity.clone(),
             _ => return Err(Status::permission_denied("only the holder renews a certificate")),
         };
+
         let RenewRequest { public_key, token, peer_ip } = request.get_ref();
         let source = caller_address(&request)?;
         let names = certified_names::of_node(peer_ip, source, &self.addresses()).await;
+
         let peer = request.extensions().get::<GrpcConnectInfo>().and_then(|it| it.peer.as_ref());
-        // The retirement of a former key would not end a certificate of the current one.
+        // A certificate from a former cluster key needs an up-to-date check, because the renewed
+        // certificate would survive that key's retirement.
         if let Some(peer) = peer.filter(|peer| peer.key != self.cluster.keys.key.public()) {
             self.await_revocations(None).await?;
             if self.cluster.token.is_certificate_revoked(&identity, &peer.key) {
                 return Err(status::revoked(false));
             }
         }
+
         // The new certificate keeps `issued`, so every revocation of the old one applies to it.
         let identity = match identity.group() {
             Some(group) => self.renew_in_group(&identity, &group.name, token, source)?,
@@ -247,6 +260,7 @@ impl IdentityService for Identities {
             true => "former",
             false => "retired",
         };
+
         let keys = self.cluster.trust().keys().into_iter();
         let keys = keys.map(|key| ClusterKey { key: key.to_string(), state: state(&key).into() });
         let users_of_former_keys = self.cluster.users_of_former_keys(&self.fleet.followers());
@@ -258,6 +272,7 @@ impl IdentityService for Identities {
         let former = self.cluster.valid_keys().into_iter().filter(|key| *key != current);
         let marks: Vec<RuleId> = former.filter_map(|key| retirement_of_key(&key)).collect();
         let retired = u32::try_from(marks.len()).unwrap_or(u32::MAX);
+
         if retired > 0 {
             self.mark(marks, "retired the former cluster keys", &author(&request)).await?;
         }
@@ -286,7 +301,7 @@ fn caller_address<T>(request: &Request<T>) -> Result<IpAddr, Status> {
     remote_ip(request.extensions()).ok_or_else(|| Status::unavailable("the connection has ended"))
 }
 
-/// Refuses what is no uncompressed point of P-256: 0x04, x, y.
+/// Checks that a key has the form of an uncompressed P-256 point: 0x04, x, y.
 pub(super) fn check_key(key: &[u8]) -> Result<(), Status> {
     if key.len() == 65 && key[0] == 4 {
         return Ok(());
@@ -300,9 +315,9 @@ pub(super) fn author<T>(request: &Request<T>) -> String {
     caller.and_then(Caller::author).unwrap_or_default().to_owned()
 }
 
-/// How long the certificate of a node is valid; it is renewed after two thirds.
+/// How long a node's certificate is valid. The node renews it after two thirds of this time.
 pub(crate) const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
-/// Between two log messages about nodes that may not join.
+/// The minimum time between two log messages about refused joins.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Orchestrators that a join token names.
+/// The maximum number of orchestrators that a join token names.
 const MAX_ADDRESSES: usize = 16;

@@ -1,4 +1,5 @@
-//! The gRPC services: they pass calls to the driver and read what it publishes.
+//! The gRPC services. They send writes to the commit driver, and answer reads from the snapshot
+//! that it publishes.
 
 mod certified_names;
 pub(crate) mod checked_write;
@@ -31,5 +32,5 @@ mod tokens;
 mod uploads;
 mod write_trace;
 
-/// What a method answers.
+/// The result of a gRPC method.
 type Reply<T> = Result<tonic::Response<T>, tonic::Status>;

@@ -50,8 +50,10 @@ impl RelayService for NodeReportService {
         if request.get_ref().process == self.shared.others.process {
             return Err(Status::failed_precondition("an orchestrator does not report to itself"));
         }
+
         let positions = Option::from_wire(&request.get_ref().purges, "purges");
         let cursor = positions.map_err(status::malformed)?.map(Cursor::at).unwrap_or_default();
+
         let (out, messages) = mpsc::channel(64);
         let shared = self.shared.clone();
         background::spawn(async move {
@@ -64,12 +66,13 @@ impl RelayService for NodeReportService {
                 () = shared.stopping.cancelled() => {}
             }
         });
+
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
 }
 
 async fn send_reports(shared: &Shared, out: &Out) {
-    // A message that arrives from now on may be in the list, too; it is then sent twice.
+    // Subscribing before the snapshot is taken loses no message, but may send one twice.
     let mut messages = shared.others.node_reports.listen();
     let last = latest_reports(&shared.fleet, &shared.others);
     for report in &last {
@@ -78,6 +81,7 @@ async fn send_reports(shared: &Shared, out: &Out) {
         }
     }
     drop(last);
+
     let mut ticks = tokio::time::interval(STATE_INTERVAL);
     loop {
         let message = tokio::select! {
@@ -91,6 +95,7 @@ async fn send_reports(shared: &Shared, out: &Out) {
                 continue;
             }
         };
+
         let message = match message {
             Ok(message) => message,
             Err(RecvError::Lagged(_)) => {
@@ -99,6 +104,7 @@ async fn send_reports(shared: &Shared, out: &Out) {
             }
             Err(RecvError::Closed) => return,
         };
+
         let (node, stream, said) = &*message;
         let opened = shared.fleet.followers().get(node).and_then(|follower| follower.opened());
         let report =
@@ -154,7 +160,7 @@ async fn send_paging(on_call: &OnCall, out: &Out) {
     }
 }
 
-/// What is wrong with the machine of this orchestrator.
+/// Describes a failed store or a full disk at this orchestrator.
 fn own_trouble(records: &Records, dependencies: &Dependencies) -> Option<String> {
     match &records.view().fence {
         Some(fence @ Fence::StoreFailed(_)) => Some(fence.to_string()),
@@ -167,11 +173,13 @@ fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
     let (mut reports, followers) = (Vec::new(), fleet.followers());
     for follower in followers.iter().filter(|follower| follower.via.is_none()) {
         let Some(stream) = follower.stream else { continue };
+
         let report = follower
             .report
             .clone()
             .map(|report| FromNode::Report(Box::new(report), ReportDetails::default()));
         let hello = FromNode::Hello(Box::new(follower.hello.clone()));
+
         for said in [Some(hello), report].into_iter().flatten() {
             let node = &follower.hello.node;
             reports.push(node_report(fleet, others, node, stream, follower.opened(), Some(said)));

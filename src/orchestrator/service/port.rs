@@ -1,6 +1,6 @@
 //! The gRPC port: all services, with reflection and health. All but health require the token.
 //!
-//! The limits on calls are here, those on connections in `grpc_connection`.
+//! This module sets the limits on calls, and `grpc_connection` sets the limits on connections.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -47,6 +47,7 @@ pub(crate) async fn serve_grpc(
     let stopping = shared.stopping.clone();
     let guard = shared.cluster.token.clone();
     let routes = own_services(&shared, token);
+
     let (health, health_service) = tonic_health::server::health_reporter();
     report_services(&health).await;
     let mut changed = shared.records.published.subscribe();
@@ -56,13 +57,15 @@ pub(crate) async fn serve_grpc(
             report_writes(&shared.records, &health).await;
         }
     };
+
     let (Ok(reflection), Ok(reflection_alpha)) =
         (described().build_v1(), described().build_v1alpha())
     else {
         tracing::error!("gRPC is not served: the built-in protobuf descriptors are malformed");
         return;
     };
-    // The one service without a token: its requests have to be cheap.
+
+    // The health service requires no token, so its requests have to be cheap.
     let health_service = health_service.max_decoding_message_size(HEALTH_BYTES);
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
@@ -78,9 +81,10 @@ pub(crate) async fn serve_grpc(
             grpc_connection::incoming(listener, grpc_connection::BOUNDS, tls),
             stopping.cancelled_owned(),
         );
+
     let served = tokio::select! {
         served = serving => served,
-        // It ends only after the orchestrator's state is gone.
+        // Health reporting ends only after the orchestrator's state has been dropped.
         () = reporting => return,
     };
     if let Err(error) = served {
@@ -103,6 +107,7 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
         fleet: shared.fleet.clone(),
         rules: rules.clone(),
     };
+
     let rules = RuleServiceServer::new(rules)
         .max_decoding_message_size(limits::RULE_TEXT_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
@@ -112,9 +117,11 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
     let rollouts = RolloutServiceServer::new(rollouts)
         .max_decoding_message_size(limits::RULE_TEXT_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
+
     let control = control::Control { shared: shared.clone(), token: token.map(Arc::from) };
     let control = ControlServiceServer::new(control);
     let follow = follow::FollowServer { shared: shared.clone() };
+
     let identities = Identities {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
@@ -122,18 +129,21 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
         members: shared.others.members.subscribe(),
         logged: Mutex::default(),
     };
-    // Nodes join without credentials: their messages have to be small.
+    // Nodes join without credentials, so these messages have to be small.
     let identities =
         IdentityServiceServer::new(identities).max_decoding_message_size(IDENTITY_BYTES);
+
     let certificates = CertificateServiceServer::new(FleetCertificates {
         records: shared.records.clone(),
         cluster: shared.cluster.clone(),
         acme: shared.acme.clone(),
         status: shared.acme_status.clone(),
     });
+
     let reports =
         RelayServiceServer::new(node_reports::NodeReportService { shared: shared.clone() });
     let sync = SyncHeartbeats { records: shared.records.clone(), fleet: shared.fleet.clone() };
+
     let purges = PurgeCalls {
         purges: shared.purges.clone(),
         records: shared.records.clone(),
@@ -142,6 +152,7 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
     // In a forwarded request, each purge repeats its hosts and limits.
     let purges = PurgeServiceServer::new(purges).max_decoding_message_size(8 * MAX_REQUEST_BYTES);
     let problems = ProblemServiceServer::new(Problems { shared: shared.clone() });
+
     Routes::default()
         .add_service(Authorized::new(Strict::new(rules), guard.clone()))
         .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
@@ -156,7 +167,7 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
         .add_service(Authorized::new(reports, guard))
 }
 
-/// The descriptors that reflection offers.
+/// Returns a builder for the reflection service, with all descriptors registered.
 fn described() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
@@ -165,15 +176,15 @@ fn described() -> tonic_reflection::server::Builder<'static> {
         .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
 }
 
-/// Says over the health service what is always served.
+/// Reports the services that are always available as healthy.
 async fn report_services(health: &HealthReporter) {
     health.set_serving::<FleetServiceServer<fleet::Fleet>>().await;
     health.set_serving::<ControlServiceServer<control::Control>>().await;
     health.set_serving::<follow::FollowServer>().await;
 }
 
-/// Says over the health service whether rules can be written. Everything else works behind a fence,
-/// and `recover` and the nodes need it: the server as a whole stays in service.
+/// Reports the rule service as healthy only while the orchestrator is not fenced. The server as a
+/// whole stays healthy, because `recover` and the nodes need the other services even then.
 async fn report_writes(records: &Records, health: &HealthReporter) {
     if records.view().fence.is_none() {
         health.set_serving::<RuleServiceServer<rules::Rules>>().await;
@@ -182,20 +193,21 @@ async fn report_writes(records: &Records, health: &HealthReporter) {
     }
 }
 
-/// Calls of WatchRules at one time.
+/// The maximum number of concurrent `WatchRules` calls.
 const MAX_WATCHERS: usize = 1_024;
-/// Calls at one time on one connection.
+/// The maximum number of concurrent calls on one connection.
 const STREAMS: u32 = 256;
-/// Bytes of a health request: the name of a service.
+/// The size limit of a health request, which contains only the name of a service.
 const HEALTH_BYTES: usize = 1 << 10;
 /// The initial flow-control window of a stream: one frame and some room.
 const WINDOW: u32 = 2 << 20;
-/// Bytes of a message about identities: a token and a key.
+/// The size limit of a request to the identity service, which has to fit a token and a key.
 const IDENTITY_BYTES: usize = 16 << 10;
-/// Bytes of the headers of one call.
 const HEADER_BYTES: u32 = 16 << 10;
-/// A shorter interval closes healthy streams when one machine holds thousands of them.
+/// The interval of HTTP/2 pings. A shorter one closes healthy streams when one machine holds
+/// thousands of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(40);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Enough for `WaitForRules` with the ids of 100,000 rules.
+/// The size limit of a request to the fleet service. It fits `WaitForRules` with the ids of 100,000
+/// rules.
 const MAX_FLEET_REQUEST_BYTES: usize = 16 << 20;

@@ -84,11 +84,13 @@ pub(crate) fn set_silence(
     caller: &Caller,
 ) -> Result<Silence, Status> {
     check_subject(shared, &request, caller)?;
+
     let SilenceChange { scope, name, duration_ms, reason } = request;
     let author = caller.sign(CommitNote::new(author, "")).author().to_owned();
     let since = shared.clock.wall().0;
     let silence =
         Silence { scope, name, since, until: since.saturating_add(duration_ms), reason, author };
+
     shared.on_call.set_silence(silence.clone()).map_err(|error| match error {
         SilenceError::NotFound => Status::not_found(error.to_string()),
         SilenceError::TooMany => Status::resource_exhausted(error.to_string()),
@@ -96,12 +98,14 @@ pub(crate) fn set_silence(
             Status::invalid_argument(error.to_string())
         }
     })?;
+
     let Silence { scope, name, reason, author, .. } = &silence;
     tracing::info!(scope, name, duration_ms, reason, author, "changed a silence");
     Ok(silence)
 }
 
-/// A limited operator silences only its own rules. A new silence needs a rule or a node that exists.
+/// Checks that the caller may silence the subject. A limited operator may silence only its own
+/// rules, and a new silence for a rule or node requires that it exists.
 fn check_subject(shared: &Shared, request: &SilenceChange, caller: &Caller) -> Result<(), Status> {
     let is_new = request.duration_ms > 0;
     match SilenceScope::parse(&request.scope) {

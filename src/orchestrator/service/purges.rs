@@ -30,6 +30,7 @@ impl PurgeService for PurgeCalls {
         let mut request = PurgeRequest::from_message(request.into_inner())
             .map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
         limit_purges(&caller, &mut request.purges).map_err(Status::permission_denied)?;
+
         match self.purges.issue(request, &self.records, &self.fleet).await {
             Ok(purged) => Ok(Response::new(purged.message())),
             Err(refused) => Err(Status::resource_exhausted(refused.to_string())),

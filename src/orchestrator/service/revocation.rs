@@ -1,4 +1,4 @@
-//! The part of the identity service that revokes names and groups, and reports what that has achieved.
+//! The part of the identity service that revokes names and node groups, and reports the effects.
 
 use std::collections::BTreeSet;
 
@@ -22,21 +22,22 @@ use crate::identity::LOCAL;
 
 /// The rule format of the first release whose nodes know the issuers of tokens, and `revoke --drain`.
 const REVOCATION_FORMAT: u32 = 7;
-/// The names that are proposed for an unknown one.
+/// The maximum number of suggestions for an unknown name.
 const MAX_SIMILAR_NAMES: usize = 10;
 
-/// The names that the fleet has a trace of.
+/// The names that appear in the ledger, in tokens or among the followers.
 #[derive(Default)]
 struct KnownNames {
-    /// Also those that were shut down or forgotten.
+    /// All nodes, including those that were shut down or forgotten.
     nodes: BTreeSet<String>,
-    /// Those that have or have made a token, and the nodes.
+    /// The holders and issuers of tokens, and all nodes.
     holders: BTreeSet<String>,
     groups: BTreeSet<String>,
 }
 
 impl Identities {
-    /// Revokes the node, the person and the program of a name, even if the name is not known.
+    /// Revokes the credentials of any node, person or program with this name, even if the name is
+    /// unknown.
     pub(super) async fn revoke_name(
         &self,
         request: &RevokeRequest,
@@ -46,6 +47,7 @@ impl Identities {
         let name = node.as_str();
         let mut tokens = self.tokens();
         let mut response = self.known_names(&tokens).look_up(&node);
+
         let derives = |token: &TokenRecord| token.identity.issuers.iter().any(|it| it.name == name);
         let has_delegated =
             tokens.iter().any(|it| derives(it) && self.token_state(it) != TokenState::Expired);
@@ -53,14 +55,17 @@ impl Identities {
 
         let mut marks = with_drain(revocation_of_node(name), request.drain);
         marks.extend(revocation_of_person(name));
-        // The signature on a rule that was written at a node does not name the issuers of its token.
+        // The signature on an override does not name the issuers of its token, so the keys of
+        // derived tokens are revoked one by one.
         let writer_keys = tokens.iter().filter(|it| derives(it)).filter_map(|it| it.writer_key);
         marks.extend(writer_keys.filter_map(|key| revocation_of_writer(&key)));
+
         if request.drain {
             response.drained = self.connected(|it| it.node == node && is_current(it));
         }
         self.mark(marks, &format!("revoked {name}"), author).await?;
 
+        // Report the tokens that the revoked holder has issued.
         tokens.retain(|token| token.issuer == name || derives(token));
         tokens.retain(|token| token.identity.name != name || token.is_of_group());
         response.made = tokens.iter().map(|it| token_message(it, self.token_state(it))).collect();
@@ -69,6 +74,7 @@ impl Identities {
             let older = followers.iter().map(|node| &node.hello).filter(|it| !is_current(it));
             response.older_nodes = older.map(|hello| hello.node.to_string()).collect();
         }
+
         if response.is_node {
             (response.certificates, response.uploads) =
                 self.expose_keys(name, "a revoked node", author).await?;
@@ -76,7 +82,8 @@ impl Identities {
         Ok(response)
     }
 
-    /// Revokes the tokens of a group, and the certificates of its nodes unless the request spares them.
+    /// Revokes the tokens of a group and, unless `tokens_only` is set, the certificates of its
+    /// nodes.
     pub(super) async fn revoke_whole_group(
         &self,
         request: &RevokeGroupRequest,
@@ -85,22 +92,27 @@ impl Identities {
         self.authority()?;
         let group = group_name(&request.group)?;
         let nodes = self.connected(|node| node.is_in(&group));
+
         if request.tokens_only {
             let record = group.revocation_of_tokens().into_iter().collect();
             self.mark(record, &format!("revoked the tokens of group {group}"), author).await?;
             return Ok(RevokeGroupResponse { nodes, ..RevokeGroupResponse::default() });
         }
+
         let drained =
             self.connected(|node| request.drain && node.is_in(&group) && is_current(node));
         let marks = with_drain(group.revocation(), request.drain);
         self.mark(marks, &format!("revoked group {group}"), author).await?;
-        // Also when no node is known: a token that has leaked gives the keys without a trace.
+
+        // The keys are replaced even if no node is known, because a leaked token gives access to
+        // them without leaving a trace.
         let (certificates, uploads) =
             self.expose_keys(&format!("group {group}"), "a revoked group", author).await?;
         Ok(RevokeGroupResponse { nodes, certificates, uploads, drained })
     }
 
-    /// Returns how many certificates are ordered anew, and the uploaded ones that are marked.
+    /// Treats the private keys of the fleet's certificates as compromised. Returns how many
+    /// certificates are ordered again, and which uploaded certificates are marked as exposed.
     async fn expose_keys(
         &self,
         revoked: &str,
@@ -137,6 +149,7 @@ impl Identities {
             known.nodes.insert(node.hello.node.to_string());
             known.groups.extend(node.hello.group().map(|group| group.name.to_string()));
         }
+
         known.holders.clone_from(&known.nodes);
         known.holders.insert(LOCAL.to_owned());
         for token in tokens {
@@ -151,19 +164,22 @@ impl Identities {
 }
 
 impl KnownNames {
-    /// The part of a response that says what a name stands for.
+    /// Starts a response with whether the name belongs to a node, and with similar names if it is
+    /// unknown.
     fn look_up(&self, node: &NodeId) -> RevokeResponse {
         let name = node.as_str();
         if self.holders.contains(name) {
             let is_node = self.nodes.contains(name);
             return RevokeResponse { is_node, ..RevokeResponse::default() };
         }
+
         let similar = |names: &BTreeSet<String>| {
             let similar = names
                 .iter()
                 .filter(|known| known.contains(name) || closest(name, &[known.as_str()]).is_some());
             similar.take(MAX_SIMILAR_NAMES).cloned().collect()
         };
+
         // A node that has left its group leaves no trace, but its name has a fixed form.
         let group = GroupName::suggested_by(node);
         RevokeResponse {
@@ -176,7 +192,7 @@ impl KnownNames {
     }
 }
 
-/// The records of a revocation of nodes.
+/// Returns the records that revoke nodes and, if `drain` is set, also drain them.
 fn with_drain(revocation: Option<RuleId>, drain: bool) -> Vec<RuleId> {
     let drain = if drain { revocation.as_ref().and_then(drain_with) } else { None };
     revocation.into_iter().chain(drain).collect()

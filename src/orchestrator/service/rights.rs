@@ -1,6 +1,8 @@
-//! Compares what a call reads or changes with the prefixes and hosts of its caller.
+//! Checks that a call reads and changes only the rule prefixes and hosts that its caller is limited
+//! to.
 //!
-//! `authorize` has checked the role before. A call without a caller comes from this process.
+//! `authorize` has already checked the caller's role. A call without a caller comes from this
+//! process, and is trusted.
 
 use tonic::{Request, Status};
 use tradewind_control::port::caller::Caller;
@@ -21,7 +23,7 @@ use crate::host_claim::{HostClaim, refuse_certificates};
 use crate::records::Records;
 use crate::rules_by_host::RulesByHost;
 
-/// The caller of one call.
+/// The permissions of a call's caller.
 pub(crate) struct Rights(Caller);
 
 impl Rights {
@@ -60,8 +62,9 @@ impl Rights {
         self.check_changes(records, intents.iter().map(change).collect()).await
     }
 
-    /// The same for a return to an earlier version of a rule. It takes no host if the rule has the same
-    /// hosts now, even if the caller could not have written them. Pools are always checked.
+    /// Checks a rollback like `check_write`. If the earlier version has the rule's current hosts,
+    /// the rollback claims no hosts, so it is allowed even if the caller could not claim them.
+    /// Pools are always checked.
     pub(crate) async fn check_rollback(
         &self,
         records: &ErasedArc<Records>,
@@ -70,17 +73,19 @@ impl Rights {
     ) -> Result<Option<Box<HostClaim>>, Status> {
         let hosts = |body: &Body| {
             let named = NamedHosts::of_newest(body.data()?);
-            // These two need no right.
+            // These two settings require no permission, so they are left out of the comparison.
             Some(NamedHosts { is_sticky: false, terminates_tls: false, ..named })
         };
+
         let current = records.view().ledger.record(id).and_then(|record| hosts(&record.body));
         let has_pools = earlier.data().is_some_and(|data| !named_pools(&newest(data)).is_empty());
         let data =
             if current == hosts(earlier) && !has_pools { None } else { earlier.data().cloned() };
+
         self.check_changes(records, vec![(id.clone(), data)]).await
     }
 
-    /// The same for changes that are no intents.
+    /// Checks a write like `check_write`, given as pairs of a rule id and its new data.
     pub(super) async fn check_changes(
         &self,
         records: &ErasedArc<Records>,
@@ -115,7 +120,8 @@ impl Rights {
     }
 }
 
-/// Runs a check with the published rules, on a thread on which a large write may take its time.
+/// Runs a check against the published rules. It uses a blocking thread, because a large write takes
+/// long to check.
 async fn check_hosts<T: Send + 'static>(
     records: &Records,
     check: impl FnOnce(&RulesByHost) -> Result<T, String> + Send + 'static,

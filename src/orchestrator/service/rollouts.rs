@@ -1,4 +1,4 @@
-//! The rollout service: writes in stages, and what is under way.
+//! The rollout service, which starts, lists, pauses, resumes and aborts staged rollouts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +34,6 @@ use crate::rollouts::start::{Plan, plan};
 use crate::rollouts::status::{Status as RolloutState, under_way};
 use crate::store::recent_changes::RecentChange;
 
-/// Writes rules in stages.
 pub(crate) struct Rollouts {
     pub(crate) records: ErasedArc<Records>,
     pub(crate) fleet: ErasedArc<FleetState>,
@@ -46,19 +45,23 @@ impl RolloutService for Rollouts {
     async fn stage_rules(&self, request: Request<StageRulesRequest>) -> Reply<StageRulesResponse> {
         let rules = &self.rules;
         let mut writer = rules.writer(&request);
+
         let state = self.records.read_state();
         let read = |request: StageRulesRequest| {
             let wanted = read_request(&request);
             (wanted, words::write_from_apply(request.apply.unwrap_or_default(), state))
         };
         let (wanted, write) = read_large(request, read).await?;
+
         let wanted = wanted?;
         self.refuse_unknown_regions(&wanted.stages)?;
         let mut write = write.map_err(|problems| status::invalid(&problems))?;
         write.note = writer.note.clone();
+
         let mut attempts = 0;
         loop {
             attempts += 1;
+
             let (records, fleet) = (self.records.clone(), self.fleet.clone());
             let (asked, how) = (write.clone(), wanted.clone());
             let planning =
@@ -66,13 +69,14 @@ impl RolloutService for Rollouts {
             let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
             let Plan { write: planned, started } =
                 planned.map_err(|error| Status::invalid_argument(error.to_string()))?;
+
             let once = Writer {
                 note: writer.note.clone(),
                 trace: writer.trace.take(),
                 caller: writer.caller.clone(),
             };
             match rules.write(Ok(planned), once, WriteMethod::Apply).await {
-                // The next stage of a rollout may have come in between.
+                // A running rollout may have advanced since the plan was made, so plan again.
                 Err(status) if status.code() == Code::Aborted && attempts < ATTEMPTS => {}
                 Err(status) => return Err(status),
                 Ok(applied) => {
@@ -103,23 +107,28 @@ impl RolloutService for Rollouts {
         let said = note_from_headers(request.metadata().as_ref());
         let said = caller.as_ref().map_or(said.clone(), |caller| caller.sign(said));
         let ControlRolloutRequest { name, action } = request.into_inner();
+
         let now = self.records.clock.now();
         let ledger = self.records.view().ledger.clone();
         let group = self.records.rollouts.find(&ledger, &name, now);
         let group =
             group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
+
         let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
         let claim = Rights::new(caller).check_changes(&self.records, changes).await?;
+
         let done = match action.as_str() {
             "pause" => "paused",
             "resume" => "resumed",
             "abort" => "aborted",
             _ => return Err(Status::invalid_argument("an action is pause, resume or abort")),
         };
+
         let why = said.message();
         let why = if why.is_empty() { String::new() } else { format!(": {why}") };
         let text = format!("rollout {} {done}{why}", group.rollout().id);
         let note = CommitNote::new(said.author(), &text);
+
         let paused = action == "pause";
         let write = match done {
             "aborted" => write(&group, note, old_body),
@@ -127,9 +136,11 @@ impl RolloutService for Rollouts {
                 with_rollout(staged, |rollout| Rollout { paused, ..rollout.clone() })
             }),
         };
+
         let written = write_and_warn(&self.records, &self.fleet, write, claim).await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
+
         let rollout = self.list(&group.rollout().id).await.into_iter().next();
         let position = Some((&answer.position).into());
         let warnings = warnings.iter().map(|(id, text)| format!("{id}: {text}")).collect();
@@ -138,11 +149,13 @@ impl RolloutService for Rollouts {
 }
 
 impl Rollouts {
-    /// A stage in a region that is misspelt would be ignored.
+    /// Refuses a stage that names a region without nodes. A misspelt region would otherwise be
+    /// ignored.
     fn refuse_unknown_regions(&self, stages: &[Stage]) -> Result<(), Status> {
         let known: BTreeSet<String> =
             self.fleet.followers().iter().map(|one| one.hello.region.clone()).collect();
         let is_unknown = |region: &str| !known.iter().any(|one| one.eq_ignore_ascii_case(region));
+
         for stage in stages {
             if let Stage::Region(region) = stage
                 && is_unknown(region)
@@ -155,7 +168,8 @@ impl Rollouts {
         Ok(())
     }
 
-    /// Those under way, and those that ended in the last hour; the newest first.
+    /// Lists the running rollouts and those that ended in the last hour, newest first. A non-empty
+    /// `name` selects by rollout id or rule id.
     async fn list(&self, name: &str) -> Vec<RolloutStatus> {
         let now = self.records.clock.now();
         let mut listed: Vec<RolloutStatus> =
@@ -163,6 +177,7 @@ impl Rollouts {
         listed.sort_by_key(|one| std::cmp::Reverse(one.began_ms));
         let changes = self.records.recent_changes();
         listed.extend(changes.iter().filter_map(|change| ended(change)));
+
         let is_meant =
             |one: &RolloutStatus| one.id == name || one.rules.iter().any(|rule| rule == name);
         if !name.is_empty() {
@@ -181,17 +196,20 @@ fn read_request(request: &StageRulesRequest) -> Result<start::Request, Status> {
         })
     };
     let stages = request.stages.iter().map(stage).collect::<Result<_, _>>()?;
+
     let stage_time = match request.stage_time.as_str() {
         "" => STAGE_TIME,
         text => parse_duration(text)
             .map_err(|_| Status::invalid_argument("stage_time is not a duration such as 1m"))?,
     };
+
     let unclear = match request.unclear.as_str() {
         "" => Unclear::Wait,
         text => read_unclear(text).ok_or_else(|| {
             Status::invalid_argument("unclear is not wait, continue=30m or revert=30m")
         })?,
     };
+
     Ok(start::Request { by_prefix: request.by_prefix, stages, stage_time, unclear })
 }
 
@@ -204,6 +222,7 @@ fn running(status: &RolloutState) -> RolloutStatus {
         new: Some(nodes(&groups.new)),
         old: Some(nodes(&groups.old)),
     });
+
     RolloutStatus {
         id: rollout.id.clone(),
         rules: group.0.iter().map(|staged| staged.id.to_string()).collect(),
@@ -237,11 +256,13 @@ fn nodes(group: &Nodes) -> RolloutGroup {
     }
 }
 
-/// The rollout that a commit ended, by its message: `rollout r1 reverted: …`.
+/// Returns the rollout that a commit has ended, by parsing a commit message such as `rollout r1
+/// reverted: …`.
 fn ended(change: &RecentChange) -> Option<RolloutStatus> {
     let message = change.note.message();
     let (id, rest) = message.strip_prefix("rollout ")?.split_once(' ')?;
     let (state, detail) = rest.split_once(": ").unwrap_or((rest, ""));
+
     ["completed", "reverted", "aborted"].contains(&state).then(|| RolloutStatus {
         id: id.to_owned(),
         rules: change.rules.iter().map(|rule| rule.id.to_string()).collect(),
@@ -253,7 +274,7 @@ fn ended(change: &RecentChange) -> Option<RolloutStatus> {
     })
 }
 
-/// Writes that are overtaken by a stage of the rollout that they replace.
+/// How often a write is attempted if it conflicts with a new stage of the rollout that it replaces.
 const ATTEMPTS: usize = 3;
-/// How long a stage lasts at most, unless asked for.
+/// The default time limit of a stage.
 const STAGE_TIME: Duration = Duration::from_secs(60);

@@ -62,12 +62,12 @@ pub(crate) struct Rules {
     pub(crate) records: ErasedArc<Records>,
     pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) tracer: Option<Arc<Tracer>>,
-    /// Bounds the streams of changes for people and programs.
+    /// Limits the number of concurrent `WatchRules` streams.
     pub(crate) watchers: Arc<Semaphore>,
     pub(crate) stopping: CancellationToken,
 }
 
-/// What a write says besides its rules.
+/// The context of a write: its commit note, its trace and its caller.
 pub(super) struct Writer {
     pub(super) note: CommitNote,
     pub(super) trace: Option<WriteTrace>,
@@ -86,7 +86,8 @@ impl Rules {
             .map_err(|error| status::refused(&error, method))
     }
 
-    /// Commits a write. The outer error is about the request, and the inner one is the driver's.
+    /// Commits a write. The outer error means that the request is invalid or forbidden, and the
+    /// inner error comes from the commit driver.
     async fn try_write(
         &self,
         write: Result<Write, Problems>,
@@ -96,6 +97,7 @@ impl Rules {
         let Writer { note, trace, caller } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
         let claim = Rights::new(caller).check_write(&self.records, &write.intents).await?;
+
         let author = note.author().to_owned();
         let write = Write { note, ..write };
         let rollouts = self.records.rollouts_under_way();
@@ -154,7 +156,8 @@ impl RuleService for Rules {
     async fn apply_rules(&self, request: Request<ApplyRulesRequest>) -> Reply<ApplyRulesResponse> {
         let writer = self.writer(&request);
         let state = self.records.read_state();
-        // A whole configuration takes seconds to read: not on a thread that serves streams.
+        // A whole configuration takes seconds to parse, which must not block a thread that serves
+        // streams.
         let write = read_large(request, |request| words::write_from_apply(request, state)).await?;
         self.write(write, writer, WriteMethod::Apply).await.map(Response::new)
     }
@@ -163,6 +166,7 @@ impl RuleService for Rules {
         let writer = self.writer(&request);
         let request = request.into_inner();
         let write = words::write_from_delete(request.clone());
+
         let response = match self.try_write(write, writer, WriteMethod::Delete).await? {
             Ok(ApplyRulesResponse { mut results, position }) => {
                 DeleteRuleResponse { result: results.pop(), position }
@@ -250,6 +254,7 @@ impl RuleService for Rules {
         let found =
             self.records.never_matching.clone().refresh(self.records.published.clone()).await;
         let found = found.ok_or_else(|| Status::internal("the rules cannot be compared"))?;
+
         let is_wanted = |id: &RuleId| wanted.is_empty() || wanted.contains(id.as_str());
         let rules = found
             .iter()
@@ -271,6 +276,7 @@ impl RuleService for Rules {
                 Status::invalid_argument("page_token is not from an earlier response")
             })?),
         };
+
         let store = self.records.store.clone();
         let wanted = id.clone();
         let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
@@ -278,6 +284,7 @@ impl RuleService for Rules {
         if entries.is_empty() || id.kind() == RecordKind::Certificate {
             return Err(status::no_rule(&id));
         }
+
         let mut page = history_page(&entries, after, request.page_size);
         let rules = page.versions.iter_mut().filter_map(|version| version.rule.as_mut());
         rules.for_each(|rule| reader.hide(rule));
@@ -295,11 +302,13 @@ impl RuleService for Rules {
         if revision > newest {
             return Err(Status::out_of_range(format!("the newest revision is {newest}")));
         }
+
         let since = Since { revision: Revision(revision), prefix, next_only, after: page_token };
         let records = self.records.clone();
         let read = move || changed_since(&records, &since, (PAGE, PAGE_BYTES));
         let read = tokio::task::spawn_blocking(read).await;
         let (changed, next_page_token) = read_history(read)?;
+
         let mut rules: Vec<_> = changed.iter().map(earlier_rule).collect();
         let earlier = rules.iter_mut().filter_map(|rule| rule.earlier.as_mut());
         earlier.for_each(|rule| reader.hide(rule));
@@ -316,8 +325,10 @@ impl RuleService for Rules {
             let changes = changes.iter().map(|change| change_message(change)).collect();
             return Ok(Response::new(ListRecentChangesResponse { changes, next_page_token: None }));
         };
+
         let before = (!page_token.is_empty()).then(|| page_token.parse().map(Revision)).transpose();
         let before = before.map_err(|_| Status::invalid_argument("the page token is not valid"))?;
+
         let (changes, next) =
             read_history(self.records.stored_changes(Period { since, before }).await)?;
         Ok(Response::new(ListRecentChangesResponse {
@@ -350,14 +361,16 @@ fn earlier_rule(changed: &ChangedSince) -> proto::EarlierRule {
     }
 }
 
-/// Marks the rules that were being rolled out until this write.
+/// Sets `ended_rollout` in the result of each rule whose rollout this write has ended.
 fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[Group], after: &Ledger) {
     if before.is_empty() {
         return;
     }
+
     let staged = before.iter().flat_map(|group| &group.0);
     let staged: BTreeMap<&str, &Arc<Staged>> =
         staged.map(|staged| (staged.id.as_str(), staged)).collect();
+
     for result in response.results.iter_mut().filter(|one| one.outcome != "unchanged") {
         let Some(former) = staged.get(result.id.as_str()) else { continue };
         let current = after.record(&former.id).and_then(|record| rollout_of(record.body.data()?));
@@ -366,8 +379,8 @@ fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[Group], afte
     }
 }
 
-/// The versions behind `after`. Clients of the first release know no pages: they name no size, and
-/// get what they always got.
+/// Returns a page of the versions that are older than `after`. Clients of the first release do not
+/// paginate and send no page size, so their page has no byte limit.
 fn history_page(
     entries: &[HistoryEntry],
     after: Option<HistoryCursor>,
@@ -377,9 +390,11 @@ fn history_page(
         0 => (PAGE, usize::MAX),
         size => (size.min(PAGE), PAGE_BYTES),
     };
+
     let rest = entries.iter().filter(|entry| after.is_none_or(|after| entry.cursor < after));
     let (mut rest, mut bytes) = (rest.peekable(), 0);
     let mut page = GetRuleHistoryResponse::default();
+
     while let Some(entry) = rest.next() {
         bytes += entry.filed.record.size();
         page.versions.push(words::historic_rule(&entry.filed));
@@ -398,6 +413,7 @@ fn change_message(change: &RecentChange) -> proto::RecentChange {
         previous_version: rule.from,
         version: rule.to,
     });
+
     proto::RecentChange {
         position: Some((&change.position).into()),
         changed_ms: change.at.0,
@@ -408,8 +424,8 @@ fn change_message(change: &RecentChange) -> proto::RecentChange {
     }
 }
 
-/// Reads a request that may be large. Its share of the memory for requests is held until then, also
-/// where the caller has gone.
+/// Parses a possibly large request on a blocking thread. The request's share of the memory budget
+/// stays reserved until parsing ends, even if the caller disconnects.
 pub(super) async fn read_large<R: Send + 'static, T: Send + 'static>(
     request: Request<R>,
     read: impl FnOnce(R) -> T + Send + 'static,
@@ -425,7 +441,8 @@ pub(super) fn read_id(text: &str) -> Result<RuleId, Status> {
     words::read_rule_id(text).map_err(|problems| status::invalid(&problems))
 }
 
-/// Rules on one page.
+/// The maximum number of rules or versions on one page.
 const PAGE: usize = 1_000;
-/// Bytes on one page: well below the 4 MiB that gRPC clients accept in one message by default.
+/// The size at which a page ends. It is well below the 4 MiB that gRPC clients accept in one
+/// message by default.
 const PAGE_BYTES: usize = 1 << 20;

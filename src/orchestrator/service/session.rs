@@ -1,6 +1,16 @@
-//! One follower's stream, from hello to its end.
+//! The orchestrator's side of one node's `Follow` stream, on which the node receives rule changes.
 //!
-//! This file admits the node. Then three loops run side by side: `receiving`, `sending` and `purging`.
+//! The node opens the stream with a `Hello`, which names the head of its ledger. This file checks
+//! the hello, admits the node and replies with a `Welcome`. Three loops then run concurrently in
+//! one task, until any of them ends or the node's certificate is no longer valid:
+//!
+//! - `sending` sends the deltas that the node lacks, beacons, and updates about the fleet.
+//! - `receiving` handles the node's reports and overrides.
+//! - `purging` keeps the purge logs of both sides in sync.
+//!
+//! A node may hold commits that the orchestrator lacks, for example after a backup was restored.
+//! The orchestrator is then *fenced*: it accepts no writes and sends no deltas until it has fetched
+//! and merged that node's ledger. Section 4 of `docs/internals/protocol.md` specifies the stream.
 
 mod purging;
 pub(super) mod receiving;
@@ -41,43 +51,45 @@ use crate::command::Command;
 use crate::records::Records;
 use crate::shared::Shared;
 
+/// Sends encoded frames to the node. An `Err` ends the stream with that status.
 type Out = mpsc::Sender<Result<Bytes, Status>>;
 
-/// A stream before its hello.
+/// A node's stream, with what the connection reveals about the node.
 pub(super) struct Session {
     shared: ErasedArc<Shared>,
     inbound: Streaming<FollowRequest>,
     reader: NodeReader,
     out: Out,
-    /// What the certificate of the node says, where it has one.
+    /// The node's identity, if it has authenticated with a certificate.
     certified: Option<Identity>,
-    /// The certificate of the connection.
+    /// The client certificate of the TLS connection.
     peer: Option<Peer>,
-    /// Where the node reaches this orchestrator.
+    /// The address at which the node reached this orchestrator.
     here: Option<IpAddr>,
 }
 
-/// A stream after its hello.
+/// The state of an admitted node's stream, which the three loops share.
 struct Following {
     shared: ErasedArc<Shared>,
     node: NodeId,
     region: String,
     stream: StreamId,
-    /// What the node said that it holds.
+    /// The head of the node's ledger according to its hello, or `None` if it has no ledger.
     head: Option<SignedHead>,
-    /// It knows limits that the fleet shares.
+    /// Whether the node's release supports fleet-wide rate limits.
     shares_limits: bool,
     /// Whether the node's release can use relays.
     takes_relays: bool,
     /// Whether the node has a cache, and so can use parents.
     takes_parents: bool,
-    /// Whether it joined with the token of a group.
+    /// Whether the node joined with the token of a node group.
     is_in_group: bool,
-    /// Where it reaches this orchestrator.
+    /// The address at which the node reached this orchestrator.
     here: Option<IpAddr>,
-    /// The head whose ledger was asked for, and has not come.
+    /// The head of the ledger that was requested from the node, until that ledger arrives.
     fetching: Mutex<Option<Head>>,
-    /// The positions in the node's last report; none before, and from releases without a cache.
+    /// The node's positions in the purge logs, from its latest report. `None` before the first
+    /// report, and for releases without a cache.
     purge_positions: watch::Sender<Option<PurgePositions>>,
 }
 
@@ -94,6 +106,7 @@ impl Session {
         Session { shared, inbound, reader, out, certified, peer, here }
     }
 
+    /// Serves the stream until it fails, the node disconnects or the orchestrator shuts down.
     pub(super) async fn run(mut self) {
         let (shared, out) = (self.shared.clone(), self.out.clone());
         let ended = tokio::select! {
@@ -103,13 +116,15 @@ impl Session {
                 Err(Status::unavailable("the orchestrator is going down"))
             }
         };
+
         if let Err(status) = ended {
             tracing::debug!(%status, "a stream ended");
-            // Whoever does not read does not need to know why.
+            // The timeout keeps a node that has stopped reading from holding up this task.
             drop(timeout(TIMES.close_stream, out.send(Err(status))).await);
         }
     }
 
+    /// Performs the handshake, and then runs the stream's loops.
     async fn follow(&mut self) -> Result<(), Status> {
         let hello = timeout(TIMES.open_stream, self.hello()).await;
         let mut hello = hello.map_err(|_| Status::deadline_exceeded("hello did not come"))??;
@@ -122,12 +137,14 @@ impl Session {
             hello.region.clone_from(&identity.region);
             hello.writes.extend(identity.writes.iter().take(limits::WRITE_PREFIXES).cloned());
         }
+
         let following = {
             let is_certified = self.certified.is_some();
             Following::admit(&self.shared, hello, self.here, &self.out, is_certified).await?
         };
         let (words, mut spoken) = mpsc::channel(1);
         self.shared.fleet.orders.open(following.stream, words.clone());
+
         let certificate = self.certified.as_ref().and(self.peer.as_ref());
         tokio::select! {
             status = end_of_certificate(&self.shared, certificate) => Err(status),
@@ -145,19 +162,24 @@ impl Session {
         {
             return Ok(*hello);
         }
+
         Err(Status::invalid_argument("a stream begins with hello"))
     }
 }
 
-/// Waits until a certificate is revoked. That of a node of a group also ends when it expires: the node
-/// has to show that it could renew it.
+/// Waits until the node's certificate is revoked, and returns the status that ends the stream.
+///
+/// The stream of a member of a node group also ends when its certificate expires, so that the node
+/// has to prove that it could renew the certificate.
 async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Status {
     let Some(Peer { identity, key, expires, .. }) = certificate else {
         return std::future::pending().await;
     };
+
     let is_in_group = identity.group().is_some();
-    // Each beacon is a change.
+    // Each beacon publishes a new view, so the expiry check needs no timer of its own.
     let mut changed = shared.records.published.subscribe();
+
     loop {
         if shared.cluster.token.is_certificate_revoked(identity, key) {
             return status::revoked(shared.cluster.token.is_drained(identity));
@@ -167,6 +189,7 @@ async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Stat
                 "the certificate of this connection has expired: connect again",
             );
         }
+
         if changed.changed().await.is_err() {
             return std::future::pending().await;
         }
@@ -174,6 +197,7 @@ async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Stat
 }
 
 impl Following {
+    /// Decides whether the node may follow this orchestrator, and if so registers and welcomes it.
     async fn admit(
         shared: &ErasedArc<Shared>,
         hello: Hello,
@@ -185,13 +209,17 @@ impl Following {
             shared.fleet.refusals.note(&hello.node, TOO_MANY, shared.clock.now());
             return Err(Status::resource_exhausted(TOO_MANY));
         }
+
         let node = hello.node.clone();
         let head = hello.head;
         let trusted = trusted_key(shared.cluster.trust(), &hello, is_certified);
         shared.others.heard_tick(hello.beacon_tick, shared.clock.wall());
+
         if head.is_some_and(|signed| signed.head.cluster != shared.cluster.id) {
             shared.fleet.refusals.note(&node, OTHER_CLUSTER, shared.clock.now());
-            // It can say to whom it does not belong, or follow if it trusts nobody else yet.
+
+            // The welcome identifies this fleet. The node can then report the mismatch, or follow
+            // this fleet if it trusts no other yet.
             let welcome = FromOrchestrator::Welcome(Box::new(welcome(shared)));
             send(out, follow_frames(&welcome)).await?;
             return Err(Status::failed_precondition("the node belongs to another fleet"));
@@ -203,12 +231,14 @@ impl Following {
             let seen = shared.records.ask(|reply| Command::Saw(node.clone(), signed, reply)).await;
             seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
         }
+
         let is_fenced = shared.records.view().fence.is_some();
         // An orchestrator that has lost its store does not know its members, and needs their rules.
         if !is_fenced && !is_news {
             too_old::check(shared, &hello, is_certified, out).await?;
         }
 
+        // Register the stream here and with the other orchestrators.
         let entry = shared.fleet.followers().hello(hello.clone(), shared.clock.now());
         let (stream, is_new) =
             entry.ok_or_else(|| Status::resource_exhausted("too many nodes are connected"))?;
@@ -239,7 +269,7 @@ impl Following {
         Ok(following)
     }
 
-    /// Announces an admitted node to the driver, and welcomes it.
+    /// Announces an admitted node to the commit driver, and sends the node its `Welcome`.
     async fn greet(
         &self,
         hello: Hello,
@@ -250,8 +280,10 @@ impl Following {
         let shared = &self.shared;
         let key = hello.key;
         let is_fenced = shared.records.view().fence.is_some();
-        // Without the certificate of an author, no release accepts rules that are written at the node.
+        // A node that may not write gets no author certificate, so every release refuses its
+        // overrides.
         let is_author = hello.may_write_rules();
+
         let news = is_new.then(|| Box::new(hello));
         let node = self.node.clone();
         notify_driver(&shared.records, Command::Greeted(node.clone(), news)).await;
@@ -271,10 +303,13 @@ impl Following {
             ..welcome(shared)
         }));
         send(out, follow_frames(&welcome)).await?;
+
+        // The links lead the node from the key that it trusts to the current cluster key.
         for link in shared.cluster.trust().links_after(&trusted) {
             send(out, follow_frames(&FromOrchestrator::Link(*link))).await?;
         }
 
+        // Undo the drain that `too_old` ordered when it refused this node earlier.
         if shared.fleet.refusals.take_drained(&self.node) {
             send(out, follow_frames(&FromOrchestrator::Drain(false))).await?;
         }
@@ -286,10 +321,13 @@ impl Following {
     }
 }
 
-/// The newest cluster key that a node trusts: the welcome names it, and the rotations since follow.
+/// Returns the newest cluster key that a node trusts. The welcome names this key, and is followed
+/// by the links of all later key rotations.
 fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
     let (keys, links) = (trust.keys(), trust.links());
-    // Earlier releases do not say it, but how many rotations they followed, and whose rules they have.
+
+    // Earlier releases do not name the key. It is inferred from the number of rotations that the
+    // node has followed, or from the signer of its head.
     let by_link =
         || links.iter().find(|link| link.serial == hello.link_serial).map(|link| link.new);
     let by_head = || hello.head.map(|signed| signed.key);
@@ -299,7 +337,7 @@ fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
     said.filter(|key| keys.contains(key)).unwrap_or(if is_certified { last } else { first })
 }
 
-/// The welcome that every node gets, also one of another cluster.
+/// Returns a minimal welcome, which may also be sent to a node that is refused.
 fn welcome(shared: &Shared) -> Welcome {
     Welcome {
         cluster: shared.cluster.id,
@@ -316,7 +354,7 @@ fn welcome(shared: &Shared) -> Welcome {
 }
 
 impl Drop for Following {
-    /// However the stream ends, even when nobody polls it any more: the node is gone.
+    /// Unregisters the stream however it ends, even if its task is cancelled.
     fn drop(&mut self) {
         self.shared.fleet.fetches.release(self.stream);
         self.shared.fleet.orders.close(self.stream);
@@ -328,17 +366,18 @@ impl Drop for Following {
     }
 }
 
-/// What a follower's head says of this orchestrator.
+/// Compares a node's head with this orchestrator's history.
 fn verdict(shared: &Shared, signed: &SignedHead) -> HeadVerdict {
     let view = shared.records.view();
     judge_head(signed, &view.ledger, shared.cluster.trust(), &view.known)
 }
 
 async fn notify_driver(records: &Records, command: Command) {
-    // A driver that is gone ends the stream by other ways.
+    // Sending fails only if the driver has stopped, which ends the stream anyway.
     drop(records.commands.send(command).await);
 }
 
+/// Sends frames to the node, and waits while the node is not reading.
 async fn send(out: &Out, frames: impl IntoIterator<Item = Bytes>) -> Result<(), Status> {
     for frame in frames {
         out.send(Ok(frame)).await.map_err(|_| Status::cancelled("the node is gone"))?;
@@ -347,9 +386,9 @@ async fn send(out: &Out, frames: impl IntoIterator<Item = Bytes>) -> Result<(), 
 }
 
 const TOO_MANY: &str = "this orchestrator has as many nodes as it serves";
-/// Connections that are left for operators and writers.
+/// The number of connections that nodes cannot take, so that operators and writers can still
+/// connect.
 const OPERATORS: usize = 256;
 const OTHER_NAME: &str = "its certificate has another name than it says";
-/// Why a node of another cluster is refused, and what to do.
 const OTHER_CLUSTER: &str =
     "it belongs to another fleet; correct its --orchestrator, or empty its --data directory";

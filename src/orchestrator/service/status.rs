@@ -1,4 +1,5 @@
-//! Refusals as gRPC statuses with `google.rpc` details, so that programs need not read prose.
+//! Converts errors into gRPC statuses with `google.rpc` details, so that clients need not parse the
+//! messages.
 
 use std::collections::HashMap;
 
@@ -16,7 +17,7 @@ use tradewind_rules::schema::problems::Problems;
 use crate::command::DriverError;
 use crate::indexes::ports::PortError;
 
-/// The request that a write came in: its method determines where its rules stand.
+/// The gRPC method of a write, which determines where the rules are in its request message.
 #[derive(Clone, Copy)]
 pub(super) enum WriteMethod {
     Put,
@@ -25,7 +26,7 @@ pub(super) enum WriteMethod {
 }
 
 impl WriteMethod {
-    /// A JSON pointer into the request.
+    /// Returns the JSON pointer to the field of the request that caused `fault`.
     fn pointer(self, fault: &Fault) -> String {
         let prefix = match self {
             WriteMethod::Apply => format!("/writes/{}", fault.at),
@@ -42,7 +43,7 @@ impl WriteMethod {
     }
 }
 
-/// Every problem of a request, by JSON pointer.
+/// Returns `INVALID_ARGUMENT`, listing the problems of a request by JSON pointer.
 pub(super) fn invalid(problems: &Problems) -> Status {
     let violations = problems.list().iter().map(|problem| {
         let hint = problem.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
@@ -50,6 +51,7 @@ pub(super) fn invalid(problems: &Problems) -> Status {
         FieldViolation::new(problem.pointer.clone(), description)
     });
     let details = ErrorDetails::with_bad_request(shown(violations));
+
     let all = problems.list().len() + problems.more();
     let first = problems.list().first().map_or_else(String::new, ToString::to_string);
     let message = match all {
@@ -59,7 +61,7 @@ pub(super) fn invalid(problems: &Problems) -> Status {
     Status::with_error_details(Code::InvalidArgument, cut(&message), details)
 }
 
-/// A message that takes at most `MESSAGE_BYTES` in a header, where it is percent-encoded.
+/// Truncates a message so that it takes at most `MESSAGE_BYTES` when percent-encoded in a header.
 fn cut(message: &str) -> &str {
     let mut bytes = 0;
     let end = message.char_indices().find(|(_, character)| {
@@ -69,7 +71,7 @@ fn cut(message: &str) -> &str {
     end.map_or(message, |(end, _)| &message[..end])
 }
 
-/// The violations that fit.
+/// Returns as many violations as fit into `DETAIL_BYTES`.
 fn shown(violations: impl Iterator<Item = FieldViolation>) -> Vec<FieldViolation> {
     let shown = violations.scan(0, |bytes, violation| {
         *bytes += violation.field.len() + violation.description.len() + 16;
@@ -78,20 +80,20 @@ fn shown(violations: impl Iterator<Item = FieldViolation>) -> Vec<FieldViolation
     shown.collect()
 }
 
-/// The certificate of the caller was revoked.
+/// The status for a caller whose certificate was revoked.
 pub(super) fn revoked(is_drained: bool) -> Status {
     let metadata = [(METADATA_DRAIN, is_drained.to_string())];
     with_reason(Code::Unauthenticated, REASON_REVOKED, &REVOKED_CERTIFICATE, metadata)
 }
 
-/// A field that is not what it should be.
+/// The status for a message with a malformed field.
 pub(super) fn malformed(error: WireError) -> Status {
     let violation = vec![FieldViolation::new(error.field(), error.to_string())];
     let details = ErrorDetails::with_bad_request(violation);
     Status::with_error_details(Code::InvalidArgument, error.to_string(), details)
 }
 
-/// Why the driver did not do as asked of it through this door.
+/// The status for a write that the commit driver has refused or failed to commit.
 pub(super) fn refused(error: &DriverError, method: WriteMethod) -> Status {
     match error {
         DriverError::Write(write) => refused_write(write, method),
@@ -99,13 +101,14 @@ pub(super) fn refused(error: &DriverError, method: WriteMethod) -> Status {
     }
 }
 
-/// Why the driver did not do what was no write.
+/// The status for an error of the commit driver. For writes of rules, use `refused`.
 pub(super) fn failed(error: &DriverError) -> Status {
     let (code, reason) = match error {
         DriverError::Write(_) | DriverError::Unknown(_) => (Code::Unknown, "OUTCOME_UNKNOWN"),
         DriverError::Forbidden(why) => return Status::permission_denied(why),
         DriverError::Expressions(_) => (Code::InvalidArgument, "EXPRESSIONS_TOO_LARGE"),
-        // Not FAILED_PRECONDITION: nodes that forward a write take that for a fence.
+        // `FAILED_PRECONDITION` is avoided, because a node that forwards the write would conclude
+        // that the orchestrator is fenced.
         DriverError::NodesTooOld(_) | DriverError::UnknownField(_) => {
             (Code::InvalidArgument, "NODES_TOO_OLD")
         }
@@ -119,13 +122,12 @@ pub(super) fn failed(error: &DriverError) -> Status {
     with_reason(code, reason, error, [])
 }
 
-/// There is no such rule to read.
 pub(super) fn no_rule(id: &RuleId) -> Status {
     let text = format!("there is no rule {id}");
     with_reason(Code::NotFound, "RULE_NOT_FOUND", &text, [("rule", id.to_string())])
 }
 
-/// The caller has a position that this orchestrator, which is at `own`, has not reached.
+/// The status for a caller whose position is ahead of this orchestrator's position, `own`.
 pub(super) fn position_ahead(own: Position) -> Status {
     let text = format!(
         "the position is ahead of this orchestrator, which is at revision {} of epoch {} and may have \
@@ -141,25 +143,25 @@ pub(super) fn position_of_other_fleet() -> Status {
     with_reason(Code::OutOfRange, "OTHER_FLEET", &text, [])
 }
 
-/// There is no such node.
 pub(super) fn no_node(node: &NodeId) -> Status {
     let text = format!("there is no node {node}");
     let metadata = [("node", node.to_string()), ("next", "tradewind status".to_owned())];
     with_reason(Code::NotFound, "NODE_NOT_FOUND", &text, metadata)
 }
 
-/// Something cannot be done with a node as it is; says what to do instead.
+/// The status for an action that the node's state does not allow. `next` tells the user what to do
+/// instead.
 pub(super) fn not_at_node(node: &NodeId, why: &str, next: &str) -> Status {
     let metadata = [("node", node.to_string()), ("next", next.to_owned())];
     with_reason(Code::FailedPrecondition, "NODE_STATE", &why, metadata)
 }
 
-/// Something cannot be done as the orchestrator is set up; says what to do instead.
+/// The status for an action that the orchestrator's configuration does not allow. `next` tells the
+/// user what to do instead.
 pub(super) fn with_next(why: &str, next: &str) -> Status {
     with_reason(Code::FailedPrecondition, "NOT_SET_UP", &why, [("next", next.to_owned())])
 }
 
-/// Why nothing was recovered.
 pub(super) fn not_recovered(error: &RecoverError) -> Status {
     let reason = match error {
         RecoverError::NothingFound => "NOTHING_FOUND",
@@ -183,7 +185,8 @@ fn refused_write(error: &WriteError, method: WriteMethod) -> Status {
     }
 }
 
-/// The first one decides the code and is reported in numbers; all of them are listed.
+/// The status for a write with faults. The first fault determines the code and the metadata, and
+/// the details list all faults that fit.
 fn faulty(error: &WriteError, faults: &Faults, method: WriteMethod) -> Status {
     let number = |name: &str, number: u64| (name.to_owned(), number.to_string());
     let first = faults.first();
@@ -204,12 +207,14 @@ fn faulty(error: &WriteError, faults: &Faults, method: WriteMethod) -> Status {
         FaultKind::Exhausted => (Code::ResourceExhausted, Vec::new()),
         FaultKind::Duplicate => (Code::InvalidArgument, Vec::new()),
     };
+
     let reason = match first.kind {
         FaultKind::Duplicate => "DUPLICATE_RULE".to_owned(),
         ref kind => kind.as_str().to_uppercase(),
     };
     let rule = ("rule".to_owned(), first.id.to_string());
     let metadata: HashMap<String, String> = numbers.into_iter().chain([rule]).collect();
+
     let violations = faults.iter().map(|fault| {
         let description = format!("{}: {fault}", fault.kind.as_str());
         FieldViolation::new(method.pointer(fault), description)
@@ -232,8 +237,8 @@ fn with_reason<const N: usize>(
 }
 
 const DOMAIN: &str = "tradewind.v1";
-/// Of violations. Many clients accept 8 KiB of metadata in all, where details are in base64 and
-/// contain the message once more.
+/// The size limit for the violations of one status. Many clients accept only 8 KiB of metadata, in
+/// which the details are base64-encoded and repeat the message.
 const DETAIL_BYTES: usize = 3 << 10;
 const MESSAGE_BYTES: usize = 1 << 10;
 

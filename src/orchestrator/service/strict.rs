@@ -1,9 +1,9 @@
 //! Checks requests that carry rules before they are decoded.
 //!
-//! Generated code ignores unknown fields: a rule of a later release would be stored without them,
-//! and would mean something else. It also builds every message before anything can count them. So
-//! this layer reads such requests whole, and refuses unknown fields and what would take too much
-//! memory. Malformed messages are left to the service.
+//! Generated code ignores unknown fields, so a rule of a later release would be stored without them
+//! and change its meaning. Generated code also allocates all nested messages before they can be
+//! counted. This layer therefore buffers such a request, and refuses it if it has unknown fields or
+//! would take too much memory. Malformed messages are left to the service.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -60,11 +60,13 @@ where
         // `poll_ready` was called on this instance, so this one is used; a clone takes its place.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
+
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let Some(message) = CHECKED.iter().find(|(name, _)| *name == method).map(|(_, of)| *of)
         else {
             return Box::pin(inner.call(request));
         };
+
         let memory = self.memory.clone();
         Box::pin(async move {
             match check(request, message, &memory).await {
@@ -75,8 +77,8 @@ where
     }
 }
 
-/// Reads and checks the request. The one that it returns has the same bytes, and their share of
-/// the memory as an extension: a `HeldBody`.
+/// Buffers and checks a request. The returned request has the same body, and a `HeldBody` extension
+/// that reserves its share of the memory budget.
 async fn check(
     request: http::Request<Body>,
     message: &'static str,
@@ -94,6 +96,7 @@ async fn check(
             BodyError::Full | BodyError::Busy => Status::resource_exhausted(detail),
         }
     })?;
+
     let (sent, held_here) = (bytes.clone(), held.clone());
     let checking = tokio::task::spawn_blocking(move || {
         let _held = held_here;
@@ -103,11 +106,13 @@ async fn check(
     });
     let checked = checking.await.map_err(|_| Status::internal("checking the request failed"))?;
     checked.map_err(|problems| status::invalid(&problems))?;
+
     head.extensions.insert(held);
     Ok(http::Request::from_parts(head, Body::new(Full::new(bytes))))
 }
 
-/// The message of a unary call; nothing where it is compressed, which the service refuses.
+/// Returns the message in the body of a unary call. A compressed message, which the service refuses
+/// anyway, yields an empty slice.
 fn content(sent: &Bytes) -> &[u8] {
     match sent.split_at_checked(PREFIX) {
         Some(([0, ..], message)) => message,
@@ -115,18 +120,18 @@ fn content(sent: &Bytes) -> &[u8] {
     }
 }
 
-/// Methods that carry rules, with their messages.
+/// The methods that carry rules, each with the name of its request message.
 const CHECKED: [(&str, &str); 4] = [
     ("PutRule", "PutRuleRequest"),
     ("ApplyRules", "ApplyRulesRequest"),
     ("StageRules", "StageRulesRequest"),
     ("ValidateRules", "ValidateRulesRequest"),
 ];
-/// A flag and a length stand before a message.
+/// The size of the prefix of a gRPC message: a compression flag and the length.
 const PREFIX: usize = 5;
-/// Requests of the largest size that may be in memory at one time.
+/// How many requests of the maximum size may be in memory at once.
 const BODIES: usize = 4;
-/// How long a request may take to arrive, and to wait for other large ones.
+/// How long reading a request may take, including the wait for other large requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

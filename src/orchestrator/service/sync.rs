@@ -12,7 +12,6 @@ use super::{Reply, status};
 use crate::fleet::state::FleetState;
 use crate::records::Records;
 
-/// Records heartbeats.
 pub(super) struct SyncHeartbeats {
     pub(super) records: ErasedArc<Records>,
     pub(super) fleet: ErasedArc<FleetState>,
@@ -28,12 +27,15 @@ impl SyncService for SyncHeartbeats {
         let report = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
         let owner = Marker::Owner.id(&report.heartbeat.prefix);
         let owner = owner.ok_or_else(|| Status::invalid_argument("the prefix is not valid"))?;
+
         let view = self.records.view();
         rights.check_access(&view.ledger, &owner)?;
+
         let markers = self.fleet.heartbeats.record(&report, &view.ledger);
         let markers = markers.map_err(|full| Status::resource_exhausted(full.to_string()))?;
         let owns_prefix = markers.is_owned_by(&report.heartbeat.source);
         let is_registered = owns_prefix && markers.registered.is_some();
+
         self.fleet.heartbeats.pass_on(report);
         Ok(Response::new(SendHeartbeatResponse { owns_prefix, is_registered }))
     }

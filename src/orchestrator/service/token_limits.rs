@@ -1,4 +1,4 @@
-//! Decides what a new token may say, from the request and the token of its issuer.
+//! Determines the rights of a new token from the request and from its issuer's rights.
 //!
 //! Invariant: no token gives more rights than its issuer has.
 
@@ -22,12 +22,11 @@ use tradewind_rules::schema::text;
 
 use crate::identity::{ClusterIdentity, LOCAL};
 
-/// The longest life of a token.
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 86_400);
-/// The issuers that one token names, so that it fits into a cookie.
+/// The maximum length of a token's chain of issuers, so that the token fits into a cookie.
 const MAX_ISSUERS: usize = 8;
 
-/// The holder of a token that is issued now, with its limits.
+/// Validates a token request, and returns the identity of the new token's holder with its limits.
 pub(super) fn holder(
     caller: Option<&Caller>,
     request: &CreateTokenRequest,
@@ -38,14 +37,17 @@ pub(super) fn holder(
         let detail = format!("a token names at most {most} prefixes and {most} hosts");
         return Err(Status::invalid_argument(detail));
     }
+
     check_lengths(&request.region, &request.write)?;
     check_prefixes(caller, &request.write)?;
     let hosts = with_ports(hosts_and_pools(caller, request)?, &ports(caller, request)?);
     check_holder(caller, request)?;
+
     let role = Role::parse(&request.role).filter(|role| *role != Role::Orchestrator);
     let role = role.ok_or_else(|| {
         Status::invalid_argument("the role is purger, reader, writer, operator or node")
     })?;
+
     Ok(Identity {
         cluster: cluster.id,
         role,
@@ -58,12 +60,11 @@ pub(super) fn holder(
     })
 }
 
-/// Reads the name of a person, a program or a node in a request.
 pub(super) fn holder_name(text: &str) -> Result<NodeId, Status> {
     NodeId::parse(text).ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))
 }
 
-/// The lifetime of a token that is asked for.
+/// Validates the requested lifetime of a token.
 pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
     let valid = Duration::from_millis(valid_ms);
     if valid.is_zero() || valid > MAX_TOKEN_LIFETIME {
@@ -72,7 +73,8 @@ pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
     Ok(valid)
 }
 
-/// Refuses a region or a prefix that the table of nodes could store, but not read again.
+/// Refuses a region or prefix that is too long. The node table could store it, but not read it
+/// back.
 pub(super) fn check_lengths(region: &str, prefixes: &[String]) -> Result<(), Status> {
     let most = limits::WORD_BYTES;
     if region.len() > most || prefixes.iter().any(|prefix| prefix.len() > most) {
@@ -82,7 +84,8 @@ pub(super) fn check_lengths(region: &str, prefixes: &[String]) -> Result<(), Sta
     Ok(())
 }
 
-/// The tokens with which a new token of this caller is revoked; none for an operator without limits.
+/// Returns the issuers whose revocation also revokes the caller's new token. The list is empty for
+/// an operator without limits.
 fn issuers(caller: Option<&Caller>) -> Result<Vec<Issuer>, Status> {
     let issuers =
         caller.and_then(Caller::limited_to_hosts).map(Identity::chain).unwrap_or_default();
@@ -95,7 +98,8 @@ fn issuers(caller: Option<&Caller>) -> Result<Vec<Issuer>, Status> {
     Ok(issuers)
 }
 
-/// Refuses a token for a holder whom the caller may not admit, or who could not be revoked alone.
+/// Refuses a node token unless the caller is an operator without limits. For other roles, refuses
+/// the name of the orchestrator's own `operator.token`.
 fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<(), Status> {
     let is_node = request.role == Role::Node.as_str();
     // A node has all password hashes and private keys, and serves all hosts.
@@ -105,6 +109,7 @@ fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result
     {
         return Err(Status::permission_denied(caller.refusal(Right::Operate)));
     }
+
     if !is_node && request.name == LOCAL {
         return Err(Status::invalid_argument(format!(
             "the name {LOCAL} belongs to operator.token on the machines of orchestrators, and a \
@@ -114,8 +119,8 @@ fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result
     Ok(())
 }
 
-/// Refuses to grant more than the caller has. An empty prefix would stand for every rule, and is mostly
-/// a variable that is not set.
+/// Refuses prefixes that the caller does not have. An empty prefix is refused too: it would match
+/// every rule, and usually comes from an unset shell variable.
 fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Status> {
     if wanted.iter().any(String::is_empty) {
         let detail = "a prefix is empty: leave it out to allow every rule";
@@ -124,17 +129,20 @@ fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Stat
     if wanted.iter().any(|prefix| prefix.starts_with(GROUP_PREFIX)) {
         return Err(Status::invalid_argument(format!("no rule id begins with {GROUP_PREFIX}")));
     }
+
     let Some(Caller::Known(identity)) = caller else { return Ok(()) };
     let own = &identity.writes;
     let covers = |wanted: &String| own.iter().any(|own| wanted.starts_with(own));
     if own.is_empty() || !wanted.is_empty() && wanted.iter().all(covers) {
         return Ok(());
     }
+
     let detail = format!("{identity} can grant only rules that begin with {}", own.join(", "));
     Err(Status::permission_denied(detail))
 }
 
-/// `Identity::hosts` of a new token. One that is asked for with pools alone has no host.
+/// Returns `Identity::hosts` for a new token. A token that is requested with only pools gets no
+/// host.
 fn hosts_and_pools(
     caller: Option<&Caller>,
     request: &CreateTokenRequest,
@@ -144,6 +152,7 @@ fn hosts_and_pools(
     if issuer_has_only_pools && !request.hosts.is_empty() {
         return Err(Status::permission_denied("you can grant no host: your token has only pools"));
     }
+
     let hosts = hosts(caller, request)?;
     let pools = pools(caller, request)?;
     let asks_only_pools =
@@ -154,13 +163,15 @@ fn hosts_and_pools(
     Ok(with_pools(hosts, &pools))
 }
 
-/// The hosts of a new token: those that are asked for, if the caller has them. `*` stands for all.
+/// Returns the hosts of a new token, and refuses hosts that the caller does not have. `*` requests
+/// all hosts.
 fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let CreateTokenRequest { hosts, write, role, .. } = request;
     if role == Role::Purger.as_str() && hosts.is_empty() {
         let detail = "a purger needs --host: name its hosts, or give '*' for every host";
         return Err(Status::invalid_argument(detail));
     }
+
     let (mut wanted, mut all) = (Vec::new(), false);
     for host in hosts {
         if host == "*" {
@@ -170,6 +181,7 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         let pattern = text::host_pattern(host);
         wanted.push(pattern.map_err(|flaw| Status::invalid_argument(flaw.detail))?);
     }
+
     let limited = match caller {
         Some(Caller::Known(identity)) => identity.own_hosts(),
         _ => Vec::new(),
@@ -181,6 +193,7 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         let detail = format!("you can grant only these hosts: {}", limited.join(", "));
         return Err(Status::permission_denied(detail));
     }
+
     Ok(if all {
         Vec::new()
     } else if !wanted.is_empty() {
@@ -194,13 +207,15 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     })
 }
 
-/// The ports of a new token: those that are asked for if the caller has them, or else the caller's own.
+/// Returns the ports of a new token, which default to the caller's own. Refuses ports that the
+/// caller does not have.
 fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let CreateTokenRequest { ports: wanted, hosts, write, role, .. } = request;
     let issuer = caller.and_then(Caller::limited_to_hosts);
     if wanted.is_empty() {
         return Ok(issuer.iter().flat_map(|it| it.ports()).map(str::to_owned).collect());
     }
+
     if wanted.len() > limits::WRITE_PREFIXES || !wanted.iter().all(|it| is_port_pattern(it)) {
         return Err(Status::invalid_argument(format!(
             "a token has up to {} ports, each a name such as ssh or a pattern such as 'spare-*'",
@@ -212,6 +227,7 @@ fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
             "--port needs --prefix or --host: a token without limits has all ports",
         ));
     }
+
     if let Some(Caller::Known(identity)) = caller
         && let Some(foreign) = wanted.iter().find(|pattern| !identity.has_port(pattern))
     {
@@ -221,7 +237,8 @@ fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     Ok(wanted.clone())
 }
 
-/// The pools of a new token: those that are asked for if the caller has them, or else the caller's own.
+/// Returns the pools of a new token, which default to the caller's own. Refuses pools that the
+/// caller does not have.
 fn pools(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let wanted = &request.pools;
     if wanted.len() > limits::WRITE_PREFIXES {
@@ -237,11 +254,13 @@ fn pools(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
             quoted(invalid)
         )));
     }
+
     let Some(Caller::Known(identity)) = caller else { return Ok(wanted.clone()) };
     if let Some(foreign) = wanted.iter().find(|pattern| !identity.has_pool(pattern)) {
         let detail = format!("{identity} cannot grant the pool {foreign}, which it does not have");
         return Err(Status::permission_denied(detail));
     }
+
     Ok(if wanted.is_empty() {
         identity.pools().map(str::to_owned).collect()
     } else {

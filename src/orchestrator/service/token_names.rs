@@ -12,17 +12,20 @@ use super::identity::Identities;
 use super::token_limits::holder_name;
 
 impl Identities {
-    /// Refuses a token of a limited operator that has the name of a node, or of another issuer's
-    /// valid token. Once the token has a record, later records are ignored, so the first one wins.
+    /// Refuses a limited operator's new token if a node or another issuer's valid token has its
+    /// name. Once the new token has a record, later records are ignored, so the first of two racing
+    /// tokens wins.
     pub(super) fn check_name(&self, new: &TokenRecord) -> Result<(), Status> {
         let Identity { name, issuers, .. } = &new.identity;
         if issuers.is_empty() || new.issuer == *name {
             return Ok(());
         }
+
         let recorded = self.written(&new.id());
         let mut tokens = self.tokens();
         tokens.retain(|token| token.serial != new.serial);
         tokens.retain(|token| recorded.is_none() || self.written(&token.id()) <= recorded);
+
         let owners: Vec<Vec<&str>> = tokens
             .iter()
             .filter(|token| !token.is_of_group())
@@ -34,7 +37,9 @@ impl Identities {
         if owners.contains(&own) {
             return Ok(());
         }
-        // The token of an issuer has no record if a release before 0.3.0 made it.
+
+        // The issuers' own names are checked separately, because tokens from before release 0.3.0
+        // have no record.
         let is_taken = !owners.is_empty()
             || own.contains(&name.as_str())
             || self.is_node_name(&holder_name(name)?, &tokens);
@@ -49,8 +54,9 @@ impl Identities {
     }
 }
 
-/// The limited operators through whom a token has got this name, as that of its holder or of one
-/// of its issuers. None if revoking the name would not revoke the token.
+/// Returns the issuers that precede `name` in a token's chain, where `name` is the holder or one of
+/// the issuers. Returns `None` if it is neither, so that revoking `name` would not revoke the
+/// token.
 fn issuers_of<'a>(name: &str, token: &'a Identity) -> Option<Vec<&'a str>> {
     let issuers = token.issuers.iter().map(|issuer| issuer.name.as_str());
     let before: Vec<&str> = issuers.take_while(|issuer| *issuer != name).collect();

@@ -23,14 +23,16 @@ use super::status;
 use super::token_limits::{holder, lifetime};
 use crate::identity::LOCAL;
 
-/// The valid tokens that derive from one limited operator, so that no team fills the ledger.
+/// The maximum number of valid tokens that derive from one limited operator, so that no team can
+/// fill the ledger.
 const MAX_TEAM_TOKENS: usize = 1_000;
-/// How long the record of a group's token stays after its expiry. Its nodes may run for a week more,
-/// and `revoke` recognises their names by it.
+/// How long the record of a group token is kept after the token expires. The group's nodes may run
+/// for another week, and `revoke` needs the record to recognise their names.
 const GROUP_RECORD_RETENTION: Duration = Duration::from_secs(30 * 86_400);
-/// The expired records that one issue removes.
+/// The maximum number of expired records that are removed each time a token is issued.
 const MAX_REMOVALS: usize = 100;
-/// Tokens in one response. With all limits used, they stay below the 4 MiB that gRPC clients accept.
+/// The number of tokens on one page. Even the largest tokens then stay below the 4 MiB that gRPC
+/// clients accept.
 const PAGE_TOKENS: usize = 75;
 
 impl Identities {
@@ -43,6 +45,8 @@ impl Identities {
         let caller = request.extensions().get::<Caller>();
         let issuer = self.admit_issuer(caller).await?;
         let mut identity = holder(caller, request.get_ref(), &self.cluster)?;
+
+        // A token from a limited operator expires no later than that operator's own token.
         let now = self.records.clock.wall();
         let mut valid = lifetime(request.get_ref().valid_ms)?;
         if let Some(team) = identity.issuers.first() {
@@ -50,12 +54,14 @@ impl Identities {
             let remaining_ms = expiry_of_caller(request)?.0.saturating_sub(now.0);
             valid = valid.min(Duration::from_millis(remaining_ms));
         }
+
         let mut other_addresses = Vec::new();
         if identity.role == Role::Node {
             self.free_node_name(&identity, request).await?;
             identity.issued = self.cluster.issue_time();
             other_addresses = self.addresses().split_off(1);
         }
+
         let key = &self.cluster.keys.key;
         let grant = Grant {
             serial: rand::random(),
@@ -68,18 +74,21 @@ impl Identities {
             signing: None,
         };
         let grant = grant.with_signing_key(rand::random(), key);
+
         self.record_token(&TokenRecord::of(&grant, issuer), caller).await?;
         Ok(CreateTokenResponse { token: grant.sign(key), expires_ms: grant.expires.0 })
     }
 
-    /// The caller, once it may make a token. A restored store looks like any other until a node
-    /// reports, so until then only `operator.token` makes tokens.
+    /// Checks that the caller may issue a token now, and returns its identity. Until a node has
+    /// connected, the orchestrator cannot tell whether its store was restored and lacks
+    /// revocations, so only `operator.token` may issue tokens.
     pub(super) async fn admit_issuer<'a>(
         &self,
         caller: Option<&'a Caller>,
     ) -> Result<Option<&'a Identity>, Status> {
         self.await_revocations(caller).await?;
         let Some(Caller::Known(issuer)) = caller else { return Ok(None) };
+
         let followers = self.fleet.followers();
         let has_report =
             followers.iter().any(|node| node.stream.is_some() || node.last_seen.is_some());
@@ -99,12 +108,14 @@ impl Identities {
         caller: Option<&Caller>,
     ) -> Result<(), Status> {
         self.check_name(record)?;
+
         let token = token_message(record, TokenState::Valid);
         let message = format!("issued a token for {} {}", token.role, token.holder);
         let note = CommitNote::new(&record.issuer, &message);
         let intents = vec![intent(record, Body::Live(encode(record)))];
         let written = self.records.write(Write { intents, note, ..Write::default() }).await;
         written.map_err(|error| status::failed(&error))?;
+
         self.check_caller(caller)?;
         // Another call, perhaps at another orchestrator, may have taken the name meanwhile.
         if let Err(refusal) = self.check_name(record) {
@@ -114,6 +125,7 @@ impl Identities {
             removed.map_err(|error| status::failed(&error))?;
             return Err(refusal);
         }
+
         tracing::info!(
             holder = token.holder, role = token.role, issuer = token.issuer, serial = token.serial,
             prefixes = ?token.prefixes, hosts = ?token.hosts, pools = ?token.pools,
@@ -129,6 +141,7 @@ impl Identities {
         request: &Request<ListTokensRequest>,
     ) -> Result<ListTokensResponse, Status> {
         self.authority()?;
+
         let names = |identity: &Identity| -> Vec<String> {
             identity.chain().into_iter().map(|issuer| issuer.name).collect()
         };
@@ -138,6 +151,7 @@ impl Identities {
                 holder.role != Role::Node && names(holder).starts_with(&names(own))
             })
         };
+
         let view = self.records.view();
         let mut page = ListTokensResponse::default();
         for record in token_records(&view.ledger, &request.get_ref().page_token) {
@@ -153,7 +167,6 @@ impl Identities {
         Ok(page)
     }
 
-    /// The records of all tokens.
     pub(super) fn tokens(&self) -> Vec<TokenRecord> {
         token_records(&self.records.view().ledger, "").collect()
     }
@@ -163,7 +176,8 @@ impl Identities {
         record.state(|id| self.written(id), self.records.clock.wall())
     }
 
-    /// Revokes the certificate of a node with this name, if the request allows that.
+    /// Frees the name of a node that has already joined, by revoking its certificate. Fails unless
+    /// the request sets `replace`.
     async fn free_node_name(
         &self,
         node: &Identity,
@@ -178,6 +192,7 @@ impl Identities {
             let detail = format!("there is a {node} already: --replace revokes its certificate");
             return Err(Status::already_exists(detail));
         }
+
         let marks = node.revocation().into_iter().collect();
         self.mark(marks, &format!("replaced {node}"), &author(request)).await
     }
@@ -189,6 +204,7 @@ impl Identities {
         if tokens.len() < MAX_TEAM_TOKENS {
             return Ok(());
         }
+
         Err(Status::resource_exhausted(format!(
             "{MAX_TEAM_TOKENS} valid tokens derive from that of {team}, which is the limit: wait \
              until some expire, and use a shorter --valid"
@@ -206,8 +222,10 @@ impl Identities {
         if intents.is_empty() {
             return;
         }
+
         let note = CommitNote::new("", "removes the records of expired tokens");
-        // Another call may have been faster. What is left is removed with the next token.
+        // A failure is harmless: another call may have removed the records, and issuing the next
+        // token tries again.
         if let Err(error) = self.records.write(Write { intents, note, ..Write::default() }).await {
             tracing::debug!(%error, "the records of expired tokens were not removed");
         }
@@ -218,7 +236,7 @@ fn intent(record: &TokenRecord, body: Body) -> Intent {
     Intent { id: record.id(), body, expected: None, version: None }
 }
 
-/// When the token expires with which a call was admitted.
+/// Returns when the caller's own token expires.
 fn expiry_of_caller<T>(request: &Request<T>) -> Result<WallTime, Status> {
     let authorization = request.metadata().get("authorization").and_then(|it| it.to_str().ok());
     let grant = authorization.and_then(|value| Grant::parse(value.split_once(' ')?.1));

@@ -1,4 +1,4 @@
-//! The calls about uploaded certificates: validates them, and checks the rights of their callers.
+//! Validates and authorises the calls that upload and remove certificates.
 //!
 //! Invariant: no response and no error contains a private key.
 
@@ -23,7 +23,7 @@ use crate::certificates::uploads::{NewUpload, UploadKeys};
 use crate::identity::ClusterIdentity;
 use crate::records::Records;
 
-/// All uploads, by name.
+/// Returns the status of each uploaded certificate, sorted by name.
 pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadStatus> {
     let held = records.uploads();
     let keys = UploadKeys::of(&held, &cluster.keys);
@@ -43,7 +43,7 @@ pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadSt
     rows.collect()
 }
 
-/// `PutCertificate`; returns the names whose certificate has changed.
+/// Handles `PutCertificate`, and returns the names whose certificate has changed.
 pub(super) async fn put(
     records: &ErasedArc<Records>,
     cluster: &ClusterIdentity,
@@ -56,13 +56,16 @@ pub(super) async fn put(
         let why = "only nodes that have joined with a certificate get private keys";
         return Err(status::with_next(why, "start the orchestrator with --advertise HOST"));
     }
+
     let (names, patterns) = read_names(&names)?;
     Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+
     let mut pair = CertificatePair::of_der(chain, key);
     if source == MANUAL_SOURCE {
         pair = pair.and_then(CertificatePair::with_names);
     }
     let pair = pair.map_err(|why| Status::invalid_argument(format!("the certificate {why}")))?;
+
     if let Some(name) = names.iter().find(|name| !pair.names.is_empty() && !pair.covers(name)) {
         let why = format!("the certificate is for {}, and not for {name}", pair.names.join(", "));
         return Err(Status::invalid_argument(why));
@@ -70,13 +73,14 @@ pub(super) async fn put(
     if pair.ends <= records.clock.wall() {
         return Err(Status::invalid_argument("the certificate has expired: renew it first"));
     }
+
     let team = caller.limited_to_hosts().map(|holder| holder.chain().swap_remove(0).name);
     let new = NewUpload { pair, names, source, team };
     let author = caller.author().unwrap_or_default();
     uploads::store(records, &cluster.keys, &new, author).await.map_err(|error| refused(&error))
 }
 
-/// `RemoveUploads`.
+/// Handles `RemoveUploads`.
 pub(super) async fn remove(
     records: &ErasedArc<Records>,
     request: Request<RemoveUploadsRequest>,
@@ -85,12 +89,15 @@ pub(super) async fn remove(
     let RemoveUploadsRequest { source, names } = request.into_inner();
     check_source(&caller, &source)?;
     let (names, patterns) = read_names(&names)?;
-    // A token that lists no hosts owns a source by its prefix, even if others have taken the host.
+
+    // A token that lists no hosts may remove the uploads of any source under its prefixes, even if
+    // another team has taken their hosts.
     let is_own = source != MANUAL_SOURCE
         && caller.limited_to_hosts().is_some_and(Identity::has_unclaimed_hosts);
     if !is_own {
         Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
     }
+
     let author = caller.author().unwrap_or_default();
     uploads::forget(records, &source, &names, author).await.map_err(|error| refused(&error))
 }
@@ -109,7 +116,8 @@ fn caller<T>(request: &Request<T>) -> Caller {
     request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted)
 }
 
-/// Operators upload by hand. Writers may use the sources that begin with one of their prefixes.
+/// Checks that the source is valid and that the caller may use it. Manual uploads require an
+/// operator. A writer may use the sources that begin with one of its prefixes.
 fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
     let is_allowed = match caller {
         // Nodes have the right to write only so that they can pass on the rules of others.
@@ -118,6 +126,7 @@ fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
         Caller::Known(identity) => caller.has(Right::Write) && identity.may_write(source),
         _ => caller.has(Right::Write),
     };
+
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte);
     if !(1..=limits::UPLOAD_SOURCE_BYTES).contains(&source.len()) || !source.bytes().all(is_plain) {
         return Err(Status::invalid_argument(format!(
@@ -125,6 +134,7 @@ fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
             limits::UPLOAD_SOURCE_BYTES
         )));
     }
+
     if is_allowed {
         return Ok(());
     }
@@ -134,13 +144,15 @@ fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
     }))
 }
 
-/// The names in their normal form and without repetitions, and the same as patterns.
+/// Parses host names. Returns them normalised and deduplicated, and also as host patterns.
 fn read_names(texts: &[String]) -> Result<(Vec<String>, Vec<HostPattern>), Status> {
     if !(1..=limits::UPLOAD_NAMES).contains(&texts.len()) {
         return Err(Status::invalid_argument(format!("give 1 to {} names", limits::UPLOAD_NAMES)));
     }
+
     let patterns: Result<Vec<_>, _> = texts.iter().map(|text| host_pattern(text)).collect();
     let patterns = patterns.map_err(|flaw| Status::invalid_argument(flaw.detail))?;
+
     let mut names: Vec<String> = patterns.iter().map(|it| it.normal().into_owned()).collect();
     names.sort_unstable();
     names.dedup();

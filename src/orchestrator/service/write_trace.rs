@@ -1,4 +1,4 @@
-//! The span of a write, where traces are exported.
+//! Records a span for each write, if trace export is configured.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tradewind_platform::telemetry::tracer::Tracer;
 
 use super::status::WriteMethod;
 
-/// A write in progress.
+/// The span of a write in progress.
 pub(super) struct WriteTrace {
     tracer: Arc<Tracer>,
     context: TraceContext,
@@ -20,7 +20,7 @@ pub(super) struct WriteTrace {
 }
 
 impl WriteTrace {
-    /// None where this write is not recorded.
+    /// Starts the span. Returns `None` if tracing is off or the write is not sampled.
     pub(super) fn begin(tracer: Option<Arc<Tracer>>, metadata: &MetadataMap) -> Option<WriteTrace> {
         let tracer = tracer?;
         let received = metadata.get("traceparent").map(|value| value.as_bytes());
@@ -29,7 +29,7 @@ impl WriteTrace {
         context.is_sampled.then_some(WriteTrace { tracer, context, begun })
     }
 
-    /// Passes the span on.
+    /// Ends the span and exports it.
     pub(super) fn finish(
         self,
         method: WriteMethod,
@@ -41,6 +41,7 @@ impl WriteTrace {
             WriteMethod::Apply => "ApplyRules",
             WriteMethod::Delete => "DeleteRule",
         };
+
         let text = |text: &str| SpanValue::Text(text.to_owned());
         let mut attributes = vec![
             ("rpc.system", text("grpc")),
@@ -53,6 +54,7 @@ impl WriteTrace {
             attributes.push(("tradewind.revision", number(answer.position.revision.0)));
             attributes.push(("tradewind.rules", number(answer.results.len() as u64)));
         }
+
         let span = Span {
             trace: self.context.trace,
             id: rand::rng().random::<u64>().max(1),

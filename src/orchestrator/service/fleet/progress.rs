@@ -1,4 +1,5 @@
-//! How far a commit or some rules have come in the fleet, at once or after a wait.
+//! Reports how far a commit or a set of rules has propagated through the fleet, and waits for rules
+//! to become active.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,9 +29,11 @@ use crate::shared::Shared;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
-/// A response is sent after this share of the call's deadline, so that it arrives in time.
+/// The share of the call's deadline that may be spent waiting, so that the response still arrives
+/// in time.
 const DEADLINE_SHARE: f64 = 0.9;
-/// Each look reads all nodes, so the pauses grow with the wait.
+/// The shortest pause between two polls. Each poll reads all nodes, so the pause grows with the
+/// time waited.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
@@ -52,7 +55,7 @@ struct Awaited {
     without_nodes: Vec<String>,
 }
 
-/// How far a revision, or the newest version of a rule, has come.
+/// Returns how far a revision, or the newest version of a rule, has propagated.
 pub(crate) fn propagation(
     records: &Records,
     fleet: &FleetState,
@@ -62,6 +65,7 @@ pub(crate) fn propagation(
     let view = records.view();
     let ledger = &view.ledger;
     let head = ledger.position();
+
     let revision = match (revision, rule) {
         (0, "") => head.revision,
         (0, rule) => {
@@ -79,6 +83,7 @@ pub(crate) fn propagation(
         (rule.is_empty() || rejected.id.as_str() == rule)
             && record.is_some_and(|it| it.revision == revision && it.version == rejected.version)
     };
+
     let followers = fleet.followers();
     let seen = fleet.observe(&followers, head);
     Ok(propagation_response(&followers, is_meant, position_of(revision, ledger), &seen))
@@ -103,6 +108,7 @@ pub(super) async fn wait_for_rules(
 
     let view = shared.records.published.catch_up(|at| at.revision.0 >= request.revision).await;
     let view = view.map_err(status::position_ahead)?;
+
     let fleet = shared.fleet.clone();
     let reading =
         tokio::task::spawn_blocking(move || Awaited::read(&request, &view.ledger, &fleet));
@@ -111,7 +117,7 @@ pub(super) async fn wait_for_rules(
     loop {
         let state = awaited.state(shared);
         let outcome = outcome_of(&state, share);
-        // Just after a start, the first node to return does not speak for the others.
+        // Just after a start, the outcome is not final while other nodes may still reconnect.
         let is_starting = shared.clock.now().since(Moment::START) < TIMES.first_nodes;
         let expects_nodes = is_starting && !state.unreachable.is_empty();
         let is_final =
@@ -167,6 +173,7 @@ impl Awaited {
                 without_nodes.push(name.clone());
             }
         }
+
         Ok(Awaited { versions: awaited, position: position_of(revision, ledger), without_nodes })
     }
 
@@ -192,7 +199,8 @@ fn outcome_of(state: &GetPropagationResponse, share: f64) -> WaitOutcome {
     }
 }
 
-/// Revisions go on across epochs: one below the newest branch point is of an earlier one.
+/// Finds the epoch of a revision. Revisions keep increasing across epochs, so a revision up to a
+/// branch point belongs to an earlier epoch.
 fn position_of(revision: Revision, ledger: &Ledger) -> Position {
     let branches = ledger.branches().iter();
     let left = branches.rev().take_while(|branch| revision <= branch.revision).last();

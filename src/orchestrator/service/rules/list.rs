@@ -61,6 +61,7 @@ fn fill<'r>(
     let mut live = records.filter(|record| record.is_live_rule()).peekable();
     let mut page = ListRulesResponse::default();
     let mut bytes = 0;
+
     while let Some(record) = live.next() {
         bytes += record.size();
         page.rules.push(visible_rule(record, reader));

@@ -1,4 +1,5 @@
-//! One stream of `WatchRules`. Changes are joined for a slow client, so it needs no queue.
+//! One stream of `WatchRules`. A slow client receives several commits as one change, so the stream
+//! needs no queue.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Fails if the stream could not tell its client what has changed since its position.
+    /// Starts a watch at the client's position. Fails if that position belongs to another fleet, or
+    /// is ahead of this orchestrator.
     pub(super) async fn begin(
         request: WatchRulesRequest,
         reader: Rights,
@@ -54,6 +56,7 @@ impl Watch {
         let cluster = published.load().ledger.head().cluster;
         let mut changed = published.subscribe();
         let mut last_message = Instant::now();
+
         loop {
             changed.borrow_and_update();
             if let Some(delta) = self.next_changes(published) {
@@ -75,7 +78,8 @@ impl Watch {
         }
     }
 
-    /// Moves the cursor, and returns the changes if the client has asked for any of them.
+    /// Advances the cursor, and returns the changes that match the client's filter, if there are
+    /// any.
     fn next_changes(&mut self, published: &Published) -> Option<Delta> {
         let Changes::Delta(mut delta) = published.load().ledger.changes_since(Some(self.cursor))
         else {
@@ -87,6 +91,7 @@ impl Watch {
         if prefix.is_empty() && !rules_only {
             return Some(delta);
         }
+
         delta.records.retain(|record| {
             record.id.as_str().starts_with(prefix)
                 && (!rules_only || record.id.kind() == RecordKind::Rule)

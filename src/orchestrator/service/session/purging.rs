@@ -1,6 +1,7 @@
-//! Purges on a node's stream: sends the batches that the node lacks, and asks for those that it has.
+//! The purge loop of a node's stream. It sends the batches of purges that the node lacks, and
+//! requests the batches that this orchestrator lacks.
 //!
-//! This loop runs beside the one that sends the ledger, so a purge does not wait for a large ledger.
+//! This loop is separate from the sending loop, so that a purge does not wait behind a large delta.
 
 use tonic::Status;
 use tradewind_control::wire::stream::follow_proto::follow_frames;
@@ -15,9 +16,11 @@ impl Following {
         let mut reported = self.purge_positions.subscribe();
         reported.mark_changed();
         let mut changed = self.shared.purges.subscribe();
+
         let mut cursor = Cursor::default();
         let frames = |update| follow_frames(&FromOrchestrator::Purges(update));
         loop {
+            // Wait for a report from the node, or for new purges.
             tokio::select! {
                 Ok(()) = reported.changed() => {
                     let (logs, now) = (self.shared.purges.logs(), self.shared.clock.now());
@@ -30,6 +33,8 @@ impl Following {
                 Ok(()) = changed.changed() => {}
                 else => return Err(Status::unavailable("the orchestrator is going down")),
             }
+
+            // Send every batch that the node lacks.
             loop {
                 let page = cursor.next_page(&changed.borrow_and_update());
                 let Some(batches) = page else { break };

@@ -1,4 +1,5 @@
-//! What a node sends on its stream: reports, its ledger, and rules that were written there.
+//! The receiving loop of a node's stream. It handles the node's reports, its overrides, and its
+//! ledger if that was requested.
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
@@ -24,15 +25,18 @@ use crate::service::status;
 use crate::shared::Shared;
 
 impl Following {
+    /// Handles the node's messages until the stream ends. Replies go to the sending loop through
+    /// `queue_tx`.
     pub(super) async fn listen(
         &self,
         inbound: &mut Streaming<FollowRequest>,
         reader: &mut NodeReader,
         words: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
-        // What was handed in behind a fence, until the fence falls.
+        // Overrides cannot be adopted while the orchestrator is fenced, so they wait here.
         let mut waiting: Vec<Override> = Vec::new();
         let mut changed = self.shared.records.published.subscribe();
+
         loop {
             tokio::select! {
                 biased;
@@ -40,10 +44,12 @@ impl Following {
                     let Some(message) = message? else { return Ok(()) };
                     let now = self.shared.clock.now();
                     self.shared.fleet.followers().heard(&self.node, self.stream, now);
+
                     let is_ledger = matches!(message.kind, Some(Kind::Ledger(_)));
                     if is_ledger && self.fetching().is_none() {
                         return Err(Status::invalid_argument("nobody asked for the ledger"));
                     }
+
                     let Some(said) = reader.push(&message).map_err(status::malformed)? else {
                         continue;
                     };
@@ -61,14 +67,16 @@ impl Following {
                     return Err(Status::aborted("this node has sent nothing for too long"));
                 }
             }
+
             if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
                 self.settle(std::mem::take(&mut waiting), words).await?;
             }
         }
     }
 
-    /// Ends when a node of a group has been silent for so long that its machine was probably taken
-    /// away. Rollouts, relays and shared limits would count on it until the connection times out.
+    /// Completes when a member of a node group has been silent for so long that its machine is
+    /// probably gone. Rollouts, relays and shared limits would otherwise rely on the node until its
+    /// connection times out. Never completes for other nodes.
     async fn silence(&self) {
         if !self.is_in_group {
             return std::future::pending().await;
@@ -92,6 +100,7 @@ impl Following {
         if is_for_others {
             self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
         }
+
         match said {
             FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
             FromNode::HandIn(_) => Ok(()),
@@ -122,6 +131,8 @@ impl Following {
         }
     }
 
+    /// Verifies the ledger that was requested from the node, and offers it to the commit driver for
+    /// merging.
     async fn take_ledger(&self, delta: Delta) -> Result<(), Status> {
         let shared = self.shared.clone();
         let read = tokio::task::spawn_blocking(move || {
@@ -129,12 +140,15 @@ impl Following {
         });
         let read = read.await.map_err(|_| Status::internal("reading the ledger failed"))?;
         let ledger = read.map_err(|why| Status::invalid_argument(format!("the ledger {why}")))?;
+
         let Some(asked) = self.fetching().take() else { return Ok(()) };
         let moved_on = *ledger.head() != asked;
         self.shared.fleet.fetches.arrived(&asked);
         let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
         notify_driver(&self.shared.records, Command::Offer(offer, asked)).await;
-        // What it said in its hello is not true any more.
+
+        // If the node's ledger has changed since its hello, the sending loop would start from an
+        // outdated head.
         if moved_on {
             Err(Status::aborted("the node has moved on: say hello again"))
         } else {
@@ -142,6 +156,8 @@ impl Following {
         }
     }
 
+    /// Asks the commit driver to adopt the permitted overrides, and reports the outcome of every
+    /// override to the node.
     async fn settle(
         &self,
         overrides: Vec<Override>,
@@ -183,7 +199,7 @@ impl Following {
     }
 }
 
-/// Takes a report, which a node may have sent to another orchestrator.
+/// Records a node's report, which came on the node's own stream or through another orchestrator.
 pub(in crate::service) fn take_report(
     shared: &Shared,
     node: &NodeId,
@@ -191,14 +207,17 @@ pub(in crate::service) fn take_report(
     mut report: Report,
     mut details: ReportDetails,
 ) {
+    // A report carries the traffic summaries of neighbours whose own streams do not work.
     for sighting in &mut details.sightings {
         for summary in std::mem::take(&mut sighting.summaries) {
             shared.fleet.take_passed_on(&sighting.node, &summary);
         }
     }
+
     shared.fleet.older_nodes.hear(node, &mut report);
     let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
     shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);
+
     let mut followers = shared.fleet.followers();
     followers.report_details(node, stream, details, head, now);
     if let Some(took) = followers.report(node, stream, report, head, now) {

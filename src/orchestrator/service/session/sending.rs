@@ -1,7 +1,10 @@
-//! What is sent to a node on its stream.
+//! The sending loop of a node's stream. It sends deltas, beacons, and updates about the fleet.
 //!
-//! The sender is a cursor over what is published: a slow node skips to the newest versions and costs no
-//! memory. Invariant: nothing of the ledger goes out behind a fence.
+//! Commits are not queued for each node. The loop remembers the node's position, and asks the
+//! latest published view for the next delta from there. A slow node therefore skips to the newest
+//! versions, and costs no memory.
+//!
+//! Invariant: no delta is sent while the orchestrator is fenced.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -16,17 +19,23 @@ use crate::command::Command;
 use crate::fleet::shared_limits::for_node;
 use crate::view::{Frame, Next, View};
 
-/// How far a follower has come.
+/// What has been sent to the node so far.
 struct Progress {
-    /// The last head that it holds, or that was sent.
+    /// The head of the last delta that was sent, or at first the head in the node's hello.
     at: Option<SignedHead>,
-    /// Where the next delta begins; none asks for everything. Nothing is sent while this is not
-    /// known.
+    /// Where the next delta starts:
+    ///
+    /// - `Some(Some(position))`: the node needs the changes after this position.
+    /// - `Some(None)`: the node needs the whole ledger.
+    /// - `None`: the start is not known yet, so no delta is sent.
     cursor: Option<Option<Position>>,
+    /// The tick of the last beacon that was sent.
     tick: u64,
 }
 
 impl Following {
+    /// Keeps the node up to date until the stream ends. Also sends the frames that arrive on
+    /// `queue_rx`.
     pub(super) async fn speak(
         &self,
         out: &Out,
@@ -42,23 +51,29 @@ impl Following {
 
         let mut progress = Progress { at: self.head, cursor: None, tick: 0 };
         loop {
+            // Changes are marked as seen before the view is read, so that none is missed.
             changed.borrow_and_update();
             freed.borrow_and_update();
             let view = self.shared.records.view();
+
             let now = self.shared.clock.now();
             if !self.shared.fleet.followers().may_stay(&self.node, self.stream, now) {
                 return Err(Status::aborted("this node has opened another stream"));
             }
+
             if !self.locate(&view, &mut progress) {
                 self.fetch(&view, out).await?;
             } else if view.fence.is_none() && self.catch_up(&view, &mut progress, out).await? {
                 // Something may have come while that was sent.
                 continue;
             }
+
             // A fenced orchestrator may have lost its store, and with it the relays. Nodes of earlier
             // releases would replace their list with an incomplete one.
             let sends_relays = self.takes_relays && view.fence.is_none();
             drop(view);
+
+            // Wait for a new view, or for something else to send.
             tokio::select! {
                 next = changed.changed() => {
                     next.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
@@ -82,7 +97,7 @@ impl Following {
                         send(out, follow_frames(&parents)).await?;
                     }
                 }
-                // One that is too slow misses some.
+                // A slow node misses some updates about the usage of fleet-wide rate limits.
                 Ok(sums) = usage.recv(), if self.shares_limits => {
                     let nodes = self.shared.fleet.followers().connected();
                     if let Some(usage) = for_node(&sums, &self.node, nodes) {
@@ -93,13 +108,16 @@ impl Following {
         }
     }
 
-    /// Finds out where the next delta begins; `false` while the follower holds something else.
+    /// Determines where the next delta starts. Returns `false` while the node may hold commits that
+    /// this orchestrator has not merged.
     fn locate(&self, view: &View, progress: &mut Progress) -> bool {
+        // A cursor stays valid until a merge or a recovery opens a new epoch.
         let same_epoch =
             progress.at.is_some_and(|signed| signed.head.epoch == view.ledger.head().epoch);
         if progress.cursor.is_some() && same_epoch {
             return true;
         }
+
         let verdict = progress.at.map(|signed| {
             (signed, judge_head(&signed, &view.ledger, self.shared.cluster.trust(), &view.known))
         });
@@ -111,13 +129,15 @@ impl Following {
         progress.cursor.is_some()
     }
 
-    /// Asks for the follower's ledger, unless another one is asked for the same.
+    /// Requests the node's ledger for a merge, unless a stream is already fetching a ledger with
+    /// the same head.
     async fn fetch(&self, view: &View, out: &Out) -> Result<(), Status> {
         let Some(signed) = self.head else { return Ok(()) };
         if self.fetching().is_some() || !self.shared.fleet.fetches.claim(&signed.head, self.stream)
         {
             return Ok(());
         }
+
         *self.fetching() = Some(signed.head);
         if view.fence.is_none() {
             let node = self.node.clone();
@@ -126,7 +146,8 @@ impl Following {
         send(out, follow_frames(&FromOrchestrator::LedgerRequest)).await
     }
 
-    /// Sends what one view holds; whether anything of the ledger was sent.
+    /// Sends the next delta of `view` and any new beacon. Returns `false` if the node was already
+    /// up to date.
     async fn catch_up(
         &self,
         view: &View,
@@ -140,7 +161,8 @@ impl Following {
             }
             Next::Frame(frame) => {
                 send(out, frame.parts.iter().cloned()).await?;
-                // Whoever never catches up must not think that the stream is dead.
+                // A node that never catches up still needs beacons, or it would consider the stream
+                // lost.
                 self.beacon(view, &mut progress.tick, out).await?;
                 frame.to
             }
@@ -149,11 +171,13 @@ impl Following {
                 frame.to
             }
         };
+
         (progress.at, progress.cursor) = (Some(sent), Some(Some(sent.position())));
         Ok(true)
     }
 
-    /// Piece by piece, with beacons between: a node must not think that the stream is dead.
+    /// Sends a large delta part by part. New beacons go between the parts, so that the node does
+    /// not consider the stream lost.
     async fn send_large(&self, frame: &Frame, tick: &mut u64, out: &Out) -> Result<(), Status> {
         for part in &frame.parts {
             send(out, [part.clone()]).await?;
@@ -162,10 +186,13 @@ impl Following {
         Ok(())
     }
 
+    /// Sends the view's beacon, the signed proof that the orchestrator is alive, if it is newer
+    /// than `tick`.
     async fn beacon(&self, view: &View, tick: &mut u64, out: &Out) -> Result<(), Status> {
         let Some(beacon) = view.beacon.as_ref().filter(|beacon| beacon.tick > *tick) else {
             return Ok(());
         };
+
         *tick = beacon.tick;
         send(out, [beacon.bytes.clone()]).await
     }

@@ -1,4 +1,5 @@
-//! Turns away a new node whose release would open or close hosts of the fleet.
+//! Refuses a new node whose release is so old that it would serve a host without its protection, or
+//! answer 503 for it.
 
 use std::time::Duration;
 
@@ -13,10 +14,11 @@ use super::{Out, send, trusted_key, welcome};
 use crate::indexes::joining::members_as_old_as;
 use crate::shared::Shared;
 
-/// A node that was welcomed connects again within this time.
+/// The longest time that a refused node waits before it reconnects, if it was sent a welcome.
 const RECONNECT_SPREAD: Duration = Duration::from_secs(10);
 
-/// Fails if the node must not join. A known node always may, because it has the rules already.
+/// Fails if the node is too old to join. A known node is always admitted, because it already has
+/// the rules.
 pub(super) async fn check(
     shared: &ErasedArc<Shared>,
     hello: &Hello,
@@ -37,8 +39,8 @@ pub(super) async fn check(
     };
     shared.fleet.refusals.note(&hello.node, why.clone(), shared.clock.now());
 
-    // A node that trusts the fleet gets the rules from its seeds too, and would become ready. It obeys a
-    // drain only after a welcome.
+    // A node that trusts the fleet would still get the rules from its seeds and become ready, so it
+    // is drained. It obeys a drain order only after a welcome.
     let trusts_fleet = is_certified || hello.trusted_key.is_some() || hello.head.is_some();
     if trusts_fleet && hello.takes_drain_order {
         let key = trusted_key(shared.cluster.trust(), hello, is_certified);
@@ -47,6 +49,8 @@ pub(super) async fn check(
         send(out, follow_frames(&FromOrchestrator::Drain(true))).await?;
         shared.fleet.refusals.note_drained(&hello.node, shared.clock.now());
     }
-    // After FAILED_PRECONDITION, earlier releases would advise emptying their data directory.
+
+    // The code is not `FAILED_PRECONDITION`, for which earlier releases advise emptying the node's
+    // data directory.
     Err(Status::permission_denied(why))
 }
