@@ -88,32 +88,36 @@ async fn history(
         Err(response) => return *response,
     };
 
-    let versions = entries.iter().take(VERSIONS).map(|HistoryEntry { filed, .. }| {
-        let record = &filed.record;
-        let mut version = json!({
-            "version": record.version.get(),
-            "revision": record.revision.0,
-            "at": record.changed.0,
-            "author": filed.note.author(),
-            "message": filed.note.message(),
-            "kind": filed.kind.as_str(),
-            "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
-        });
-
-        if let Some(rollout) = record.body.data().and_then(rollout_of) {
-            version["rollout"] = rollout_json(&rollout);
-        }
-        if record.body.data().is_some_and(|data| !caller.sees(id.as_str(), data)) {
-            hide_json(&mut version);
-        }
-        version
-    });
-    let versions: Value = versions.collect();
+    let versions: Value =
+        entries.iter().take(VERSIONS).map(|entry| version_json(&id, entry, &caller)).collect();
 
     let newest = entries.iter().find_map(|entry| entry.filed.record.body.data());
     let is_own = newest.is_some_and(|data| caller.sees(id.as_str(), data));
     let body = json!({ "rule": id.to_string(), "versions": versions, "writable": is_own });
     problem::json(StatusCode::OK, &body)
+}
+
+/// Describes one version of a rule, hiding what the caller may not see.
+fn version_json(id: &RuleId, entry: &HistoryEntry, caller: &Caller) -> Value {
+    let HistoryEntry { filed, .. } = entry;
+    let record = &filed.record;
+    let mut version = json!({
+        "version": record.version.get(),
+        "revision": record.revision.0,
+        "at": record.changed.0,
+        "author": filed.note.author(),
+        "message": filed.note.message(),
+        "kind": filed.kind.as_str(),
+        "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
+    });
+
+    if let Some(rollout) = record.body.data().and_then(rollout_of) {
+        version["rollout"] = rollout_json(&rollout);
+    }
+    if record.body.data().is_some_and(|data| !caller.sees(id.as_str(), data)) {
+        hide_json(&mut version);
+    }
+    version
 }
 
 #[derive(Default, Deserialize)]
@@ -144,7 +148,8 @@ async fn changes(
 }
 
 async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {
-    let (store, wanted) = (records.store.clone(), id.clone());
+    let store = records.store.clone();
+    let wanted = id.clone();
     let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
 
     read.ok().and_then(Result::ok).ok_or_else(|| {

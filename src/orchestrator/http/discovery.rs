@@ -7,6 +7,7 @@ use http::uri::Authority;
 use http::{HeaderMap, Uri};
 use serde_json::{Value, json};
 use tradewind_control::port::erased_arc::ErasedArc;
+use tradewind_engine::fleet::followers::Follower;
 use tradewind_engine::fleet::node_state::node_state;
 
 use crate::shared::Shared;
@@ -23,27 +24,35 @@ pub(super) async fn scrape_targets(
         .cloned()
         .or_else(|| Authority::try_from(headers.get(HOST)?.as_bytes()).ok());
 
-    let (head, followers) = (shared.records.view().ledger.position(), shared.fleet.followers());
+    let head = shared.records.view().ledger.position();
+    let followers = shared.fleet.followers();
     let seen = shared.fleet.observe(&followers, head);
     let expected = followers
         .iter()
         .filter(|node| !node.shut_down && !seen.has_lost(node, node_state(node, &seen).state));
 
-    let groups = expected.filter_map(|node| {
-        let (hello, address) = (&node.hello, node.hello.peer_address?.0);
-        // A node on this machine may know only its loopback address.
-        let is_here = hello.beside_orchestrator && node.via.is_none();
-        let target = match &asked {
-            Some(asked) if is_here && address.ip().is_loopback() => {
-                format!("{}:{}", asked.host(), address.port())
-            }
-            _ => address.to_string(),
-        };
-        let labels = json!({
-            "__meta_tradewind_node": hello.node.as_str(),
-            "__meta_tradewind_region": hello.region,
-        });
-        Some(json!({ "targets": [target], "labels": labels }))
-    });
+    let groups = expected.filter_map(|node| target_group(node, asked.as_ref()));
     Json(groups.collect())
+}
+
+/// Describes a node as a scrape target. `requested` is the authority at which the client reached this
+/// orchestrator.
+fn target_group(node: &Follower, requested: Option<&Authority>) -> Option<Value> {
+    let hello = &node.hello;
+    let address = hello.peer_address?.0;
+
+    // A node on this machine may know only its loopback address.
+    let is_here = hello.beside_orchestrator && node.via.is_none();
+    let target = match requested {
+        Some(requested) if is_here && address.ip().is_loopback() => {
+            format!("{}:{}", requested.host(), address.port())
+        }
+        _ => address.to_string(),
+    };
+
+    let labels = json!({
+        "__meta_tradewind_node": hello.node.as_str(),
+        "__meta_tradewind_region": hello.region,
+    });
+    Some(json!({ "targets": [target], "labels": labels }))
 }

@@ -63,7 +63,8 @@ pub(crate) async fn explain(
     // The semaphore is never closed.
     let _turn = explainer.turn.acquire().await;
 
-    let (records, fleet) = (explainer.records.clone(), explainer.fleet.clone());
+    let records = explainer.records.clone();
+    let fleet = explainer.fleet.clone();
     let respond = move || {
         let ledger = records.view().ledger.clone();
         match explain(&query.unwrap_or_default(), &ledger, &records.pools.of(&ledger)) {
@@ -144,7 +145,8 @@ fn has_rivals_at_home(active: &ActiveRules, id: &RuleId) -> bool {
 
 /// Returns the problems that nodes report about the relays to a rule's targets.
 fn relay_problems(fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<Finding> {
-    let (traffic, followers) = (fleet.traffic(), fleet.followers());
+    let traffic = fleet.traffic();
+    let followers = fleet.followers();
     relay_problems_of_rule(&traffic, &relay_regions(&followers), id, rule, fleet.clock.now())
 }
 
@@ -179,15 +181,18 @@ fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec
         }
     }
 
-    let listed = regions.into_iter().map(|(region, mut targets)| {
-        targets.sort_by_key(|(_, attempts, _)| Reverse(*attempts));
-        let total = targets.iter().map(|(_, attempts, _)| attempts).sum();
-        let targets = targets.into_iter().map(|(address, attempts, latency)| TargetShare {
-            url: address.to_string(),
-            share: share(attempts, total),
-            latency_ms: latency,
-        });
-        RegionFlows { region, targets: targets.collect() }
+    regions.into_iter().map(|(region, flows)| region_flows(region, flows)).collect()
+}
+
+/// Computes each target's share of a region's attempts, and lists the busiest target first.
+fn region_flows(region: String, mut flows: Vec<Flow<'_>>) -> RegionFlows {
+    flows.sort_by_key(|(_, attempts, _)| Reverse(*attempts));
+    let total = flows.iter().map(|(_, attempts, _)| attempts).sum();
+
+    let targets = flows.into_iter().map(|(address, attempts, latency)| TargetShare {
+        url: address.to_string(),
+        share: share(attempts, total),
+        latency_ms: latency,
     });
-    listed.collect()
+    RegionFlows { region, targets: targets.collect() }
 }

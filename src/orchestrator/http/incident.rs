@@ -17,7 +17,7 @@ use tradewind_control::wire::rules::maintenance::{self, DEFAULT_BODY, same_host}
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::Revision;
 use tradewind_model::ledger::commit_note::CommitNote;
-use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::readiness::drain_rule_id;
 use tradewind_rules::wire::document::{
     ParsedRule, maintenance_hosts, rule_data_from_json, rule_data_to_json,
@@ -206,22 +206,30 @@ pub(super) async fn end_maintenance(
     Extension(caller): Extension<Caller>,
 ) -> Response {
     let ledger = shared.records.view().ledger.clone();
-    let intents = ledger.records().filter(|record| record.is_live_rule()).filter_map(|record| {
-        let data = record.body.data()?;
-        maintenance_hosts(data)?.iter().find(|held| same_host(&host, held))?;
-        let data = rule_data_to_json(data).ok()?;
-        let rest =
-            maintenance::without_hosts(record.id.as_str(), &data, std::slice::from_ref(&host));
-        let body = rest.ok()?.map_or(Body::Retired, Body::Live);
-        let expected = Some(record.version.get());
-        Some(Intent { id: record.id.clone(), body, expected, version: None })
-    });
-    let intents: Vec<Intent> = intents.collect();
+    let rules = ledger.records().filter(|record| record.is_live_rule());
+    let intents: Vec<Intent> =
+        rules.filter_map(|record| remove_from_maintenance(record, &host)).collect();
 
     if intents.is_empty() {
         return not_done(&format!("{host} is not in maintenance"));
     }
     write(&shared, &caller, intents, "end the maintenance").await
+}
+
+/// Returns the write that removes `host` from a maintenance rule, or deletes the rule with its last
+/// host. Returns `None` unless the record is a maintenance rule for `host`.
+fn remove_from_maintenance(record: &Record, host: &String) -> Option<Intent> {
+    let data = record.body.data()?;
+    if !maintenance_hosts(data)?.iter().any(|held| same_host(host, held)) {
+        return None;
+    }
+
+    let data = rule_data_to_json(data).ok()?;
+    let rest = maintenance::without_hosts(record.id.as_str(), &data, std::slice::from_ref(host));
+    let body = rest.ok()?.map_or(Body::Retired, Body::Live);
+
+    let expected = Some(record.version.get());
+    Some(Intent { id: record.id.clone(), body, expected, version: None })
 }
 
 fn intent(rule: ParsedRule) -> Intent {

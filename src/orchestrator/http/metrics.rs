@@ -15,11 +15,14 @@ use crate::metrics::Metrics;
 use crate::shared::Shared;
 
 pub(super) fn text(shared: &Shared) -> String {
-    let (mut text, metrics, view) = (String::new(), &shared.metrics, shared.records.view());
+    let mut text = String::new();
+    let metrics = &shared.metrics;
+    let view = shared.records.view();
     let is_fenced = u8::from(view.fence.is_some() || shared.records.trouble().is_some());
 
     let (states, followers) = {
-        let (head, followers) = (view.ledger.position(), shared.fleet.followers());
+        let head = view.ledger.position();
+        let followers = shared.fleet.followers();
         let seen = shared.fleet.observe(&followers, head);
         let states = followers.iter().filter_map(|node| {
             let state = node_state(node, &seen).state;
@@ -120,10 +123,12 @@ fn write_surroundings(shared: &Shared, text: &mut String) {
 
 /// Writes the number of nodes in each group, and returns the tokens of groups that should be replaced.
 fn write_groups(shared: &Shared, text: &mut String) -> Vec<Expiry> {
-    let (head, now) = (shared.records.view().ledger.position(), shared.clock.wall());
+    let head = shared.records.view().ledger.position();
+    let now = shared.clock.wall();
     let followers = shared.fleet.followers();
 
-    let (mut nodes, mut ending) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut ending = Vec::new();
     for group in groups(&followers, &shared.fleet.observe(&followers, head)) {
         for (state, count) in [("running", group.running.len()), ("lost", group.lost.len())] {
             nodes.push((format!("group=\"{}\",state=\"{state}\"", group.name), count));

@@ -21,8 +21,10 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::{exposition, openapi, page, problem};
 use tradewind_control::wire::fleet::messages::NodePage;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
+use tradewind_proto::v1::NodeStatus;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
 use tradewind_rules::wire::secrets::hide_json;
@@ -184,23 +186,7 @@ async fn rules(
     let mut shown = Map::new();
     let mut last = None;
     for record in live.by_ref().take(limit) {
-        let data = record.body.data().and_then(|data| rule_data_to_json(data).ok());
-        let mut rule = json!({
-            "version": record.version.get(),
-            "revision": record.revision.0,
-            "created_ms": record.created.0,
-            "changed_ms": record.changed.0,
-            "data": data,
-        });
-
-        if let Some(rollout) = record.body.data().and_then(rollout_of) {
-            rule["rollout"] = rollout_json(&rollout);
-        }
-        if record.body.data().is_some_and(|data| !caller.sees(record.id.as_str(), data)) {
-            hide_json(&mut rule);
-        }
-
-        shown.insert(record.id.to_string(), both_cases(rule));
+        shown.insert(record.id.to_string(), rule_json(record, &caller));
         last = Some(record.id.to_string());
     }
 
@@ -216,6 +202,26 @@ async fn rules(
     .into_response()
 }
 
+/// Describes a rule, hiding what the caller may not see.
+fn rule_json(record: &Record, caller: &Caller) -> Value {
+    let data = record.body.data().and_then(|data| rule_data_to_json(data).ok());
+    let mut rule = json!({
+        "version": record.version.get(),
+        "revision": record.revision.0,
+        "created_ms": record.created.0,
+        "changed_ms": record.changed.0,
+        "data": data,
+    });
+
+    if let Some(rollout) = record.body.data().and_then(rollout_of) {
+        rule["rollout"] = rollout_json(&rollout);
+    }
+    if record.body.data().is_some_and(|data| !caller.sees(record.id.as_str(), data)) {
+        hide_json(&mut rule);
+    }
+    both_cases(rule)
+}
+
 async fn nodes(State(site): State<Site>) -> Response {
     let shared = site.shared.clone();
     let list = move || fleet::nodes(&shared, &NodePage::ALL, None, None);
@@ -229,34 +235,7 @@ async fn nodes(State(site): State<Site>) -> Response {
 
     let position = site.shared.records.view().ledger.position();
     let has_tls = site.shared.cluster.authority.is_some();
-    let rows = table.nodes.into_iter().map(|node| {
-        let report = node.report.as_ref();
-        let active = report.and_then(|report| report.active.as_ref());
-        json!({
-            "node": node.node,
-            "region": node.region,
-            "labels": node.labels,
-            "traffic_addresses": node.traffic_addresses,
-            "peer_address": node.peer_address,
-            "url": PeerAddr::parse(&node.peer_address).map(|peer| peer.url(has_tls)),
-            "program_version": node.program_version,
-            "connected": node.connected,
-            "last_seen_ms_ago": node.last_seen_ms_ago,
-            "behind_ms": node.behind_ms,
-            "active_revision": active.map(|active| active.revision),
-            "active_epoch": active.map(|active| active.epoch),
-            "feed": report.map(|report| report.feed.clone()),
-            "path": report.map(|report| report.path.clone()),
-            "overrides": report.map(|report| report.overrides),
-            "rejected": report.map(|report| report.rejected.len()),
-            "alarm": report.map(|report| report.alarm.clone()),
-            "draining": report.map(|report| report.draining),
-            "state": node.state,
-            "detail": node.detail,
-            "next": node.next,
-        })
-    });
-    let rows: Vec<Value> = rows.map(both_cases).collect();
+    let rows: Vec<Value> = table.nodes.iter().map(|node| node_json(node, has_tls)).collect();
 
     axum::Json(json!({
         "epoch": position.epoch.0,
@@ -265,6 +244,35 @@ async fn nodes(State(site): State<Site>) -> Response {
         "nodes": rows,
     }))
     .into_response()
+}
+
+fn node_json(node: &NodeStatus, has_tls: bool) -> Value {
+    let report = node.report.as_ref();
+    let active = report.and_then(|report| report.active.as_ref());
+
+    both_cases(json!({
+        "node": node.node,
+        "region": node.region,
+        "labels": node.labels,
+        "traffic_addresses": node.traffic_addresses,
+        "peer_address": node.peer_address,
+        "url": PeerAddr::parse(&node.peer_address).map(|peer| peer.url(has_tls)),
+        "program_version": node.program_version,
+        "connected": node.connected,
+        "last_seen_ms_ago": node.last_seen_ms_ago,
+        "behind_ms": node.behind_ms,
+        "active_revision": active.map(|active| active.revision),
+        "active_epoch": active.map(|active| active.epoch),
+        "feed": report.map(|report| report.feed.clone()),
+        "path": report.map(|report| report.path.clone()),
+        "overrides": report.map(|report| report.overrides),
+        "rejected": report.map(|report| report.rejected.len()),
+        "alarm": report.map(|report| report.alarm.clone()),
+        "draining": report.map(|report| report.draining),
+        "state": node.state,
+        "detail": node.detail,
+        "next": node.next,
+    }))
 }
 
 #[derive(Default, Deserialize)]

@@ -62,7 +62,11 @@ impl CachedHosts {
 /// Returns the scopes of the rule's versions that have a cache. A rule in a rollout has two
 /// versions.
 fn caching_scopes(record: &Record) -> Option<Vec<Scope>> {
-    let versions = versions(record.body.data().filter(|_| record.is_live_rule())?);
+    if !record.is_live_rule() {
+        return None;
+    }
+
+    let versions = versions(record.body.data()?);
     let caching = versions.iter().filter(|data| has_cache(data));
     let scopes: Vec<Scope> =
         caching.filter_map(|data| rule_scope(data).or_else(|| site_scope(data))).collect();

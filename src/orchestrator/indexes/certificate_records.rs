@@ -93,7 +93,8 @@ impl CertificateRecords {
     ) -> Vec<T> {
         let index = self.index(ledger);
 
-        let (mut names, mut certificates) = (Vec::new(), BTreeMap::new());
+        let mut names = Vec::new();
+        let mut certificates = BTreeMap::new();
         for record in index.rules.values() {
             match &record.value {
                 CertificateRecord::Account(_)
@@ -137,7 +138,8 @@ impl CertificateRecords {
                 return None;
             }
 
-            let (version, value) = (record.version.get(), decode(record.body.data()?).ok()??);
+            let version = record.version.get();
+            let value = decode(record.body.data()?).ok()??;
             Some(Versioned { version, value })
         });
         index
@@ -155,7 +157,8 @@ impl CertificateRecords {
                     held.account = Some(Versioned { version, value });
                 }
                 CertificateRecord::Name(value) => {
-                    let (name, state) = (value.name.clone(), Versioned { version, value });
+                    let name = value.name.clone();
+                    let state = Versioned { version, value };
                     held.names.insert(
                         name,
                         HeldName { state, certificate: None, is_of_former_ca: false },

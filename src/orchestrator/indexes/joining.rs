@@ -117,23 +117,25 @@ fn entries_of(record: &Record) -> Option<Vec<Entry>> {
         return None;
     }
 
-    let entry = |data: Bytes| {
-        let format_of_filters = format_of_closing_filters(&data);
-        let names_peer = names_peer(&data);
-        if format_of_filters <= FAILS_CLOSED
-            && !names_peer
-            && !is_site(&data)
-            && !StoredRules.protects(&data)
-        {
-            return None;
-        }
-        let held = Held {
-            id: record.id.clone(),
-            created: record.created,
-            outline: StoredRules.outline(&data)?,
-        };
-        Some(Entry { held, format_of_filters, names_peer })
-    };
-    let entries: Vec<Entry> = versions(record.body.data()?).into_iter().filter_map(entry).collect();
+    let versions = versions(record.body.data()?);
+    let entries: Vec<Entry> =
+        versions.iter().filter_map(|data| version_entry(record, data)).collect();
     (!entries.is_empty()).then_some(entries)
+}
+
+/// Reads one version of a rule. Returns `None` if that version can neither open nor close a host.
+fn version_entry(record: &Record, data: &Bytes) -> Option<Entry> {
+    let format_of_filters = format_of_closing_filters(data);
+    let names_peer = names_peer(data);
+    if format_of_filters <= FAILS_CLOSED
+        && !names_peer
+        && !is_site(data)
+        && !StoredRules.protects(data)
+    {
+        return None;
+    }
+
+    let outline = StoredRules.outline(data)?;
+    let held = Held { id: record.id.clone(), created: record.created, outline };
+    Some(Entry { held, format_of_filters, names_peer })
 }

@@ -53,24 +53,10 @@ impl NeverMatching {
     /// Returns a problem for each shadowed rule. Rules whose protection is not enforced are errors,
     /// and come first.
     pub(crate) fn problems(&self) -> Vec<Finding> {
-        let (found, unenforced) = (self.found(), self.unenforced.load());
+        let found = self.found();
+        let unenforced = self.unenforced.load();
         let problem = |(rule, by): &(RuleId, RuleId)| {
-            let mut text = format!("rule {rule} never matches: rule {by} takes all its requests");
-            let (severity, next) = match unenforced.get(rule) {
-                Some(kinds) => {
-                    text.push_str(&format!(", without its {kinds}"));
-                    (Severity::Error, UNENFORCED_REMEDY.into())
-                }
-                None => (
-                    Severity::Warning,
-                    Next::advise(
-                        "change the conditions of one of them, or",
-                        format!("tradewind rule delete {rule}"),
-                    ),
-                ),
-            };
-            let about = Finding::new(severity, ProblemKind::RuleNeverMatches, text, next);
-            about.with_rule(rule.clone())
+            shadowed_problem(rule, by, unenforced.get(rule).map(String::as_str))
         };
 
         let errors = found.iter().filter(|(rule, _)| unenforced.contains_key(rule));
@@ -122,11 +108,15 @@ impl NeverMatching {
                     return self.found();
                 }
 
-                changed.iter().for_each(|record| state.take(record));
+                for record in &changed {
+                    state.take(record);
+                }
             }
             None => {
                 state.shadowing = Shadowing::default();
-                ledger.records().for_each(|record| state.take(record));
+                for record in ledger.records() {
+                    state.take(record);
+                }
             }
         }
         state.at = Some(position);
@@ -154,13 +144,33 @@ impl State {
     }
 }
 
+fn shadowed_problem(rule: &RuleId, by: &RuleId, unenforced_kinds: Option<&str>) -> Finding {
+    let mut text = format!("rule {rule} never matches: rule {by} takes all its requests");
+    let (severity, next) = match unenforced_kinds {
+        Some(kinds) => {
+            text.push_str(&format!(", without its {kinds}"));
+            (Severity::Error, UNENFORCED_REMEDY.into())
+        }
+        None => (
+            Severity::Warning,
+            Next::advise(
+                "change the conditions of one of them, or",
+                format!("tradewind rule delete {rule}"),
+            ),
+        ),
+    };
+
+    Finding::new(severity, ProblemKind::RuleNeverMatches, text, next).with_rule(rule.clone())
+}
+
 /// Returns, for each shadowed rule, the kinds of protection that the shadowing rule lacks.
 fn unenforced(ledger: &Ledger, pairs: &Pairs) -> BTreeMap<RuleId, String> {
     let data = |id: &RuleId| ledger.record(id)?.body.data();
     let of_pair = |(rule, by): &(RuleId, RuleId)| {
-        let protecting =
-            StoredRules.outline(data(rule).filter(|data| StoredRules.protects(data))?)?;
-        Some((rule.clone(), unenforced_protection(&protecting, &StoredRules.outline(data(by)?)?)?))
+        let protecting_data = data(rule).filter(|data| StoredRules.protects(data))?;
+        let protecting = StoredRules.outline(protecting_data)?;
+        let shadowing = StoredRules.outline(data(by)?)?;
+        Some((rule.clone(), unenforced_protection(&protecting, &shadowing)?))
     };
     pairs.iter().filter_map(of_pair).collect()
 }

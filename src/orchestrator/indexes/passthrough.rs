@@ -68,21 +68,9 @@ impl PassthroughIndex {
     /// Returns an error for each rule whose connections a site closes, and a warning for each rule
     /// that bypasses protection.
     pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
-        let problem = |Conflict { passing, other, text, .. }| {
-            let finding = if other.outline.is_site {
-                Finding::new(Severity::Error, ProblemKind::PassthroughClosed, text, CLOSED_REMEDY)
-            } else {
-                Finding::new(
-                    Severity::Warning,
-                    ProblemKind::ProtectionBypassed,
-                    text,
-                    BYPASS_REMEDY,
-                )
-            };
-            finding.with_rule(passing.id.clone())
-        };
         let entries = self.entries(ledger);
-        conflicts(&entries).into_iter().filter(|it| !it.is_exception).map(problem).collect()
+        let lasting = conflicts(&entries).into_iter().filter(|conflict| !conflict.is_exception);
+        lasting.map(conflict_problem).collect()
     }
 
     /// Returns warnings about the conflicts that involve the rules and sites of a write.
@@ -113,10 +101,17 @@ impl PassthroughIndex {
 
 impl Entry {
     fn of(id: &RuleId, data: &Bytes) -> Option<Arc<Entry>> {
-        let data = (id.kind() == RecordKind::Rule).then(|| newest(data))?;
+        if id.kind() != RecordKind::Rule {
+            return None;
+        }
+
+        let data = newest(data);
         let passes = has_passthrough(&data) || has_tcp(&data);
-        let outline =
-            (passes || StoredRules.protects(&data)).then(|| StoredRules.outline(&data))??;
+        if !passes && !StoredRules.protects(&data) {
+            return None;
+        }
+
+        let outline = StoredRules.outline(&data)?;
         Some(Arc::new(Entry { id: id.clone(), outline, passes, data, decoded: OnceLock::new() }))
     }
 
@@ -183,6 +178,16 @@ fn warnings(
     conflicts(&entries).into_iter().filter_map(warning).collect()
 }
 
+fn conflict_problem(conflict: Conflict<'_>) -> Finding {
+    let Conflict { passing, other, text, .. } = conflict;
+    let finding = if other.outline.is_site {
+        Finding::new(Severity::Error, ProblemKind::PassthroughClosed, text, CLOSED_REMEDY)
+    } else {
+        Finding::new(Severity::Warning, ProblemKind::ProtectionBypassed, text, BYPASS_REMEDY)
+    };
+    finding.with_rule(passing.id.clone())
+}
+
 fn entries_of<'r>(rules: impl Iterator<Item = (&'r RuleId, &'r Bytes)>) -> Entries {
     rules.filter_map(|(id, data)| Some((id.clone(), Entry::of(id, data)?))).collect()
 }
@@ -196,7 +201,9 @@ fn conflicts(entries: &Entries) -> Vec<Conflict<'_>> {
     }
 
     let mut by_host = HostIndex::default();
-    others.into_iter().for_each(|other| by_host.insert_rule(&other.outline, other));
+    for other in others {
+        by_host.insert_rule(&other.outline, other);
+    }
 
     let mut found = Vec::new();
     for passing in rules {

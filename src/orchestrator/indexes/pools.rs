@@ -120,10 +120,16 @@ impl PoolIndex {
         }
 
         match ledger.changes_for_index(state.seen) {
-            Some(changed) => changed.iter().for_each(|record| state.take(record)),
+            Some(changed) => {
+                for record in &changed {
+                    state.take(record);
+                }
+            }
             None => {
                 *state = State::default();
-                ledger.records().for_each(|record| state.take(record));
+                for record in ledger.records() {
+                    state.take(record);
+                }
             }
         }
         state.seen = Some(position);
@@ -138,7 +144,8 @@ fn changes_rule(ledger: &Ledger, intent: &Intent) -> bool {
 
 impl State {
     fn take(&mut self, record: &Record) {
-        let (id, data) = (&record.id, record.body.data().filter(|_| record.is_live_rule()));
+        let id = &record.id;
+        let data = if record.is_live_rule() { record.body.data() } else { None };
         self.pools.set(id, data.and_then(|data| pool(data)).as_ref());
 
         match data.map(pool_uses).filter(|uses| !uses.is_empty()) {
@@ -163,7 +170,12 @@ impl State {
         for (id, (rule, _)) in self.homes.iter().filter(|(_, (_, changed))| is_settled(changed)) {
             let (other_id, other) = *first.entry(rule.requests).or_insert((id, rule));
             let differs = other.region != rule.region && other.settings != rule.settings;
-            if !differs || !reported.insert(rule.requests) || problems.len() >= MAX_LISTED {
+            if !differs {
+                continue;
+            }
+
+            let is_new = reported.insert(rule.requests);
+            if !is_new || problems.len() >= MAX_LISTED {
                 continue;
             }
 
@@ -207,8 +219,9 @@ impl<'a> Fault<'a> {
             let distinct: BTreeSet<_> =
                 all.clone().flat_map(targets).map(|it| &it.address).collect();
             let count = used.own + distinct.len();
-            faults
-                .extend((count > TARGETS_PER_RULE).then(|| Fault::TooLarge(all.collect(), count)));
+            if count > TARGETS_PER_RULE {
+                faults.push(Fault::TooLarge(all.collect(), count));
+            }
         }
         faults
     }

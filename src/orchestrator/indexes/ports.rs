@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use bytes::Bytes;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
@@ -123,19 +124,24 @@ pub(crate) fn check_names(
 /// Returns a warning for each rule that was served only at named ports, and that the write exposes
 /// at the ordinary ports.
 pub(crate) fn published_rules(ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
-    let warnings = changed(ledger, intents).filter_map(|(id, data)| {
-        let before = ports_of(&newest(held_data(ledger, id)?));
-        if before.has(None) {
-            return None;
-        }
-        let after = ports_of(&newest(data));
-        let names = Vec::from_iter(before.names()).join(", ");
-        let text = format!(
-            "this change serves it at the ordinary ports; until now it was only at {names}"
-        );
-        (after != Ports::Every && after.has(None) && !is_site(data)).then(|| (id.clone(), text))
-    });
-    warnings.collect()
+    changed(ledger, intents).filter_map(|(id, data)| exposure_warning(ledger, id, data)).collect()
+}
+
+fn exposure_warning(ledger: &Ledger, id: &RuleId, data: &Bytes) -> Option<Warning> {
+    let before = ports_of(&newest(held_data(ledger, id)?));
+    if before.has(None) {
+        return None;
+    }
+
+    let after = ports_of(&newest(data));
+    if after == Ports::Every || !after.has(None) || is_site(data) {
+        return None;
+    }
+
+    let names = Vec::from_iter(before.names()).join(", ");
+    let text =
+        format!("this change serves it at the ordinary ports; until now it was only at {names}");
+    Some((id.clone(), text))
 }
 
 fn claims_of(record: &Record) -> Option<Vec<PortClaim>> {

@@ -131,25 +131,32 @@ impl Protection {
         problems.extend(closed_hosts(&versions, followers));
         problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
         problems.extend(self.approvals_by_url());
+        problems.extend(self.unused_protection(followers));
+        problems
+    }
+
+    /// Reports the protecting rules that apply at no node.
+    fn unused_protection(&self, followers: &Followers) -> Vec<Finding> {
         // Many rules have the same selector, and a fleet may have thousands of nodes.
         let mut used = BTreeSet::new();
-        let newest = self.0.iter().filter_map(|entry| entry.newest());
-        let unused = newest.filter_map(|Held { id, outline, .. }| {
+        let mut problems = Vec::new();
+
+        for Held { id, outline, .. } in self.0.iter().filter_map(|entry| entry.newest()) {
             let selector = (&outline.nodes.regions, &outline.nodes.labels);
             if !outline.protects() || used.contains(&selector) {
-                return None;
+                continue;
             }
             let Some(why) = applies_nowhere(outline, followers) else {
                 used.insert(selector);
-                return None;
+                continue;
             };
+
             let text = format!("{} {id}: {why}", outline.noun());
             let next = Next::run("tradewind status").within("compare its `nodes` with `", "`");
             let problem =
                 Finding::new(Severity::Warning, ProblemKind::ProtectionUnused, text, next);
-            Some(problem.with_rule(id.clone()))
-        });
-        problems.extend(unused);
+            problems.push(problem.with_rule(id.clone()));
+        }
         problems
     }
 
@@ -234,7 +241,9 @@ impl Protection {
         }
 
         let mut by_host = HostIndex::default();
-        staged.values().for_each(|next| by_host.insert_rule(&next.outline, *next));
+        for next in staged.values() {
+            by_host.insert_rule(&next.outline, *next);
+        }
 
         let warning = |intent: &Intent| {
             let data = intent.body.data().filter(|data| staged_data(data).is_none())?;
@@ -257,20 +266,8 @@ impl ProtectionChanges {
     /// Collects the changes that `intents` make to protecting rules and sites. For a rule in a
     /// rollout, the new version is compared.
     pub(crate) fn of(ledger: &Ledger, intents: &[Intent]) -> ProtectionChanges {
-        let change = |intent: &Intent| {
-            let (before, after) = (held_data(ledger, &intent.id), intent.body.data());
-            if intent.id.kind() != RecordKind::Rule || before == after {
-                return None;
-            }
-            let [before, after] = [before, after].map(|data| data.map(newest));
-            let is_checked = before.iter().chain(&after).any(|data| is_indexed(data));
-            is_checked.then(|| RuleChange {
-                id: intent.id.clone(),
-                before: outline(before.as_ref()),
-                after: outline(after.as_ref()),
-            })
-        };
-        ProtectionChanges { changes: intents.iter().filter_map(change).collect() }
+        let changes = intents.iter().filter_map(|intent| protection_change(ledger, intent));
+        ProtectionChanges { changes: changes.collect() }
     }
 
     /// Whether a site is written.
@@ -342,15 +339,16 @@ impl Entry {
             self.opened.as_deref().map(|(change, since)| (change.before.clone(), *since))?
         };
 
-        Some(Box::new((
-            RuleChange { id: record.id.clone(), before, after: Some(next.clone()) },
-            since,
-        )))
+        let change = RuleChange { id: record.id.clone(), before, after: Some(next.clone()) };
+        Some(Box::new((change, since)))
     }
 
     fn of(record: &Record, last: Option<&Entry>) -> Option<Entry> {
-        let data = record.body.data().filter(|_| record.is_live_rule())?;
+        if !record.is_live_rule() {
+            return None;
+        }
 
+        let data = record.body.data()?;
         let (settled, next) = match staged_data(data) {
             Some(StagedData { old, rollout }) => (old, Some(rollout.next)),
             None => (Some(data.clone()), None),
@@ -359,7 +357,8 @@ impl Entry {
             return None;
         }
 
-        let (before, after) = (outline(settled.as_ref()), outline(next.as_ref()));
+        let before = outline(settled.as_ref());
+        let after = outline(next.as_ref());
         let change = RuleChange { id: record.id.clone(), before, after };
         let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
 
@@ -374,6 +373,27 @@ impl Entry {
             next: change.after.map(held),
         })
     }
+}
+
+/// Returns the change that an intent makes, if the rule protects or is a site before or after it.
+fn protection_change(ledger: &Ledger, intent: &Intent) -> Option<RuleChange> {
+    let before = held_data(ledger, &intent.id);
+    let after = intent.body.data();
+    if intent.id.kind() != RecordKind::Rule || before == after {
+        return None;
+    }
+
+    let before = before.map(newest);
+    let after = after.map(newest);
+    if !before.iter().chain(&after).any(|data| is_indexed(data)) {
+        return None;
+    }
+
+    Some(RuleChange {
+        id: intent.id.clone(),
+        before: outline(before.as_ref()),
+        after: outline(after.as_ref()),
+    })
 }
 
 /// Returns the sites of `hosts`. For a site in a rollout, the old version is returned.

@@ -67,7 +67,11 @@ impl ReadinessIndex {
 
 impl Entry {
     fn of(record: &Record) -> Option<Entry> {
-        let data = record.body.data().filter(|_| record.is_live_rule())?;
+        if !record.is_live_rule() {
+            return None;
+        }
+
+        let data = record.body.data()?;
         let drain = drain(&record.id, data).map(Entry::Drain);
         drain.or_else(|| ready_rule(&record.id, data).map(Entry::Ready))
     }

@@ -86,10 +86,11 @@ pub fn side_effect_warnings(
     let mut warned = BTreeSet::new();
     for conflict in conflicts {
         let Some(cause) = conflict.rules().into_iter().find(|id| is_changed(id)) else { continue };
-        if let Conflict::TakesHttps { tcp, host, .. } = &conflict
-            && !warned.insert((tcp.clone(), host.clone()))
-        {
-            continue;
+        if let Conflict::TakesHttps { tcp, host, .. } = &conflict {
+            let is_first = warned.insert((tcp.clone(), host.clone()));
+            if !is_first {
+                continue;
+            }
         }
         warnings.push((cause.clone(), conflict.text()));
     }

@@ -37,10 +37,8 @@ impl SitesIndex {
         let state = &mut *self.0.locked();
         if state.summarized < Some(ledger.position()) {
             let site = |record: &Record| {
-                Some((
-                    record.created,
-                    decode_rule_data(data(record).filter(|it| is_site(it))?).ok()?,
-                ))
+                let site_data = data(record).filter(|data| is_site(data))?;
+                Some((record.created, decode_rule_data(site_data).ok()?))
             };
             state.sites.follow(ledger, site);
 
@@ -63,5 +61,8 @@ impl SitesIndex {
 }
 
 fn data(record: &Record) -> Option<&[u8]> {
-    record.body.data().filter(|_| record.is_live_rule()).map(|data| &data[..])
+    if !record.is_live_rule() {
+        return None;
+    }
+    record.body.data().map(|data| &data[..])
 }

@@ -97,7 +97,13 @@ impl Staged {
         let both = data.old.iter().chain([&data.rollout.next]);
         let nodes = both.filter_map(|data| Some(decode_rule_data(data).ok()?.nodes)).collect();
 
-        let (id, version, changed) = (record.id.clone(), record.version, record.changed);
-        Some(Staged { id, version, data, changed, since: now, nodes })
+        Some(Staged {
+            id: record.id.clone(),
+            version: record.version,
+            data,
+            changed: record.changed,
+            since: now,
+            nodes,
+        })
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::{Rule, Target};
 use tradewind_routing::pools::Pools;
@@ -34,23 +35,28 @@ impl TargetIndex {
         pools: &Pools,
     ) {
         let mut index = self.0.locked();
-        index.follow(ledger, |record| {
-            let data = record.body.data().filter(|_| record.is_live_rule())?;
-            let rule = decode_rule_data(data).ok()?;
-            if rule.pools.is_some() {
-                return Some(RuleTargets::WithPools(Box::new(rule)));
-            }
-            (!rule.targets().is_empty()).then(|| RuleTargets::Own(rule.targets().to_vec()))
-        });
+        index.follow(ledger, rule_targets);
 
         for (id, targets) in index.rules.iter().filter(|(id, _)| !rules.contains_key(id)) {
             match targets {
                 RuleTargets::Own(targets) => overview.add_idle_rule(id, targets),
                 RuleTargets::WithPools(rule) => {
-                    overview
-                        .add_idle_rule(id, pools.join(rule, "").as_ref().unwrap_or(rule).targets());
+                    let joined = pools.join(rule, "");
+                    overview.add_idle_rule(id, joined.as_ref().unwrap_or(rule).targets());
                 }
             }
         }
     }
+}
+
+fn rule_targets(record: &Record) -> Option<RuleTargets> {
+    if !record.is_live_rule() {
+        return None;
+    }
+
+    let rule = decode_rule_data(record.body.data()?).ok()?;
+    if rule.pools.is_some() {
+        return Some(RuleTargets::WithPools(Box::new(rule)));
+    }
+    (!rule.targets().is_empty()).then(|| RuleTargets::Own(rule.targets().to_vec()))
 }

@@ -84,23 +84,28 @@ impl Entry {
             return vec![self];
         }
 
-        let of_subject = |(subject, seen): (String, u64)| {
-            let mut entry = self.clone();
-            entry.problem.id = problem_id(self.kind(), &subject);
-            for names in [
-                &mut entry.problem.rules,
-                &mut entry.problem.nodes,
-                &mut entry.worst.rules,
-                &mut entry.worst.nodes,
-            ] {
-                if names.contains(&subject) && self.subjects.len() > 1 {
-                    *names = vec![subject.clone()];
-                }
+        let subjects = self.subjects.clone().into_iter();
+        subjects.map(|(subject, seen)| self.for_subject(subject, seen)).collect()
+    }
+
+    /// Returns a copy of the entry that covers only one of its subjects.
+    fn for_subject(&self, subject: String, seen: u64) -> Entry {
+        let mut entry = self.clone();
+        entry.problem.id = problem_id(self.kind(), &subject);
+
+        for names in [
+            &mut entry.problem.rules,
+            &mut entry.problem.nodes,
+            &mut entry.worst.rules,
+            &mut entry.worst.nodes,
+        ] {
+            if names.contains(&subject) && self.subjects.len() > 1 {
+                *names = vec![subject.clone()];
             }
-            entry.subjects = [(subject, seen)].into();
-            entry
-        };
-        self.subjects.clone().into_iter().map(of_subject).collect()
+        }
+
+        entry.subjects = [(subject, seen)].into();
+        entry
     }
 
     pub(super) fn is_open(&self) -> bool {

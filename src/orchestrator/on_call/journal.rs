@@ -44,7 +44,8 @@ impl Journal {
         describe: impl Fn(&Finding) -> ProblemEntry,
         now: u64,
     ) -> Vec<ProblemEntry> {
-        let mut elapsed = now.abs_diff(std::mem::replace(&mut self.evaluated, now));
+        let mut elapsed = now.abs_diff(self.evaluated);
+        self.evaluated = now;
         if elapsed > MIN_HOLD_MS {
             self.resumed = now;
             elapsed = 0;
@@ -60,7 +61,8 @@ impl Journal {
             if let Some(group) = &finding.group
                 && finding.severity == Severity::Notice
             {
-                if !noticed.insert(Arc::as_ptr(group)) {
+                let is_first_of_group = noticed.insert(Arc::as_ptr(group));
+                if !is_first_of_group {
                     continue;
                 }
                 finding = group;
@@ -70,9 +72,13 @@ impl Journal {
                 self.entries.push(Entry::new(id.clone(), now));
                 self.entries.len() - 1
             });
-            if present.insert(at, finding).is_none()
-                && self.entries[at].see(finding, describe(finding), elapsed, now)
-            {
+            let is_duplicate = present.insert(at, finding).is_some();
+            if is_duplicate {
+                continue;
+            }
+
+            let is_new_or_worse = self.entries[at].see(finding, describe(finding), elapsed, now);
+            if is_new_or_worse {
                 changed.push(at);
             }
         }
@@ -82,7 +88,12 @@ impl Journal {
         let can_end = now >= self.resumed + MIN_HOLD_MS;
         for (at, entry) in self.entries.iter_mut().enumerate().filter(|(_, it)| it.is_open()) {
             entry.is_present = present.contains_key(&at);
-            if can_end && entry.expire(now) {
+            if !can_end {
+                continue;
+            }
+
+            let has_ended = entry.expire(now);
+            if has_ended {
                 changed.push(at);
             }
         }
@@ -160,9 +171,9 @@ impl Journal {
                 && now < entry.opened + LASTING_MS
                 && entry.group == entry.problem.id
             {
-                entry.group.clone_from(
-                    firsts.entry(Arc::as_ptr(line)).or_insert_with(|| entry.problem.id.clone()),
-                );
+                let first_id =
+                    firsts.entry(Arc::as_ptr(line)).or_insert_with(|| entry.problem.id.clone());
+                entry.group.clone_from(first_id);
             }
         }
     }

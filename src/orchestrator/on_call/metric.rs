@@ -47,41 +47,35 @@ fn series(open: &[(&Entry, bool)], now: u64) -> BTreeMap<String, u64> {
         let Some(severity) = entry.alert_severity() else { continue };
         // Every problem gets its first series before any gets a second one.
         for (number, rule) in rules_of(entry).into_iter().enumerate() {
-            all.push((
-                (number, !entry.was_urgent(), Severity::parse(severity)),
-                *entry,
-                rule,
-                severity,
-                is_silenced,
-            ));
+            let order = (number, !entry.was_urgent(), Severity::parse(severity));
+            all.push((order, *entry, rule, severity, is_silenced));
         }
     }
 
     all.sort_by_key(|(order, ..)| *order);
-    all.truncate(
-        open.iter()
-            .filter(|(entry, _)| entry.was_urgent())
-            .count()
-            .clamp(MAX_SERIES, MAX_URGENT_SERIES),
-    );
+    let urgent = open.iter().filter(|(entry, _)| entry.was_urgent()).count();
+    all.truncate(urgent.clamp(MAX_SERIES, MAX_URGENT_SERIES));
 
     let labelled = all.into_iter().map(|(_, entry, rule, severity, is_silenced)| {
-        let [kind, subject, rule] = [entry.kind(), entry.subject(), rule].map(quoted);
-        let urgency = if entry.was_urgent() && severity == Severity::Error.as_str() {
-            Urgency::High
-        } else {
-            Urgency::Low
-        };
-        let state = format!(
-            "severity=\"{severity}\",silenced=\"{is_silenced}\",urgency=\"{}\"",
-            urgency.as_str()
-        );
-        (
-            format!("kind={kind},subject={subject},rule={rule},{state}"),
-            now.saturating_sub(entry.opened) / 1_000,
-        )
+        let open_seconds = now.saturating_sub(entry.opened) / 1_000;
+        (labels(entry, rule, severity, *is_silenced), open_seconds)
     });
     labelled.collect()
+}
+
+fn labels(entry: &Entry, rule: &str, severity: &str, is_silenced: bool) -> String {
+    let [kind, subject, rule] = [entry.kind(), entry.subject(), rule].map(quoted);
+    let urgency = if entry.was_urgent() && severity == Severity::Error.as_str() {
+        Urgency::High
+    } else {
+        Urgency::Low
+    };
+
+    let state = format!(
+        "severity=\"{severity}\",silenced=\"{is_silenced}\",urgency=\"{}\"",
+        urgency.as_str()
+    );
+    format!("kind={kind},subject={subject},rule={rule},{state}")
 }
 
 /// The values of the label `rule`.

@@ -100,18 +100,21 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
 /// Returns the notifications to send. Each is already marked as sent, ready to be merged once the
 /// receiver accepts it.
 pub(super) fn due(all: &[Notification], entries: &[Entry], now: u64) -> Vec<Notification> {
-    let changed = all.iter().filter(|it| !it.is_resolved).filter_map(|it| {
-        let is_resolved = now > last_seen(it) + CONFIRMATION_MS;
-        (is_resolved || !it.is_sent).then(|| {
-            let problem = ProblemEntry {
-                ended: is_resolved.then(|| last_seen(it)),
-                resolution: if is_resolved { resolution(it, entries) } else { None },
-                ..it.problem.clone()
-            };
-            Notification { problem, is_sent: true, is_resolved, ..it.clone() }
-        })
-    });
-    changed.collect()
+    let mut due = Vec::new();
+    for notification in all.iter().filter(|notification| !notification.is_resolved) {
+        let is_resolved = now > last_seen(notification) + CONFIRMATION_MS;
+        if notification.is_sent && !is_resolved {
+            continue;
+        }
+
+        let problem = ProblemEntry {
+            ended: is_resolved.then(|| last_seen(notification)),
+            resolution: if is_resolved { resolution(notification, entries) } else { None },
+            ..notification.problem.clone()
+        };
+        due.push(Notification { problem, is_sent: true, is_resolved, ..notification.clone() });
+    }
+    due
 }
 
 /// Merges notifications that come from another orchestrator, or that were just sent, into `all`.

@@ -23,7 +23,8 @@ pub(crate) async fn write_and_warn(
     write: Write,
     claim: Option<Box<HostClaim>>,
 ) -> Result<(Answer, Vec<Warning>), DriverError> {
-    let (reading, fleet) = (records.clone(), fleet.clone());
+    let reading = records.clone();
+    let fleet = fleet.clone();
     // The checks need a blocking thread, because comparing a whole configuration or indexing a
     // large ledger takes long.
     let comparing = tokio::task::spawn_blocking(move || {
@@ -38,7 +39,8 @@ pub(crate) async fn write_and_warn(
     let failed = |_| DriverError::Unavailable("the rules cannot be compared".to_owned());
     let (write, warnings) = comparing.await.map_err(failed)??;
 
-    let (author, is_dry_run) = (write.note.author().to_owned(), write.dry_run);
+    let author = write.note.author().to_owned();
+    let is_dry_run = write.dry_run;
     let answer = records.ask(|reply| Command::Write(write, claim, reply)).await??;
 
     if !is_dry_run {
@@ -50,7 +52,8 @@ pub(crate) async fn write_and_warn(
 }
 
 fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning> {
-    let (view, intents) = (records.view(), &write.intents);
+    let view = records.view();
+    let intents = &write.intents;
     let changes = ProtectionChanges::of(&view.ledger, intents);
     let has_rollouts = !records.rollouts_under_way().is_empty();
 

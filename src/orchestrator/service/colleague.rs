@@ -91,8 +91,12 @@ struct RemoteNodes {
 async fn listen_to(shared: ErasedArc<Shared>, url: String) {
     let channel = channel(&shared.cluster, &url);
     loop {
-        let (shared, via) = (shared.clone(), Arc::from(url.as_str()));
-        let mut remote = RemoteNodes { shared, url: via, streams: BTreeMap::new(), missing: None };
+        let mut remote = RemoteNodes {
+            shared: shared.clone(),
+            url: Arc::from(url.as_str()),
+            streams: BTreeMap::new(),
+            missing: None,
+        };
         let ended = match &channel {
             Some(channel) => remote.listen(channel.clone()).await,
             None => Err(Status::invalid_argument("a malformed URL")),
@@ -163,7 +167,8 @@ impl RemoteNodes {
     }
 
     fn take_state(&self, state: &OrchestratorState) {
-        let (shared, theirs) = (&self.shared, WallTime(state.time_ms));
+        let shared = &self.shared;
+        let theirs = WallTime(state.time_ms);
         shared.others.colleagues().heard(&self.url, &field::reason(state.trouble.clone()));
         shared.fleet.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
     }
@@ -253,7 +258,8 @@ impl Drop for RemoteNodes {
     /// Marks the nodes as gone, because it is no longer known whether they follow the other
     /// orchestrator.
     fn drop(&mut self) {
-        let (now, mut followers) = (self.shared.clock.now(), self.shared.fleet.followers());
+        let now = self.shared.clock.now();
+        let mut followers = self.shared.fleet.followers();
         for (node, (_, own)) in &self.streams {
             followers.gone(node, *own, now);
         }

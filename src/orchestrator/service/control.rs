@@ -9,6 +9,7 @@ use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::recovery::{Consent, Recovered};
 use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_engine::fleet::followers::Follower;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_proto::v1::control_service_server::ControlService;
@@ -88,7 +89,8 @@ impl ControlService for Control {
 
         let full = versions.len() == size;
         versions.retain(|one| only.as_ref().is_none_or(|rule| one.filed.record.id == *rule));
-        let last = versions.last().filter(|_| full && versions.len() == size);
+        let has_next_page = full && versions.len() == size;
+        let last = if has_next_page { versions.last() } else { None };
         let next_page_token = last
             .map_or_else(String::new, |last| format!("{}/{}", last.filed.record.id, last.number));
 
@@ -125,8 +127,10 @@ impl ControlService for Control {
         self.discard(id, Some(named.number)).await?;
         let mut response = words::put_response(&answer);
         words::add_warnings(response.result.as_mut_slice(), warnings);
-        let (result, position) = (response.result, response.position);
-        Ok(Response::new(RestoreArchivedResponse { result, position }))
+        Ok(Response::new(RestoreArchivedResponse {
+            result: response.result,
+            position: response.position,
+        }))
     }
 
     async fn discard_archived(
@@ -176,24 +180,15 @@ impl Control {
 /// Lists the known nodes, and marks those that hold rules which the recovery did not receive.
 fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
     let followers = fleet.followers();
-    let mut nodes: Vec<RecoveryNode> = followers
-        .iter()
-        .map(|follower| {
-            let reported = follower.report.as_ref().and_then(|report| report.accepted);
-            let held = reported.or_else(|| follower.hello.head.map(|head| head.position()));
-            RecoveryNode {
-                node: follower.hello.node.to_string(),
-                position: held.as_ref().map(Into::into),
-                connected: follower.stream.is_some(),
-                lacking: false,
-            }
-        })
-        .collect();
+    let mut nodes: Vec<RecoveryNode> = followers.iter().map(recovery_node).collect();
 
     for (node, position) in &recovered.lacking {
         let position: Option<&Position> = Some(position);
         match nodes.iter_mut().find(|row| row.node == node.as_str()) {
-            Some(row) => (row.lacking, row.position) = (true, position.map(Into::into)),
+            Some(row) => {
+                row.lacking = true;
+                row.position = position.map(Into::into);
+            }
             None => nodes.push(RecoveryNode {
                 node: node.to_string(),
                 position: position.map(Into::into),
@@ -205,9 +200,22 @@ fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
     nodes
 }
 
+fn recovery_node(follower: &Follower) -> RecoveryNode {
+    let reported = follower.report.as_ref().and_then(|report| report.accepted);
+    let held = reported.or_else(|| follower.hello.head.map(|head| head.position()));
+    RecoveryNode {
+        node: follower.hello.node.to_string(),
+        position: held.as_ref().map(Into::into),
+        connected: follower.stream.is_some(),
+        lacking: false,
+    }
+}
+
 fn archived_rule(archived: &Archived, reader: &Rights) -> ArchivedRule {
     let mut version = words::historic_rule(&archived.filed);
-    version.rule.iter_mut().for_each(|rule| reader.hide(rule));
+    if let Some(rule) = &mut version.rule {
+        reader.hide(rule);
+    }
     ArchivedRule { number: archived.number, version: Some(version) }
 }
 

@@ -75,7 +75,8 @@ impl Identities {
     }
 
     fn check_group_token(&self, token: &GroupToken, caller: IpAddr) -> Result<(), Status> {
-        let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
+        let keys = self.cluster.valid_keys();
+        let now = self.records.clock.wall();
         let checked = token.check((self.cluster.id, &keys), |id| self.written(id), caller, now);
         checked.map_err(|why| self.refuse_group_token(&why.to_string()))
     }

@@ -47,8 +47,9 @@ pub(super) fn incoming(
             };
             let Some((stream, permit)) = next else { return };
 
-            let (sender, tls) = (sender.clone(), tls.clone());
-            // A slow handshake holds up no other connection.
+            // Each handshake has its own task, so that a slow one delays no other connection.
+            let sender = sender.clone();
+            let tls = tls.clone();
             tokio::spawn(async move {
                 let Ok((stream, peer)) = stream::accept(stream, &tls).await else {
                     return;
@@ -134,7 +135,8 @@ impl Connected for GrpcConnection {
     type ConnectInfo = GrpcConnectInfo;
 
     fn connect_info(&self) -> GrpcConnectInfo {
-        let (peer, permit) = (self.peer.clone(), self.permit.clone());
+        let peer = self.peer.clone();
+        let permit = self.permit.clone();
         let is_exposed = self.stream.is_exposed();
         GrpcConnectInfo { tcp: self.stream.tcp().connect_info(), peer, is_exposed, permit }
     }

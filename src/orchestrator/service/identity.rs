@@ -152,7 +152,8 @@ impl Identities {
     /// Consumes a single-use join token, and returns the identity of its node.
     async fn admit_node(&self, grant: Grant, public_key: &[u8]) -> Result<Identity, Status> {
         let refuse = |why: &str| self.refuse_join(why);
-        let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
+        let keys = self.cluster.valid_keys();
+        let now = self.records.clock.wall();
         grant.check_validity((self.cluster.id, &keys), now).map_err(|bad| refuse(bad.as_str()))?;
 
         let joined = grant.identity.joining();
@@ -255,10 +256,14 @@ impl IdentityService for Identities {
 
     async fn list_keys(&self, _: Request<ListKeysRequest>) -> Reply<ListKeysResponse> {
         let valid_keys = self.cluster.valid_keys();
-        let state = |key: &PublicKey| match valid_keys.contains(key) {
-            _ if *key == self.cluster.keys.key.public() => "current",
-            true => "former",
-            false => "retired",
+        let state = |key: &PublicKey| {
+            if *key == self.cluster.keys.key.public() {
+                "current"
+            } else if valid_keys.contains(key) {
+                "former"
+            } else {
+                "retired"
+            }
         };
 
         let keys = self.cluster.trust().keys().into_iter();

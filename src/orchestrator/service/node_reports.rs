@@ -154,7 +154,11 @@ async fn send_paging(on_call: &OnCall, out: &Out) {
     loop {
         let paging = Some(changes.borrow_and_update().to_wire());
         let message = RelayResponse { paging, ..RelayResponse::default() };
-        if out.send(Ok(message)).await.is_err() || changes.changed().await.is_err() {
+        if out.send(Ok(message)).await.is_err() {
+            return;
+        }
+
+        if changes.changed().await.is_err() {
             return;
         }
     }
@@ -170,7 +174,8 @@ fn own_trouble(records: &Records, dependencies: &Dependencies) -> Option<String>
 
 /// The hello and the latest report of each node that is connected here.
 fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
-    let (mut reports, followers) = (Vec::new(), fleet.followers());
+    let mut reports = Vec::new();
+    let followers = fleet.followers();
     for follower in followers.iter().filter(|follower| follower.via.is_none()) {
         let Some(stream) = follower.stream else { continue };
 

@@ -111,7 +111,8 @@ fn check_subject(shared: &Shared, request: &SilenceChange, caller: &Caller) -> R
     match SilenceScope::parse(&request.scope) {
         None => return Err(Status::invalid_argument("the scope is problem, rule or node")),
         Some(SilenceScope::Rule) => {
-            let (id, view) = (read_id(&request.name)?, shared.records.view());
+            let id = read_id(&request.name)?;
+            let view = shared.records.view();
             Rights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
             if is_new && view.ledger.record(&id).is_none() {
                 return Err(status::no_rule(&id));

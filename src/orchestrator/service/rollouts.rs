@@ -62,10 +62,12 @@ impl RolloutService for Rollouts {
         loop {
             attempts += 1;
 
-            let (records, fleet) = (self.records.clone(), self.fleet.clone());
-            let (asked, how) = (write.clone(), wanted.clone());
+            let records = self.records.clone();
+            let fleet = self.fleet.clone();
+            let requested = write.clone();
+            let settings = wanted.clone();
             let planning =
-                tokio::task::spawn_blocking(move || plan(&records, &fleet, &asked, &how));
+                tokio::task::spawn_blocking(move || plan(&records, &fleet, &requested, &settings));
             let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
             let Plan { write: planned, started } =
                 planned.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -104,8 +106,11 @@ impl RolloutService for Rollouts {
         request: Request<ControlRolloutRequest>,
     ) -> Reply<ControlRolloutResponse> {
         let caller = request.extensions().get::<Caller>().cloned();
-        let said = note_from_headers(request.metadata().as_ref());
-        let said = caller.as_ref().map_or(said.clone(), |caller| caller.sign(said));
+        let caller_note = note_from_headers(request.metadata().as_ref());
+        let caller_note = match &caller {
+            Some(caller) => caller.sign(caller_note),
+            None => caller_note,
+        };
         let ControlRolloutRequest { name, action } = request.into_inner();
 
         let now = self.records.clock.now();
@@ -124,10 +129,10 @@ impl RolloutService for Rollouts {
             _ => return Err(Status::invalid_argument("an action is pause, resume or abort")),
         };
 
-        let why = said.message();
+        let why = caller_note.message();
         let why = if why.is_empty() { String::new() } else { format!(": {why}") };
         let text = format!("rollout {} {done}{why}", group.rollout().id);
-        let note = CommitNote::new(said.author(), &text);
+        let note = CommitNote::new(caller_note.author(), &text);
 
         let paused = action == "pause";
         let write = match done {

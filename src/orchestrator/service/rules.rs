@@ -287,7 +287,9 @@ impl RuleService for Rules {
 
         let mut page = history_page(&entries, after, request.page_size);
         let rules = page.versions.iter_mut().filter_map(|version| version.rule.as_mut());
-        rules.for_each(|rule| reader.hide(rule));
+        for rule in rules {
+            reader.hide(rule);
+        }
         Ok(Response::new(page))
     }
 
@@ -311,7 +313,9 @@ impl RuleService for Rules {
 
         let mut rules: Vec<_> = changed.iter().map(earlier_rule).collect();
         let earlier = rules.iter_mut().filter_map(|rule| rule.earlier.as_mut());
-        earlier.for_each(|rule| reader.hide(rule));
+        for rule in earlier {
+            reader.hide(rule);
+        }
         Ok(Response::new(ListRulesChangedSinceResponse { rules, next_page_token }))
     }
 
@@ -392,7 +396,8 @@ fn history_page(
     };
 
     let rest = entries.iter().filter(|entry| after.is_none_or(|after| entry.cursor < after));
-    let (mut rest, mut bytes) = (rest.peekable(), 0);
+    let mut rest = rest.peekable();
+    let mut bytes = 0;
     let mut page = GetRuleHistoryResponse::default();
 
     while let Some(entry) = rest.next() {

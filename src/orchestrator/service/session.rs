@@ -108,7 +108,8 @@ impl Session {
 
     /// Serves the stream until it fails, the node disconnects or the orchestrator shuts down.
     pub(super) async fn run(mut self) {
-        let (shared, out) = (self.shared.clone(), self.out.clone());
+        let shared = self.shared.clone();
+        let out = self.out.clone();
         let ended = tokio::select! {
             ended = self.follow() => ended,
             () = out.closed() => Ok(()),
@@ -128,42 +129,55 @@ impl Session {
     async fn follow(&mut self) -> Result<(), Status> {
         let hello = timeout(TIMES.open_stream, self.hello()).await;
         let mut hello = hello.map_err(|_| Status::deadline_exceeded("hello did not come"))??;
-        if self.certified.as_ref().is_some_and(|own| own.name != hello.node.as_str()) {
-            self.shared.fleet.refusals.note(&hello.node, OTHER_NAME, self.shared.clock.now());
-            return Err(Status::permission_denied(OTHER_NAME));
-        }
-        (hello.writes, hello.certified_by) = (Vec::new(), self.peer.as_ref().map(|peer| peer.key));
-        if let Some(identity) = &self.certified {
-            hello.region.clone_from(&identity.region);
-            hello.writes.extend(identity.writes.iter().take(limits::WRITE_PREFIXES).cloned());
-        }
+        self.apply_certificate(&mut hello)?;
 
-        let following = {
-            let is_certified = self.certified.is_some();
-            Following::admit(&self.shared, hello, self.here, &self.out, is_certified).await?
-        };
-        let (words, mut spoken) = mpsc::channel(1);
-        self.shared.fleet.orders.open(following.stream, words.clone());
+        let is_certified = self.certified.is_some();
+        let following =
+            Following::admit(&self.shared, hello, self.here, &self.out, is_certified).await?;
+
+        // Drain orders and the outcomes of overrides reach the sending loop through this queue.
+        let (queue_tx, mut queue_rx) = mpsc::channel(1);
+        self.shared.fleet.orders.open(following.stream, queue_tx.clone());
 
         let certificate = self.certified.as_ref().and(self.peer.as_ref());
         tokio::select! {
             status = end_of_certificate(&self.shared, certificate) => Err(status),
-            ended = following.listen(&mut self.inbound, &mut self.reader, &words) => ended,
-            ended = following.speak(&self.out, &mut spoken) => ended,
+            ended = following.listen(&mut self.inbound, &mut self.reader, &queue_tx) => ended,
+            ended = following.speak(&self.out, &mut queue_rx) => ended,
             ended = following.exchange_purges(&self.out) => ended,
         }
     }
 
     async fn hello(&mut self) -> Result<Hello, Status> {
         let first = self.inbound.message().await?;
-        if let Some(message) = first.filter(|first| matches!(first.kind, Some(Kind::Hello(_))))
-            && let Some(FromNode::Hello(hello)) =
-                self.reader.push(&message).map_err(status::malformed)?
-        {
-            return Ok(*hello);
+        let parsed = match &first {
+            Some(message) if matches!(message.kind, Some(Kind::Hello(_))) => {
+                self.reader.push(message).map_err(status::malformed)?
+            }
+            _ => None,
+        };
+
+        match parsed {
+            Some(FromNode::Hello(hello)) => Ok(*hello),
+            _ => Err(Status::invalid_argument("a stream begins with hello")),
+        }
+    }
+
+    /// Checks the name in the hello against the node's certificate. The region and the write
+    /// permissions are taken from the certificate, whatever the node claims.
+    fn apply_certificate(&self, hello: &mut Hello) -> Result<(), Status> {
+        if self.certified.as_ref().is_some_and(|identity| identity.name != hello.node.as_str()) {
+            self.shared.fleet.refusals.note(&hello.node, OTHER_NAME, self.shared.clock.now());
+            return Err(Status::permission_denied(OTHER_NAME));
         }
 
-        Err(Status::invalid_argument("a stream begins with hello"))
+        hello.writes = Vec::new();
+        hello.certified_by = self.peer.as_ref().map(|peer| peer.key);
+        if let Some(identity) = &self.certified {
+            hello.region.clone_from(&identity.region);
+            hello.writes.extend(identity.writes.iter().take(limits::WRITE_PREFIXES).cloned());
+        }
+        Ok(())
     }
 }
 
@@ -225,16 +239,18 @@ impl Following {
             return Err(Status::failed_precondition("the node belongs to another fleet"));
         }
 
-        let is_news = head.is_some_and(|signed| verdict(shared, &signed).is_news());
-        if let Some(signed) = head.filter(|_| is_news) {
-            // Before it counts as greeted: no write may slip between the two.
+        // The commit driver has to learn that the node may hold unknown commits before the node is
+        // greeted. Otherwise it could accept a write in between.
+        let has_unknown_commits = head.is_some_and(|signed| verdict(shared, &signed).is_news());
+        if has_unknown_commits && let Some(signed) = head {
             let seen = shared.records.ask(|reply| Command::Saw(node.clone(), signed, reply)).await;
             seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
         }
 
+        // An orchestrator that has lost data cannot recognise its members and needs their rules, so
+        // it refuses no node for being too old.
         let is_fenced = shared.records.view().fence.is_some();
-        // An orchestrator that has lost its store does not know its members, and needs their rules.
-        if !is_fenced && !is_news {
+        if !is_fenced && !has_unknown_commits {
             too_old::check(shared, &hello, is_certified, out).await?;
         }
 
@@ -246,10 +262,8 @@ impl Following {
             tracing::warn!(%node, "two nodes go by this name: give one of them another --id");
         }
         shared.fleet.refusals.forget(&node);
-        shared
-            .others
-            .node_reports
-            .send(&node, stream, || Some(FromNode::Hello(Box::new(hello.clone()))));
+        let announcement = || Some(FromNode::Hello(Box::new(hello.clone())));
+        shared.others.node_reports.send(&node, stream, announcement);
 
         let following = Following {
             shared: shared.clone(),
@@ -324,17 +338,19 @@ impl Following {
 /// Returns the newest cluster key that a node trusts. The welcome names this key, and is followed
 /// by the links of all later key rotations.
 fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
-    let (keys, links) = (trust.keys(), trust.links());
+    let keys = trust.keys();
+    let links = trust.links();
 
     // Earlier releases do not name the key. It is inferred from the number of rotations that the
     // node has followed, or from the signer of its head.
     let by_link =
         || links.iter().find(|link| link.serial == hello.link_serial).map(|link| link.new);
     let by_head = || hello.head.map(|signed| signed.key);
-    let said = hello.trusted_key.or_else(by_link).or_else(by_head);
-    let (first, last) = (keys[0], keys[keys.len() - 1]);
-    // One that trusts nobody yet learns the first key, whose name is that of the cluster.
-    said.filter(|key| keys.contains(key)).unwrap_or(if is_certified { last } else { first })
+    let claimed = hello.trusted_key.or_else(by_link).or_else(by_head);
+
+    // A node that trusts no key yet starts with the first one, from which the fleet's id derives.
+    let fallback = if is_certified { keys[keys.len() - 1] } else { keys[0] };
+    claimed.filter(|key| keys.contains(key)).unwrap_or(fallback)
 }
 
 /// Returns a minimal welcome, which may also be sent to a node that is refused.

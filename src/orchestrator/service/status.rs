@@ -64,11 +64,13 @@ pub(super) fn invalid(problems: &Problems) -> Status {
 /// Truncates a message so that it takes at most `MESSAGE_BYTES` when percent-encoded in a header.
 fn cut(message: &str) -> &str {
     let mut bytes = 0;
-    let end = message.char_indices().find(|(_, character)| {
+    for (index, character) in message.char_indices() {
         bytes += if character.is_ascii_alphanumeric() { 1 } else { 3 * character.len_utf8() };
-        bytes > MESSAGE_BYTES
-    });
-    end.map_or(message, |(end, _)| &message[..end])
+        if bytes > MESSAGE_BYTES {
+            return &message[..index];
+        }
+    }
+    message
 }
 
 /// Returns as many violations as fit into `DETAIL_BYTES`.

@@ -97,7 +97,8 @@ async fn check(
         }
     })?;
 
-    let (sent, held_here) = (bytes.clone(), held.clone());
+    let sent = bytes.clone();
+    let held_here = held.clone();
     let checking = tokio::task::spawn_blocking(move || {
         let _held = held_here;
         let content = content(&sent);

@@ -172,7 +172,8 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         return Err(Status::invalid_argument(detail));
     }
 
-    let (mut wanted, mut all) = (Vec::new(), false);
+    let mut wanted = Vec::new();
+    let mut all = false;
     for host in hosts {
         if host == "*" {
             all = true;

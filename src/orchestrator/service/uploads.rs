@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_model::ledger::certificate::{MANUAL_SOURCE, chain_digest};
+use tradewind_model::ledger::certificate::{MANUAL_SOURCE, Upload, chain_digest};
 use tradewind_model::limits;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::name::Identity;
@@ -27,20 +27,20 @@ use crate::records::Records;
 pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadStatus> {
     let held = records.uploads();
     let keys = UploadKeys::of(&held, &cluster.keys);
-    let rows = held.all.iter().map(|held| {
-        let upload = &held.value;
-        let digest = keys.key_of(upload).map(|_| chain_digest(&upload.certificate.chain));
-        UploadStatus {
-            name: upload.name().to_owned(),
-            source: upload.source.clone(),
-            begins_ms: upload.certificate.begins.0,
-            expires_ms: upload.certificate.ends.0,
-            digest: digest.map_or_else(Bytes::new, |digest| Bytes::copy_from_slice(&digest)),
-            exposed: keys.is_exposed(upload),
-            self_signed: upload.is_self_signed,
-        }
-    });
-    rows.collect()
+    held.all.iter().map(|upload| row(&upload.value, &keys)).collect()
+}
+
+fn row(upload: &Upload, keys: &UploadKeys) -> UploadStatus {
+    let digest = keys.key_of(upload).map(|_| chain_digest(&upload.certificate.chain));
+    UploadStatus {
+        name: upload.name().to_owned(),
+        source: upload.source.clone(),
+        begins_ms: upload.certificate.begins.0,
+        expires_ms: upload.certificate.ends.0,
+        digest: digest.map_or_else(Bytes::new, |digest| Bytes::copy_from_slice(&digest)),
+        exposed: keys.is_exposed(upload),
+        self_signed: upload.is_self_signed,
+    }
 }
 
 /// Handles `PutCertificate`, and returns the names whose certificate has changed.

@@ -131,7 +131,9 @@ pub(super) async fn wait_for_rules(
                 without_nodes: awaited.without_nodes,
             });
         }
-        sleep_until(until.min(now + ((now - begun) / 4).clamp(MIN_PAUSE, MAX_PAUSE))).await;
+
+        let pause = ((now - begun) / 4).clamp(MIN_PAUSE, MAX_PAUSE);
+        sleep_until(until.min(now + pause)).await;
     }
 }
 

@@ -61,7 +61,9 @@ impl Watch {
             changed.borrow_and_update();
             if let Some(delta) = self.next_changes(published) {
                 for mut message in watch_responses(&delta) {
-                    message.rules.iter_mut().for_each(|rule| self.reader.hide(rule));
+                    for rule in &mut message.rules {
+                        self.reader.hide(rule);
+                    }
                     tx.send(Ok(message)).await.ok()?;
                 }
                 last_message = Instant::now();

@@ -23,7 +23,8 @@ impl Following {
             // Wait for a report from the node, or for new purges.
             tokio::select! {
                 Ok(()) = reported.changed() => {
-                    let (logs, now) = (self.shared.purges.logs(), self.shared.clock.now());
+                    let logs = self.shared.purges.logs();
+                    let now = self.shared.clock.now();
                     let positions = reported.borrow_and_update().clone();
                     let request = positions.and_then(|held| cursor.reported(&held, &logs, now));
                     if let Some(request) = request {

@@ -31,7 +31,7 @@ impl Following {
         &self,
         inbound: &mut Streaming<FollowRequest>,
         reader: &mut NodeReader,
-        words: &mpsc::Sender<Vec<Bytes>>,
+        queue_tx: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
         // Overrides cannot be adopted while the orchestrator is fenced, so they wait here.
         let mut waiting: Vec<Override> = Vec::new();
@@ -50,16 +50,18 @@ impl Following {
                         return Err(Status::invalid_argument("nobody asked for the ledger"));
                     }
 
-                    let Some(said) = reader.push(&message).map_err(status::malformed)? else {
+                    // A large message arrives in parts, which the reader assembles.
+                    let Some(received) = reader.push(&message).map_err(status::malformed)? else {
                         continue;
                     };
-                    if let FromNode::HandIn(overrides) = said {
+
+                    if let FromNode::HandIn(overrides) = received {
                         if waiting.len() + overrides.len() > limits::OVERRIDES {
                             return Err(Status::resource_exhausted("too many overrides wait"));
                         }
                         waiting.extend(overrides);
                     } else {
-                        self.heard(said).await?;
+                        self.heard(received).await?;
                     }
                 }
                 _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
@@ -69,7 +71,7 @@ impl Following {
             }
 
             if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
-                self.settle(std::mem::take(&mut waiting), words).await?;
+                self.settle(std::mem::take(&mut waiting), queue_tx).await?;
             }
         }
     }
@@ -92,17 +94,19 @@ impl Following {
         }
     }
 
-    async fn heard(&self, said: FromNode) -> Result<(), Status> {
+    async fn heard(&self, message: FromNode) -> Result<(), Status> {
+        // The other orchestrators need these messages for their view of the whole fleet.
         let is_for_others = matches!(
-            said,
+            message,
             FromNode::Report(..) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
         );
         if is_for_others {
-            self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
+            self.shared.others.node_reports.send(&self.node, self.stream, || Some(message.clone()));
         }
 
-        match said {
+        match message {
             FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
+            // The receiving loop collects overrides itself.
             FromNode::HandIn(_) => Ok(()),
             FromNode::Report(report, details) => {
                 self.purge_positions.send_replace(report.purges.clone());
@@ -161,40 +165,42 @@ impl Following {
     async fn settle(
         &self,
         overrides: Vec<Override>,
-        words: &mpsc::Sender<Vec<Bytes>>,
+        queue_tx: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
-        let (rules, others): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
-        let (rules, foreign): (Vec<_>, Vec<_>) =
-            rules.into_iter().partition(|one| is_allowed_at(&self.shared, &one.node, &one.id));
-        let mut settled: Vec<Settled> = others.iter().map(no_rule).collect();
-        settled.extend(foreign.iter().map(|one| {
-            let why = format!("its certificate does not allow it to write rule {}", one.id);
-            self.shared.fleet.refusals.note(&one.node, why.clone(), self.shared.clock.now());
-            let mark = one.mark();
-            Settled { mark, outcome: SettledOutcome::Refused, why }
-        }));
-        let mut allowed = Vec::with_capacity(rules.len());
-        for rule in rules {
-            match refused_hosts(&self.shared.records, &rule).await? {
-                Some(why) => {
-                    let mark = rule.mark();
-                    settled.push(Settled { mark, outcome: SettledOutcome::Refused, why });
-                }
-                None => allowed.push(rule),
+        let (valid, invalid): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
+        let mut settled: Vec<Settled> = invalid.iter().map(no_rule).collect();
+
+        // The node at which an override was written needs the right to its rule id.
+        let (candidates, forbidden): (Vec<_>, Vec<_>) = valid
+            .into_iter()
+            .partition(|offered| is_allowed_at(&self.shared, &offered.node, &offered.id));
+        for offered in &forbidden {
+            let why = format!("its certificate does not allow it to write rule {}", offered.id);
+            self.shared.fleet.refusals.note(&offered.node, why.clone(), self.shared.clock.now());
+            settled.push(refused(offered, why));
+        }
+
+        // The token holder who wrote an override needs the right to its hosts.
+        let mut allowed = Vec::with_capacity(candidates.len());
+        for offered in candidates {
+            match refused_hosts(&self.shared.records, &offered).await? {
+                Some(why) => settled.push(refused(&offered, why)),
+                None => allowed.push(offered),
             }
         }
-        let rules = allowed;
-        if !rules.is_empty() {
-            let adopted = self.shared.records.ask(|reply| Command::HandIn(rules, reply)).await;
-            // Without an answer the node has to hand in again, on another stream.
+
+        if !allowed.is_empty() {
+            let adopted = self.shared.records.ask(|reply| Command::HandIn(allowed, reply)).await;
+            // Without outcomes, the stream ends so that the node hands its overrides in again.
             let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
             if adopted.is_empty() {
                 return Err(Status::unavailable("hand in again"));
             }
             settled.extend(adopted);
         }
+
         let frames = follow_frames(&FromOrchestrator::Settled(settled));
-        drop(words.send(frames).await);
+        drop(queue_tx.send(frames).await);
         Ok(())
     }
 }
@@ -215,7 +221,8 @@ pub(in crate::service) fn take_report(
     }
 
     shared.fleet.older_nodes.hear(node, &mut report);
-    let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
+    let head = shared.records.view().ledger.position();
+    let now = shared.clock.now();
     shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);
 
     let mut followers = shared.fleet.followers();
@@ -223,4 +230,8 @@ pub(in crate::service) fn take_report(
     if let Some(took) = followers.report(node, stream, report, head, now) {
         shared.metrics.observe_propagation(took);
     }
+}
+
+fn refused(offered: &Override, why: String) -> Settled {
+    Settled { mark: offered.mark(), outcome: SettledOutcome::Refused, why }
 }

@@ -39,10 +39,10 @@ impl Following {
     pub(super) async fn speak(
         &self,
         out: &Out,
-        spoken: &mut mpsc::Receiver<Vec<Bytes>>,
+        queue_rx: &mut mpsc::Receiver<Vec<Bytes>>,
     ) -> Result<(), Status> {
         let mut changed = self.shared.records.published.subscribe();
-        let mut freed = self.shared.fleet.fetches.subscribe();
+        let mut fetches = self.shared.fleet.fetches.subscribe();
         let mut members = self.shared.others.members.subscribe();
         let mut usage = self.shared.fleet.shared_limits.listen();
         let mut relays = self.shared.fleet.relays.listen();
@@ -53,7 +53,7 @@ impl Following {
         loop {
             // Changes are marked as seen before the view is read, so that none is missed.
             changed.borrow_and_update();
-            freed.borrow_and_update();
+            fetches.borrow_and_update();
             let view = self.shared.records.view();
 
             let now = self.shared.clock.now();
@@ -61,11 +61,16 @@ impl Following {
                 return Err(Status::aborted("this node has opened another stream"));
             }
 
-            if !self.locate(&view, &mut progress) {
+            // Send the next delta, unless the node's ledger has to be merged first.
+            let has_cursor = self.locate(&view, &mut progress);
+            if !has_cursor {
                 self.fetch(&view, out).await?;
-            } else if view.fence.is_none() && self.catch_up(&view, &mut progress, out).await? {
-                // Something may have come while that was sent.
-                continue;
+            } else if view.fence.is_none() {
+                let has_sent_delta = self.catch_up(&view, &mut progress, out).await?;
+                if has_sent_delta {
+                    // More commits may have been published in the meantime.
+                    continue;
+                }
             }
 
             // A fenced orchestrator may have lost its store, and with it the relays. Nodes of earlier
@@ -78,16 +83,16 @@ impl Following {
                 next = changed.changed() => {
                     next.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
                 }
-                _ = freed.changed() => {}
+                _ = fetches.changed() => {}
                 Ok(()) = members.changed() => {
-                    let named = members.borrow_and_update().clone();
-                    send(out, follow_frames(&FromOrchestrator::Orchestrators(named))).await?;
+                    let urls = members.borrow_and_update().clone();
+                    send(out, follow_frames(&FromOrchestrator::Orchestrators(urls))).await?;
                 }
                 Ok(()) = budget.changed() => {
                     let frame = budget_frame(*budget.borrow_and_update());
                     send(out, [frame]).await?;
                 }
-                Some(frames) = spoken.recv() => send(out, frames).await?,
+                Some(frames) = queue_rx.recv() => send(out, frames).await?,
                 Ok(()) = relays.changed(), if sends_relays => {
                     let all = relays.borrow_and_update().clone();
                     let relays = all.list_for(&self.node, &self.region, self.here);
@@ -133,8 +138,12 @@ impl Following {
     /// the same head.
     async fn fetch(&self, view: &View, out: &Out) -> Result<(), Status> {
         let Some(signed) = self.head else { return Ok(()) };
-        if self.fetching().is_some() || !self.shared.fleet.fetches.claim(&signed.head, self.stream)
-        {
+        if self.fetching().is_some() {
+            return Ok(());
+        }
+
+        let has_claim = self.shared.fleet.fetches.claim(&signed.head, self.stream);
+        if !has_claim {
             return Ok(());
         }
 
@@ -172,7 +181,8 @@ impl Following {
             }
         };
 
-        (progress.at, progress.cursor) = (Some(sent), Some(Some(sent.position())));
+        progress.at = Some(sent);
+        progress.cursor = Some(Some(sent.position()));
         Ok(true)
     }
 
