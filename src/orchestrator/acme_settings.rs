@@ -1,4 +1,4 @@
-//! Where this orchestrator orders certificates for the fleet, and how.
+//! The settings with which this orchestrator orders certificates for the fleet.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,37 +10,39 @@ use tradewind_platform::http_client::dialer::Dialer;
 pub struct AcmeSettings {
     /// The URL of the CA's directory.
     pub directory: String,
-    /// Mail addresses for the CA.
+    /// The email addresses that the CA receives as contacts of the account.
     pub contacts: Vec<String>,
-    /// PEM file with the CAs of the directory's own certificate; none uses the public ones.
+    /// A PEM file with the CAs that verify the directory's TLS certificate. `None` selects the
+    /// public CAs.
     pub authorities: Option<PathBuf>,
-    /// An account that the operator has with the CA: its key id, and its key.
+    /// The key id and the key for external account binding, which links to the operator's account
+    /// at the CA.
     pub external_account: Option<(String, Vec<u8>)>,
-    /// The kind of certificate, of those that the CA offers.
+    /// The ACME profile, which selects one of the kinds of certificate that the CA offers.
     pub profile: Option<String>,
-    /// A program that changes DNS, for wildcards.
+    /// A program that publishes the TXT records of DNS-01 challenges, which wildcards require.
     pub dns_hook: Option<PathBuf>,
     /// Whether certificates are ordered for the hosts of rules, too.
     pub from_rules: bool,
-    /// An application that decides about names that clients want: a URL.
+    /// The URL of an application that decides whether a name may get a certificate on demand.
     pub ask: Option<String>,
     /// Connects to the application at `ask`.
     pub ask_dialer: Dialer,
-    /// Whether a name is looked at before its first order.
+    /// Whether to check that a name points to the fleet before its first certificate is ordered.
     pub rehearses: bool,
-    /// Where CAs send challenges.
+    /// The port to which CAs send HTTP-01 challenges.
     pub http_port: u16,
     pub pace: AcmePace,
 }
 
-/// How long things take; tests are faster.
+/// The timeouts and intervals of certificate orders. Tests use shorter values.
 #[derive(Clone, Copy, Debug)]
 pub struct AcmePace {
-    /// For how long an order keeps other orchestrators from ordering the same.
+    /// How long an order prevents other orchestrators from ordering for the same name.
     pub(crate) order: Duration,
-    /// After the first failure; longer after the next ones.
+    /// The delay after the first failed order. It grows with further failures.
     pub(crate) retry: Duration,
-    /// Between two looks at a name that does not lead here yet.
+    /// The interval of periodic checks, such as whether a name points to the fleet yet.
     pub(crate) look: Duration,
 }
 

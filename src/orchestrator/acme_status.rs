@@ -1,4 +1,4 @@
-//! What this orchestrator knows about its certificate orders beyond the records of the ledger.
+//! The state of this orchestrator's certificate orders that the ledger does not record.
 //!
 //! The tasks that order certificates write it; `check` and `certificate list` read it.
 
@@ -15,7 +15,8 @@ use super::acme_settings::AcmeSettings;
 /// Failures that belong to no managed name, and whether this orchestrator's CA is the fleet's.
 #[derive(Debug, Default)]
 pub(crate) struct AcmeStatus {
-    /// Whether the fleet's account has been at the CA of this orchestrator since its start.
+    /// Whether the fleet's account has been at this orchestrator's configured CA at any time since
+    /// the orchestrator started.
     has_used_own_directory: AtomicBool,
     account_failure: Mutex<Option<String>>,
     skipped_hosts: Mutex<BTreeMap<String, SkippedHost>>,
@@ -31,8 +32,10 @@ pub(crate) struct SkippedHost {
 }
 
 impl AcmeStatus {
-    /// Whether another orchestrator has moved the fleet from this one's CA to another. This one then
-    /// orders nothing: otherwise the two would replace each other's accounts and certificates forever.
+    /// Whether another orchestrator has moved the fleet away from the CA in `own`.
+    ///
+    /// A superseded orchestrator orders nothing. Otherwise the two would replace each other's
+    /// accounts and certificates forever.
     pub(crate) fn is_superseded(&self, own: &AcmeSettings, account: &AcmeAccount) -> bool {
         if own.directory == account.directory {
             self.has_used_own_directory.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! What the driver is asked for, and what it answers.
+//! The commands that the commit driver receives, and its replies.
 
 use tokio::sync::oneshot;
 use tradewind_control::wire::rules::readiness::NoHealthCheck;
@@ -18,40 +18,41 @@ use crate::host_claim::HostClaim;
 use crate::indexes::formats::UnknownField;
 use crate::indexes::ports::PortError;
 
-/// What the driver is asked for.
+/// A request to the commit driver.
 pub(crate) enum Command {
-    /// A write, with the claim of its author if that is limited to hosts.
+    /// A write, with a claim to hosts if the author's token is limited to hosts.
     Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<Answer, DriverError>>),
-    /// Overrides from a node; no answer behind a fence.
+    /// Overrides that a node hands in for adoption. While writes are fenced, none of them is
+    /// settled.
     HandIn(Vec<Override>, oneshot::Sender<Vec<Settled>>),
-    /// A node said hello; with what is to be remembered, if that is new. Whatever its head says
-    /// against this orchestrator was sent before.
+    /// A node has connected. Its hello is included if it has something new to store. Any `Saw` for
+    /// the node's head was sent before this command.
     Greeted(NodeId, Option<Box<Hello>>),
     /// A node ended normally.
     ShutDown(NodeId),
-    /// Removes a node that is gone: for an operator, or because it has left its group.
+    /// Removes a node that is gone, at an operator's request or because it has left its group.
     Forget(NodeId, oneshot::Sender<Result<Forgetting, DriverError>>),
-    /// An operator discards archived versions of a rule: one, or all.
+    /// Discards one archived version of a rule, or all of them.
     Discard(RuleId, Option<u64>, oneshot::Sender<Result<u64, DriverError>>),
-    /// A node holds a head that may be news; answered once no write can be lost to it.
+    /// A node has a head that this orchestrator may not know. The reply is sent once no write can
+    /// be lost because of that head.
     Saw(NodeId, SignedHead, oneshot::Sender<()>),
-    /// A node sent its ledger. It may have moved on from the head that it was asked for.
+    /// A node has sent its ledger, which may be newer than the requested head.
     Offer(Box<Offer>, Head),
-    /// Time for a beacon.
+    /// A beacon is due.
     Beat,
-    /// Merge these and what nodes sent, and take writes again.
+    /// Merges these ledgers and the ledgers that nodes have sent, and then accepts writes again.
     Recover(Vec<Offer>, Request, oneshot::Sender<Result<Recovery, DriverError>>),
-    /// Answered once everything is here that other orchestrators have written before.
+    /// Waits until this orchestrator has applied all earlier writes of other orchestrators.
     CatchUp(oneshot::Sender<()>),
-    /// Something about the log that is shared with other orchestrators.
+    /// An event of the log that is shared with other orchestrators.
     Log(News),
-    /// The end.
     Stop,
 }
 
-/// What a command is answered once its group is stored.
+/// The result of a command, which is sent once the command's group is stored.
 pub(crate) enum Reply {
-    /// Nobody waits, or not for a word.
+    /// The command has no result value.
     Done,
     Write(Result<Answer, DriverError>),
     HandIn(Vec<Settled>),
@@ -60,25 +61,23 @@ pub(crate) enum Reply {
     Recover(Result<Recovery, DriverError>),
 }
 
-/// What a recovery led to, or why nothing was touched.
+/// The result of a recovery. After an error, nothing was touched.
 pub(crate) type Recovery = Result<Outcome, RecoverError>;
 
-/// How a recovery is asked for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Request {
     pub(crate) consent: Consent,
-    /// Only say what would become of it.
+    /// Whether to report the outcome without applying it.
     pub(crate) dry_run: bool,
 }
 
-/// What a recovery led to.
 pub(crate) struct Outcome {
     pub(crate) recovered: Recovered,
     pub(crate) position: Position,
     pub(crate) rules: usize,
 }
 
-/// Why the driver did not do as asked.
+/// Why a command of the driver has failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum DriverError {
     /// The write was refused; nothing was touched.
@@ -93,7 +92,7 @@ pub(crate) enum DriverError {
     /// The store takes no writes; nothing was touched.
     #[error("nothing was written: {0}")]
     Unavailable(String),
-    /// A rule's path expressions don't fit beside those of all others; nothing was touched.
+    /// A rule's path expressions exceed the size limit that all rules share; nothing was touched.
     #[error("rule {} cannot be accepted: {}", .0.rule, .0.reason)]
     Expressions(TooLarge),
     /// Known nodes would not apply a protecting site; nothing was touched.
@@ -111,7 +110,6 @@ pub(crate) enum DriverError {
     /// Too many writes wait already; nothing was touched.
     #[error("too many writes wait for the fleet to report")]
     Busy,
-    /// The orchestrator is going down.
     #[error("the orchestrator is going down")]
     Stopped,
 }
@@ -130,7 +128,8 @@ impl Command {
         }
     }
 
-    /// Says why nothing came of it. A node gets no words, and hands in again.
+    /// Answers the command with an error. A `HandIn` gets no answer, so the node hands in its
+    /// overrides again.
     pub(crate) fn fail(self, why: &DriverError) {
         let reply = match &self {
             Command::Write(..) => Reply::Write(Err(why.clone())),
@@ -142,7 +141,8 @@ impl Command {
         self.answer(reply);
     }
 
-    /// Whether its caller has gone, and takes it for failed: nothing may come of it later.
+    /// Whether the caller has stopped waiting. The caller then assumes a failure, so the command
+    /// must not take effect later.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
             Command::Write(_, _, to) => to.is_closed(),
@@ -161,12 +161,12 @@ impl Command {
         )
     }
 
-    /// Whether it changes rules, and so waits for everything that may know more.
+    /// Whether the command changes rules, and must therefore wait until any newer state is known.
     pub(crate) fn writes(&self) -> bool {
         matches!(self, Command::Write(..) | Command::HandIn(..))
     }
 
-    /// Whether this orchestrator can do it without the others.
+    /// Whether the command can run without the log that is shared with other orchestrators.
     pub(crate) fn is_local(&self) -> bool {
         matches!(
             self,
@@ -176,7 +176,7 @@ impl Command {
 }
 
 impl Reply {
-    /// Whether it stands although nothing was stored.
+    /// Whether the reply is a refusal, which remains valid even if its group is not stored.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Reply::Write(answer) => answer.is_err(),

@@ -12,10 +12,10 @@ use tradewind_platform::http_client::stream::Stream;
 use tradewind_platform::identity::stream;
 use tradewind_platform::identity::tls::ControlTls;
 
-/// As tonic takes it from a connector.
+/// The result that tonic expects from a connector.
 pub(crate) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;
 
-/// Connects to the host and port of a URL; gives the host without brackets, too.
+/// Connects to the host and port of a URL. Also returns the host, without brackets.
 pub(crate) async fn dial(uri: &Uri) -> io::Result<(String, TcpStream)> {
     let host = uri.host().ok_or(io::ErrorKind::InvalidInput)?;
     let host = without_brackets(host).to_owned();

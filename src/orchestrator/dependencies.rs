@@ -1,7 +1,7 @@
-//! What this orchestrator needs to take writes: room on its disk, and the members of etcd.
+//! Monitors what this orchestrator needs to accept writes: free disk space and the members of etcd.
 //!
-//! Checks every few seconds, for `check`, the dashboard and the metrics. Whether writes are taken
-//! is decided elsewhere.
+//! The checks run every few seconds, and feed `check`, the dashboard and the metrics. They do not
+//! decide whether writes are accepted.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::etcd::address::EtcdOptions;
 
-/// What was found.
+/// The results of the latest checks of the disk and of etcd.
 pub(crate) struct Dependencies {
     data: PathBuf,
     /// `HOST:PORT` of each member of etcd; none without a shared store.
@@ -30,9 +30,10 @@ pub(crate) struct Dependencies {
 
 #[derive(Default)]
 struct State {
-    /// Bytes that are free where the data is, and all of them; none before the first look.
+    /// The free and the total bytes of the data directory's file system. `None` before the first
+    /// check.
     room: Option<(u64, u64)>,
-    /// Members that take no connections, and since when.
+    /// The members of etcd that accept no connections, and since when.
     silent: BTreeMap<String, Moment>,
 }
 
@@ -42,27 +43,27 @@ impl Dependencies {
         Dependencies { data: data.to_owned(), members, state: Mutex::default() }
     }
 
-    /// Free bytes where the data is.
+    /// The free bytes on the data directory's file system.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         self.state().room.map(|(free, _)| free)
     }
 
-    /// Each member of etcd, and whether it takes connections.
+    /// Each member of etcd, and whether it accepts connections.
     pub(crate) fn members(&self) -> Vec<(String, bool)> {
         let state = self.state();
         let shown = |member: &String| (member.clone(), !state.silent.contains_key(member));
         self.members.iter().map(shown).collect()
     }
 
-    /// What is wrong with the disk of this orchestrator; none while there is room.
+    /// Returns a message if the disk is almost full.
     pub(crate) fn full_disk(&self) -> Option<String> {
         let (free, all) = self.state().room?;
         (free < MIN_FREE_BYTES.min(all / 10))
             .then(|| format!("its disk has only {} MiB left", free >> 20))
     }
 
-    /// Members of etcd that do not answer while the others do: without a majority there is another
-    /// problem, which names its cause.
+    /// Returns a finding for each member of etcd that does not answer. The loss of the majority is
+    /// reported as a separate problem, with its cause.
     pub(crate) fn silent_members(&self) -> Vec<Finding> {
         let problem = |(member, since): (&String, &Moment)| {
             let text = format!("the member {member} of etcd does not answer");
@@ -82,11 +83,13 @@ impl Dependencies {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
             (bytes(disk.f_bavail), bytes(disk.f_blocks))
         });
+
         let mut answers = Vec::new();
         for member in &self.members {
             let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(member.as_str())).await;
             answers.push((member, connected.is_ok_and(|connected| connected.is_ok())));
         }
+
         let mut state = self.state();
         state.room = room;
         for (member, answers) in answers {
@@ -121,7 +124,8 @@ pub(crate) async fn watch(
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a member of etcd may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// With less room the next large commit may not fit: 64 MiB, or a tenth of a small disk.
+/// The free space below which the next large commit may not fit. On a small disk, the threshold is
+/// a tenth of its size.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What rules said after an earlier revision, from their histories: for `tradewind rollback`.
+//! Looks up the state of rules at an earlier revision in their histories, for `tradewind rollback`.
 
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_model::ids::Revision;
@@ -9,33 +9,33 @@ use tradewind_model::record_kind::RecordKind;
 use super::records::Records;
 use super::store::error::StoreError;
 
-/// Which rules, and when.
+/// A query for the rules that have changed since a revision.
 pub(crate) struct Since {
     pub(crate) revision: Revision,
     pub(crate) prefix: String,
-    /// Only those that the very next commit changed.
+    /// Whether to list only the rules that the commit directly after `revision` changed.
     pub(crate) next_only: bool,
-    /// Only ids after this one.
+    /// The rule id after which the page begins.
     pub(crate) after: String,
 }
 
-/// A rule that has changed since.
+/// A rule that has changed since the queried revision.
 pub(crate) struct ChangedSince {
     pub(crate) current: Record,
     pub(crate) earlier: Earlier,
 }
 
-/// What was in force.
+/// The state of a rule at the queried revision.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Earlier {
     Rule(Record),
     NoRule,
-    /// The history does not reach back so far.
+    /// The rule's history does not reach back to that revision.
     Forgotten,
 }
 
-/// Rules that have changed since, by id: at most `most`, of about so many bytes. Also gives the id from
-/// which the next page goes on.
+/// Returns one page of the rules that have changed since a revision, sorted by id, and the id after
+/// which the next page begins. A page ends at `most` rules or about `most_bytes`.
 pub(crate) fn changed_since(
     records: &Records,
     since: &Since,
@@ -43,10 +43,12 @@ pub(crate) fn changed_since(
 ) -> Result<(Vec<ChangedSince>, String), StoreError> {
     let view = records.view();
     let (mut changed, mut bytes) = (Vec::new(), 0);
+
     for current in view.ledger.records_from(&since.after, &since.prefix) {
         if current.revision <= since.revision || current.id.kind() != RecordKind::Rule {
             continue;
         }
+
         let versions = records.store.history(&current.id)?;
         let in_force =
             || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_in_force());
@@ -54,10 +56,12 @@ pub(crate) fn changed_since(
         if since.next_only && !in_force().any(|one| one.record.revision == next) {
             continue;
         }
+
         let earlier = earlier(in_force(), since.revision);
         if current.body.is_retired() && earlier == Earlier::NoRule {
             continue;
         }
+
         let current = (**current).clone();
         bytes += current.size();
         changed.push(ChangedSince { current, earlier });
@@ -66,10 +70,12 @@ pub(crate) fn changed_since(
             return Ok((changed, last.unwrap_or_default()));
         }
     }
+
     Ok((changed, String::new()))
 }
 
-/// Of the versions that were in force, newest first.
+/// Finds the state of a rule at `revision`. `versions` are the versions that were in force, newest
+/// first.
 fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) -> Earlier {
     let (mut oldest, mut count) = (None, 0);
     for filed in versions {
@@ -81,7 +87,8 @@ fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) ->
         }
         (oldest, count) = (Some(filed), count + 1);
     }
-    // A version from a node may have been in force before it came here.
+
+    // A version that was merged from a node may have been in force before the merge.
     let is_first = oldest.is_some_and(|oldest| {
         let is_whole = count < limits::HISTORY && oldest.kind != FiledKind::Merged;
         is_whole || oldest.record.created == oldest.record.changed

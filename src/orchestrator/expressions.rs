@@ -1,8 +1,7 @@
-//! The memory that the path expressions of all rules take at each node, as far as the orchestrator
-//! lets it grow.
+//! Limits the memory that the path expressions of all rules together take at each node.
 //!
-//! Each rule has a limit of its own when it is read; this one is for all of them together. What is
-//! in the ledger already counts and is never refused.
+//! The limit for a single rule is checked when the rule is parsed. Rules that are already in the
+//! ledger count towards the total, but are never refused.
 
 use bytes::Bytes;
 use tradewind_engine::commits::write::Intent;
@@ -19,7 +18,7 @@ use tradewind_rules::wire::rollout_proto::decode;
 #[derive(Clone)]
 pub(crate) struct Expressions(RegexSizes);
 
-/// Why a rule does not fit.
+/// A rule whose expressions would exceed the limit for all rules.
 #[derive(Clone, Debug)]
 pub(crate) struct TooLarge {
     pub(crate) rule: RuleId,
@@ -27,7 +26,6 @@ pub(crate) struct TooLarge {
 }
 
 impl Expressions {
-    /// Of the rules in a ledger.
     pub(crate) fn of(ledger: &Ledger) -> Expressions {
         let mut sizes = RegexSizes::new(limits::REGEX_LEDGER_BYTES);
         for record in ledger.records() {
@@ -36,7 +34,8 @@ impl Expressions {
         Expressions(sizes)
     }
 
-    /// The expressions after these changes, if they fit one after another.
+    /// Returns the sizes after these changes. Fails if any change, applied in order, exceeds the
+    /// limit.
     pub(crate) fn after(&self, intents: &[Intent]) -> Result<Expressions, TooLarge> {
         let mut next = self.clone();
         for Intent { id, body, .. } in intents {
@@ -49,13 +48,14 @@ impl Expressions {
         Ok(next)
     }
 
-    /// Takes in what a rule says now.
+    /// Records the new size of a rule, without checking the limit.
     pub(crate) fn set(&mut self, id: &RuleId, body: &Body) {
         self.0.set(id, bytes_of(body));
     }
 }
 
-/// Nothing for a rule that nodes reject. In a rollout, each node has one of two versions.
+/// Returns the memory that a rule's expressions take, or 0 for a rule that nodes reject. During a
+/// rollout, this is the larger of the two versions, because each node has only one.
 fn bytes_of(body: &Body) -> usize {
     let Some(data) = body.data().filter(|data| has_expressions(data)) else { return 0 };
     let next = decode(data).ok().flatten().map(|staged| staged.rollout.next);

@@ -1,5 +1,5 @@
-//! The fleet's document as this orchestrator knows it, made only while somebody reads it: for each
-//! command, and at most twice a second for all dashboards.
+//! Builds the fleet document on demand: once for each command, and at most twice a second for all
+//! dashboards together.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -43,6 +43,7 @@ pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
     let outline = shared.fleet.document.outline(shared.clock, |now| {
         let (view, followers) = (shared.records.view(), shared.fleet.followers());
         let seen = shared.fleet.observe(&followers, view.ledger.position());
+
         let nodes = node_rows(&followers, &seen, &shared.clock).into_iter().take(MAX_LISTED);
         let outlined = |NodeEntry { name, region, state, relay_address, .. }| OutlinedNode {
             name,
@@ -55,10 +56,11 @@ pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
             nodes.map(outlined).collect(),
         )
     });
+
     json!(outline.beyond(known)).to_string().into()
 }
 
-/// The rules that a selection needs, and how many it includes.
+/// Returns the decoded rules for a selection, and the total number of rules that it matches.
 fn selected_rules(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -85,7 +87,8 @@ fn selected_rules(
     }
 }
 
-/// The traffic of the selected rules, those rules, and how many the selection includes.
+/// Returns the traffic overview and the decoded rules for a selection, and the total number of
+/// rules that it matches.
 fn selected_traffic(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -213,11 +216,14 @@ fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> Feed {
     if let Some(fed) = seen.fed(follower, state) {
         return if fed.is_stuck() { Feed::None } else { Feed::Neighbour };
     }
-    // The reports of a node can arrive although nothing comes back over its stream.
+
+    // A stream can fail in one direction, so that the node's reports arrive while it receives
+    // nothing.
     let lags = follower
         .report
         .as_ref()
         .is_some_and(|report| report.feed != FeedState::Live && report.path == Path::Peer);
+
     match state {
         NodeState::Gone | NodeState::Silent | NodeState::ShutDown => Feed::None,
         _ if lags && state != NodeState::Behind => Feed::Neighbour,
@@ -236,16 +242,18 @@ fn changes(shared: &Shared, followers: &Followers, ledger: &Ledger, now: Moment)
     recent.iter().take(CHANGES).map(|one| change(one, followers, ledger, now)).collect()
 }
 
-/// A commit, and how far it has come among the connected nodes.
+/// Describes a commit, and how many of the connected nodes it has reached.
 fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger, now: Moment) -> Change {
     let connected = followers.iter().filter(|follower| follower.confirms_commits(now));
     let revision = change.position.revision;
     let (rejecting, willing): (Vec<&Follower>, Vec<&Follower>) =
         connected.partition(|follower| follower.rejects(ledger, revision).next().is_some());
+
     let willing = willing.iter().map(|follower| &follower.hello.node);
     let connected = rejecting.len() + willing.len();
     let spread = followers.propagation.spread(change.position, willing);
     let is_timed = spread.timed && !spread.reached.is_empty();
+
     Change {
         reached: spread.reached.len(),
         nodes: connected,
@@ -261,6 +269,7 @@ pub(crate) fn commit(change: &RecentChange) -> Commit {
         from: rule.from,
         to: rule.to,
     });
+
     Commit {
         revision: change.position.revision.0,
         at: change.at.0,
@@ -271,5 +280,4 @@ pub(crate) fn commit(change: &RecentChange) -> Commit {
     }
 }
 
-/// Changes that are listed.
 const CHANGES: usize = 50;

@@ -1,7 +1,7 @@
-//! The right of a limited token to the hosts that it writes for.
+//! Checks that a limited token may write rules for the hosts that they name.
 //!
-//! That right depends on the rules of other teams. So the driver checks it when the write takes its
-//! turn, with all writes that it has accepted before.
+//! That right depends on the rules of other teams. The driver therefore checks it when it decides
+//! the write, against all writes that it has accepted before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,12 +24,14 @@ pub(crate) struct HostClaim {
 }
 
 impl HostClaim {
-    /// Why these changes are not allowed beside these rules, if so.
+    /// Returns the reason for refusing the changes, given the existing rules, or `None` if they are
+    /// allowed.
     pub(crate) fn refusal(&self, rules: &RulesByHost) -> Option<String> {
         refuse_changes(&self.identity, &self.changes, self.relevant_rules(rules))
     }
 
-    /// The changed rules, those that they mirror to, and those that name their hosts.
+    /// The existing rules that the check needs: the changed rules, their mirror targets, and rules
+    /// that name the same hosts.
     fn relevant_rules(&self, rules: &RulesByHost) -> impl Iterator<Item = (RuleId, Bytes)> {
         let mut ids = BTreeSet::new();
         if !self.identity.has_all_hosts() {
@@ -49,7 +51,7 @@ impl HostClaim {
     }
 }
 
-/// Why a token may not change the certificates for these names, if so.
+/// Returns why a token may not change the certificates for these names, or `None` if it may.
 pub(crate) fn refuse_certificates(
     identity: &Identity,
     names: &[HostPattern],
@@ -59,8 +61,10 @@ pub(crate) fn refuse_certificates(
     refuse_hosts(identity, names, "manage certificates", relevant)
 }
 
-/// Divides rules that were written at nodes into those whose writers may have their hosts, and the
-/// answers for the others. Of two teams that took a free host at different nodes, the earlier keeps it.
+/// Checks that the writers of overrides have the right to their hosts. Returns the allowed
+/// overrides, and a refusal for each of the rest.
+///
+/// If two teams took the same free host at different nodes, the earlier write wins.
 pub(crate) fn check_overrides(
     offered: &[Override],
     rules: &RulesByHost,
@@ -111,7 +115,8 @@ fn claimants<'a>(
     }
 
     for host in hosts.into_iter().filter(|host| !identity.lists_host(host)) {
-        // One of the token's own rules is enough to show that it has a pattern.
+        // One of the token's own rules per host pattern is enough to show that the token holds that
+        // pattern.
         let mut last_own_key = None;
         for (key, id) in rules.naming(Listing::All, Some(host)) {
             if !identity.may_write(id.as_str()) {
@@ -122,6 +127,7 @@ fn claimants<'a>(
             }
         }
     }
+
     let with_expressions = rules.with_pattern(Listing::Expressions, None);
     ids.extend(with_expressions.filter(|id| !identity.may_write(id.as_str())).cloned());
     ids

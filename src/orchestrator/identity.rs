@@ -29,15 +29,15 @@ use tradewind_platform::telemetry::clock::Clock;
 use super::store::key_file::ClusterKeys;
 use super::view::Published;
 
-/// What an orchestrator with a CA has.
+/// The CA and the TLS credentials of an orchestrator whose fleet has a CA.
 pub(crate) struct OwnIdentity {
     pub(crate) authority: Arc<Authority>,
     pub(crate) tls: Arc<ControlTls>,
 }
 
 impl OwnIdentity {
-    /// Opens the CA, or creates it; certifies this orchestrator; and writes the token that
-    /// commands on this machine use, and the certificate of the CA.
+    /// Opens or creates the CA, and issues this orchestrator's certificate. Also writes the CA's
+    /// certificate and the token for local commands to the data directory.
     pub(crate) fn open(
         (data, keys): (&Path, &Path),
         (advertised, listen): (&str, SocketAddr),
@@ -47,16 +47,18 @@ impl OwnIdentity {
         let (cluster, key) = (of.cluster(), &of.key);
         let voucher = Voucher { cluster, key, links: &of.links, vouched: of.vouched };
         let authority = Authority::open(keys, voucher)?;
+
         let own = own(&authority, cluster, advertised, issued)?;
         let tls = ControlTls::new(of.trust().keys(), Some(own)).map_err(io::Error::other)?;
+
         write_local_token(data, listen, (cluster, key), (issued, now))?;
         write_ca(&data.join(CA_FILE), &authority, &of.trust().keys());
         Ok(OwnIdentity { authority: Arc::new(authority), tls })
     }
 }
 
-/// Writes the certificate of the CA, unless the file belongs to the user. Its name is a common one,
-/// and `--target-ca` or `--acme-ca` may refer to it.
+/// Writes the certificate of the CA, unless the file holds something else. The file name is common,
+/// so the user may have such a file for `--target-ca` or `--acme-ca`.
 fn write_ca(path: &Path, authority: &Authority, keys: &[PublicKey]) {
     let exists = path.symlink_metadata().is_ok();
     if exists && !std::fs::read(path).is_ok_and(|file| is_cluster_ca(&file, keys)) {
@@ -67,6 +69,7 @@ fn write_ca(path: &Path, authority: &Authority, keys: &[PublicKey]) {
         );
         return;
     }
+
     deferred::write(path, authority.pem.as_bytes());
 }
 
@@ -92,11 +95,12 @@ fn write_local_token(
         key: key.public(),
         signing,
     };
+
     let token = grant.with_signing_key(rand::random(), key).sign(key);
     deferred::create_or_write(&data.join(LOCAL_TOKEN_FILE), token.as_bytes())
 }
 
-/// Where programs on this machine reach a port.
+/// Returns the address at which programs on this machine reach a listener.
 fn local(listen: SocketAddr) -> SocketAddr {
     let is_everywhere = listen.ip().is_unspecified();
     if is_everywhere { SocketAddr::from(([127, 0, 0, 1], listen.port())) } else { listen }
@@ -120,7 +124,8 @@ fn identity(cluster: ClusterId, role: Role, name: &str, issued: WallTime) -> Ide
     Identity { cluster, role, name, region, writes, hosts: Vec::new(), issued, issuers: Vec::new() }
 }
 
-/// The keys of the cluster, and what the ledger says about credentials that they signed.
+/// The cluster keys and the ledger records, such as revocations, against which credentials are
+/// verified.
 #[derive(Clone)]
 pub(crate) struct Verifier {
     pub(crate) cluster: ClusterId,
@@ -147,7 +152,8 @@ impl ClusterState for Verifier {
         self.published.load().written(id)
     }
 
-    /// A client that reaches an orchestrator can renew its certificate.
+    /// Returns the latest possible time, so that an expired certificate gets no grace period. A
+    /// client that reaches an orchestrator can renew its certificate.
     fn heard(&self) -> WallTime {
         WallTime(u64::MAX)
     }
@@ -161,7 +167,8 @@ pub(crate) struct ClusterIdentity {
     pub(crate) verifier: Verifier,
     /// The credentials that are valid at the ports of this orchestrator.
     pub(crate) token: Token,
-    /// Only a cluster with a CA has `tls` and `authority`.
+    /// The TLS credentials of this orchestrator. Like `authority`, they are `None` in a cluster
+    /// without a CA.
     pub(crate) tls: Option<Arc<ControlTls>>,
     pub(crate) authority: Option<Arc<Authority>>,
     /// Where other machines reach the gRPC port, `HOST:PORT`.
@@ -187,8 +194,8 @@ impl ClusterIdentity {
         self.trust().keys().into_iter().filter(|key| !valid.contains(key)).collect()
     }
 
-    /// Nodes, groups, people and programs whose certificates and tokens are of a former cluster key.
-    /// Nobody waits for a lost node of a group.
+    /// Lists the nodes, groups, people and programs whose certificates or tokens come from a former
+    /// cluster key. Disconnected nodes of groups are left out.
     pub(crate) fn users_of_former_keys(&self, followers: &Followers) -> Vec<String> {
         let current = self.keys.key.public();
         let nodes = followers
@@ -196,14 +203,17 @@ impl ClusterIdentity {
             .filter(|node| node.hello.certified_by.is_some_and(|key| key != current))
             .filter(|node| node.stream.is_some() || node.hello.group().is_none());
         let nodes = nodes.map(|node| format!("node {}", node.hello.node));
+
         let mut former = self.valid_keys();
         former.retain(|key| *key != current);
         let groups = groups_with_token_of(followers, &former);
         let groups = groups.iter().map(|group| format!("group {group}"));
+
         nodes.chain(groups).chain(self.token.users_of_former_keys()).collect()
     }
 
-    /// What is issued now comes after every record of the ledger, and before the next one.
+    /// The issue time for new credentials, which is after every record of the ledger and before the
+    /// next record.
     pub(crate) fn issue_time(&self) -> WallTime {
         issue_time(&self.verifier.published.load().ledger)
     }
@@ -214,8 +224,8 @@ pub(crate) fn issue_time(ledger: &Ledger) -> WallTime {
     WallTime(ledger.newest_time().0.saturating_add(1))
 }
 
-/// Renews the own certificate and the token for this machine each day, once the clock was corrected, and
-/// once the token was revoked, until the orchestrator ends.
+/// Renews this orchestrator's certificate and the token for local commands, until the orchestrator
+/// stops. This happens daily, after a correction of the clock, and after a revocation of the token.
 pub(crate) async fn renew(
     cluster: ErasedArc<ClusterIdentity>,
     data: PathBuf,
@@ -224,18 +234,21 @@ pub(crate) async fn renew(
     let (Some(authority), Some(tls)) = (&cluster.authority, &cluster.tls) else { return };
     let revocation = revocation(Role::Operator, LOCAL);
     let mut issued = cluster.issue_time();
+
     loop {
         tls.trust(cluster.valid_keys());
         tokio::select! {
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = stopping.cancelled() => return,
         }
+
         let now = cluster.clock.wall();
         let revoked = revocation.as_ref().and_then(|id| cluster.verifier.written(id));
         let revoked = revoked.filter(|at| *at >= issued);
         if revoked.is_none() && tls.validity().is_some_and(|validity| !is_due(validity, now)) {
             continue;
         }
+
         let advertised = cluster.advertised.as_deref().unwrap_or_default();
         issued = cluster.issue_time();
         let renewed = own(authority, cluster.id, advertised, issued)
@@ -243,6 +256,7 @@ pub(crate) async fn renew(
         if let Err(error) = renewed {
             tracing::error!(%error, "the certificate of this orchestrator cannot be renewed");
         }
+
         let (of, times) = ((cluster.id, &cluster.keys.key), (issued, now));
         if let Err(error) = write_local_token(&data, cluster.grpc_addr, of, times) {
             tracing::error!(%error, "the token for commands on this machine cannot be renewed");
@@ -256,9 +270,9 @@ fn is_due((from, _): (u64, u64), now: WallTime) -> bool {
     now < from || now >= from + SKEW.as_secs() + DAY.as_secs()
 }
 
-/// Who the commands on this machine are.
+/// The operator name in the token for commands on this machine.
 pub(super) const LOCAL: &str = "local";
-/// In the data directory, readable for its owner only.
+/// The file in the data directory with the token for local commands. Only its owner can read it.
 const LOCAL_TOKEN_FILE: &str = "operator.token";
 /// The certificate of the CA in the data directory, for programs such as curl.
 const CA_FILE: &str = "ca.pem";
@@ -266,7 +280,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// How often the age of the certificate and revocations are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const OWN_CERTIFICATE: Duration = Duration::from_secs(30 * 86_400);
-/// Written anew with each start, and with each certificate.
+/// The lifetime of the token for local commands, which is rewritten at each start and with each new
+/// certificate.
 const LOCAL_TOKEN: Duration = Duration::from_secs(365 * 86_400);
 
 #[cfg(test)]

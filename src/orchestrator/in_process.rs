@@ -1,4 +1,4 @@
-//! What an orchestrator does for other parts of its own process, which need no credentials for it.
+//! Operations that an orchestrator offers to other parts of its own process, without credentials.
 
 use rustls::pki_types::CertificateDer;
 use tradewind_engine::commits::write::Write;
@@ -40,6 +40,7 @@ impl Orchestrator {
     ) -> Result<Vec<CertificateDer<'static>>, String> {
         let shared = self.shared();
         let authority = shared.cluster.authority.as_ref().ok_or("the fleet has no CA")?;
+
         let identity = Identity {
             cluster: shared.cluster.id,
             role: Role::Node,
@@ -50,18 +51,21 @@ impl Orchestrator {
             issued: shared.cluster.issue_time(),
             issuers: Vec::new(),
         };
+
         authority
             .certify(&identity, key, &[NODE_HOST, "127.0.0.1"].map(String::from), NODE_CERTIFICATE)
             .map_err(|error| error.to_string())
     }
 
-    /// Records that this node has joined, unless the ledger says so, so that no other gets its name.
+    /// Records in the ledger that a node has joined, so that no other node can take its name. Does
+    /// nothing if the join is already recorded.
     pub async fn record_join(&self, node: &Identity) -> Result<(), String> {
         let shared = self.shared();
         let written = |id: Option<RuleId>| Some(shared.records.view().ledger.record(&id?)?.created);
         if written(node.joining()) > written(node.revocation()) {
             return Ok(());
         }
+
         let note = CommitNote::new("", &format!("node {} joined", node.name));
         let write = Write { marks: node.joining().into_iter().collect(), note, ..Write::default() };
         shared.records.write(write).await.map(drop).map_err(|error| error.to_string())

@@ -17,7 +17,8 @@ use tradewind_platform::telemetry::metric_text::samples;
 
 use super::shared::Shared;
 
-/// Adds their keys to a fleet document that lists these `rules`. The caller holds no lock.
+/// Adds the `sync` sources, certificates and relays to a fleet document that lists these `rules`.
+/// The caller must hold no lock.
 pub(super) fn add_to_document(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -27,16 +28,18 @@ pub(super) fn add_to_document(
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
     let (now, wall) = (shared.clock.now(), shared.clock.wall());
+
     let mut in_ledger = ordered_certificates(shared, &view.ledger);
     let uploads = shared.records.certificate_records.uploads(&view.ledger).all;
     in_ledger.extend(uploads.iter().map(|held| CertificateStatus::of_upload(&held.value, wall)));
+
     let relays = relay_overviews(&shared.fleet.followers(), traffic, now);
     let certificates = CertificateStates::new(in_ledger, traffic, now, wall);
     let (sources, certificates, relays, ledger) = (&sources, &certificates, &relays, &view.ledger);
     Inventory { sources, certificates, relays, ledger, rules, now, wall }.add_to(document);
 }
 
-/// Writes their metrics.
+/// Writes the metrics of `sync` sources, certificates and relays.
 pub(super) fn write_metrics(shared: &Shared, text: &mut String) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
@@ -55,6 +58,7 @@ pub(super) fn write_metrics(shared: &Shared, text: &mut String) {
     });
     let help = "Names for which orchestrators order certificates, by state.";
     samples("tradewind_acme_certificates", "gauge", help, counts, text);
+
     write_relay_metrics(shared, text);
 }
 
@@ -62,6 +66,7 @@ fn write_relay_metrics(shared: &Shared, text: &mut String) {
     let (traffic, now) = (shared.fleet.traffic(), shared.clock.now());
     let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
     let mut cut_off = cut_off_nodes(&traffic, now);
+
     let mut counts: BTreeMap<(&str, RelayCondition), usize> = BTreeMap::new();
     for relay in &relays {
         cut_off.entry(&relay.region).or_default();
@@ -69,10 +74,12 @@ fn write_relay_metrics(shared: &Shared, text: &mut String) {
             *counts.entry((&relay.region, state)).or_default() += usize::from(relay.state == state);
         }
     }
+
     let counts = counts.into_iter().take(MAX_SERIES).map(|((region, state), count)| {
         (format!("region={region:?},state={:?}", state.as_str()), count)
     });
     samples("tradewind_relays", "gauge", "Relays by region and state.", counts, text);
+
     let cut_off = cut_off.into_iter().take(MAX_SERIES);
     let cut_off = cut_off.map(|(region, count)| (format!("region={region:?}"), count));
     let help = "Nodes that need the targets of a region and reach them over no relay.";
@@ -85,5 +92,5 @@ fn ordered_certificates(shared: &Shared, ledger: &Ledger) -> Vec<CertificateStat
     records.map_names(ledger, |name, issued| CertificateStatus::of_ordered(name, issued, now))
 }
 
-/// The number of series of one metric.
+/// The maximum number of series of one metric.
 const MAX_SERIES: usize = 1_000;

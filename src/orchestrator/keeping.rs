@@ -1,8 +1,8 @@
-//! What an operator does to the data directory of an orchestrator: look at its key, copy
-//! its store, have it recover.
+//! Maintenance of an orchestrator's data directory: showing and rotating its key, backup and
+//! recovery.
 //!
-//! Decides nothing about history: `recover` runs the orchestrator on ports of its own and asks it
-//! to mend itself. Invariant: nothing that is there already is ever overwritten.
+//! This module decides nothing about history. `recover` starts the orchestrator on private ports,
+//! and asks it to recover. Invariant: existing data is never overwritten.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -26,30 +26,32 @@ use super::store::key_file::{ClusterKeys, KeyFile, new_key};
 /// How to recover a stopped orchestrator.
 #[derive(Clone)]
 pub struct RecoverOptions {
-    /// Its directory; the cluster key has to be in it.
+    /// The orchestrator's data directory, which must contain the cluster key.
     pub data: PathBuf,
     /// Peer ports of nodes that may hold the ledger, as URLs.
     pub from: Vec<String>,
-    /// The cluster token, where the nodes ask for it.
+    /// The cluster token, if the nodes require it.
     pub token: Option<String>,
-    /// Where no node has a ledger: begin with no rules.
+    /// Whether to begin without rules if no node has a ledger.
     pub new_fleet: bool,
-    /// Go on without what nodes were seen with and do not send.
+    /// Whether to continue without changes that nodes are known to have, but do not send.
     pub accept_loss: bool,
 }
 
-/// What was recovered.
+/// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoverReport {
-    /// Where the history goes on.
+    /// The position at which the history continues.
     pub position: Position,
-    /// Where it left the one before; the same where a new fleet was begun.
+    /// The position at which the new history branches from the old one. For a new fleet, it equals
+    /// `position`.
     pub branch: Position,
-    /// Live rules now.
+    /// The number of live rules after the recovery.
     pub rules: usize,
-    /// Versions that lay beyond; they stand in the rules' histories.
+    /// The number of rule versions that the recovery has archived. They remain in the rules'
+    /// histories.
     pub orphaned: usize,
-    /// Which nodes did not help, and why.
+    /// The nodes that supplied no ledger, each with the reason.
     pub failures: Vec<(String, String)>,
 }
 
@@ -62,16 +64,17 @@ pub enum RecoverFailure {
         .0.display()
     )]
     NoKey(PathBuf),
-    /// It could not be started. Nothing was touched.
+    /// The orchestrator could not be started. Nothing was touched.
     #[error("{0}")]
     Start(OrchestratorError),
-    /// It takes writes, or too little was found. Nothing was touched.
+    /// The orchestrator needs no recovery, or the nodes supplied too little. Nothing was touched.
     #[error("{0}")]
     Refused(RecoverError),
-    /// More nodes are named than one recovery asks. Nothing was touched.
+    /// More nodes are named than one recovery can query. Nothing was touched.
     #[error("too many nodes are named")]
     TooManyNodes,
-    /// The store failed: whether it recovered is not known until it starts again.
+    /// The store failed. Whether the recovery succeeded is unknown until the orchestrator starts
+    /// again.
     #[error(
         "the store failed, so that it is not known whether it recovered: see to the disk and start \
          the orchestrator"
@@ -82,12 +85,13 @@ pub enum RecoverFailure {
 /// Recovers a stopped orchestrator from the nodes named.
 ///
 /// # Errors
-/// Says why not.
+/// `RecoverFailure` lists the causes.
 pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFailure> {
     let key_file = KeyFile::within(&options.data);
     if !key_file.path().exists() {
         return Err(RecoverFailure::NoKey(key_file.path().to_owned()));
     }
+
     let local = OrchestratorOptions::local(&options.data);
     let orchestrator = Orchestrator::start(local).await.map_err(RecoverFailure::Start)?;
     let token = options.token.as_deref();
@@ -95,10 +99,11 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
     let request = Request { consent, dry_run: false };
     let done = recover::recover(orchestrator.shared(), &options.from, token, request).await;
     orchestrator.shutdown().await;
+
     let done = done.map_err(|failure| match failure {
         Failure::Recover(error) => RecoverFailure::Refused(error),
         Failure::TooManyNodes => RecoverFailure::TooManyNodes,
-        // A recovery writes no rules of its own.
+        // A recovery writes no rules of its own, so the driver's error is not a refused write.
         Failure::Driver(_) => RecoverFailure::Unknown,
     })?;
     Ok(RecoverReport {
@@ -110,39 +115,45 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
     })
 }
 
-/// Replaces the cluster key, and the CA where there is one; works beside a running orchestrator,
-/// which uses them once it was started again.
+/// Replaces the cluster key, and the CA if there is one. A running orchestrator uses them after its
+/// next start.
 ///
 /// # Errors
-/// There is no key, or it cannot be written: the old ones stay in use.
+/// Fails if there is no key, or if the new key cannot be written. The old key and CA then stay in
+/// use.
 pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let key_file = KeyFile::within(directory);
     let missing = || StoreError::KeyLost(key_file.path().to_owned());
     let ClusterKeys { key: old, mut links, mut former_account_keys, .. } =
         key_file.settled()?.ok_or_else(missing)?;
+
     let cluster = links.first().map_or_else(|| old.public(), |link| link.old).cluster();
     let serial = links.last().map_or(1, |link| link.serial + 1);
     if links.len() >= limits::KEY_LINKS {
         let why = format!("the key was replaced {serial} times: begin a new fleet");
         return Err(StoreError::io("replace", key_file.path())(io::Error::other(why)));
     }
+
     let key = new_key(key_file.path())?;
     let vouched = begin_renewal(directory, cluster, &old);
     let vouched = vouched.map_err(StoreError::io("replace the CA in", directory))?;
+
     links.push(KeyLink::sign(&old, key.public(), (cluster, serial, Epoch(serial * EPOCHS))));
     former_account_keys.insert(serial, SealingKey::for_account(&old));
     let (public, keys) = (key.public(), ClusterKeys { key, links, vouched, former_account_keys });
     key_file.replace(&keys)?;
+
     let voucher = Voucher { cluster, key: &keys.key, links: &keys.links, vouched };
     finish_renewal(directory, voucher).map_err(StoreError::io("replace the CA in", directory))?;
     Ok(public)
 }
 
-/// Epochs for each key: more than recoveries and merges ever open.
+/// The number of epochs reserved for each cluster key, which is more than recoveries and merges
+/// ever use.
 const EPOCHS: u64 = 1_000_000;
 
-/// The public half of the cluster key, for `--trust` at the nodes; works beside a running
-/// orchestrator.
+/// Returns the public cluster key, for `--trust` at the nodes. This works while the orchestrator
+/// runs.
 ///
 /// # Errors
 /// There is no key, or it cannot be read.
@@ -152,11 +163,11 @@ pub fn show_key(data: &Path) -> Result<PublicKey, StoreError> {
     Ok(key_file.settled()?.ok_or_else(missing)?.key.public())
 }
 
-/// Copies the store into a new file, and checks the copy; works beside a running orchestrator.
-/// The cluster key is not in it.
+/// Copies the store into a new file, and checks the copy. This works while the orchestrator runs.
+/// The copy does not contain the cluster key.
 ///
 /// # Errors
-/// Something is at `to` already, or the store is damaged.
+/// Fails if `to` already exists, or if the store is damaged.
 pub fn back_up(data: &Path, to: &Path) -> Result<(), StoreError> {
     backup::write(data, KeyFile::within(data).settled()?.as_ref(), to)
 }

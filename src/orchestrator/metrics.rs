@@ -1,4 +1,5 @@
-//! What an orchestrator counts. `http/metrics.rs` writes these numbers and those of its state.
+//! The counters of an orchestrator. `http/metrics.rs` exports them, together with figures about its
+//! state.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::histogram::{Count, FROM_A_MILLISECOND, Histogram};
 
-/// What is counted; the driver alone writes the counters.
+/// The metrics of commits. Only the driver writes the counters.
 pub(crate) struct Metrics {
     pub(crate) propagation: Mutex<Histogram<14>>,
     pub(crate) commits: Count,
@@ -28,7 +29,7 @@ impl Metrics {
         }
     }
 
-    /// A node reported a commit this long after it was made.
+    /// Records the time from a commit until a node reported it.
     pub(crate) fn observe_propagation(&self, took: Duration) {
         self.propagation.locked().observe(took);
     }

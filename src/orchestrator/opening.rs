@@ -1,7 +1,7 @@
-//! Finds out which store an orchestrator starts on: its own, or its copy of a shared log.
+//! Opens the store of an orchestrator, which is either standalone or a copy of a shared log.
 //!
-//! Invariant: the rules of an orchestrator without a log never become part of one by a start. That is
-//! what `tradewind orchestrator move` is for.
+//! Invariant: a start never moves the rules of a standalone store into a shared log. Only
+//! `tradewind orchestrator move` does that.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct Storage {
     pub(crate) data: PathBuf,
     /// The directory of the keys.
     pub(crate) keys: PathBuf,
-    /// The log that it shares with others.
+    /// The etcd cluster with the log that is shared with other orchestrators.
     pub(crate) shared: Option<EtcdOptions>,
 }
 
@@ -37,7 +37,7 @@ impl Storage {
 pub(crate) struct Start {
     pub(crate) opened: Opened,
     pub(crate) changes: RecentChanges,
-    /// The shared log, and how far the copy goes.
+    /// The shared log, and the position of the local copy in it.
     pub(crate) log: Option<(Arc<SharedLog>, LogPosition)>,
 }
 
@@ -47,8 +47,11 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         let opened = blocking(move || open_single(&storage)).await?;
         return complete(opened, None, now).await;
     };
+
     let log = Arc::new(SharedLog::new(&options)?);
     let has_store = storage.data.join(STORE).exists();
+
+    // Without a local copy there is nothing to serve, so a first start waits for etcd.
     let until = Instant::now() + ETCD_START;
     let mut state = log.state().await;
     while let Err(error) = &state
@@ -59,6 +62,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         tracing::warn!(%error, "waiting for etcd");
         state = log.state().await;
     }
+
     let end = match state {
         Ok(state) => state.end,
         // The copy is enough to serve nodes.
@@ -72,12 +76,15 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         }
         Err(error) => return Err(error.into()),
     };
+
     let path = storage.data.join(STORE);
     let mut opened = match &end {
         Some(_) => blocking(move || Store::open_copy(&storage.data, &storage.keys)).await?,
-        // A key without a store and a log is what is left of a cluster.
+        // Without a log, a key without a store means that the rules were lost, which `open` fences.
         None => blocking(move || Store::open(&storage.data, &storage.keys)).await?,
     };
+
+    // The store must belong to this log. If there is no log and the cluster is new, one is begun.
     let other = |why| Err(StoreError::OtherLog(path, why));
     let position = match (&end, opened.held.position) {
         (Some((_, key)), _) if !opened.keys.trust().knows(key) => return other(OTHER_KEY),
@@ -91,6 +98,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
             return complete(opened, Some((log, begun)), now).await;
         }
     };
+
     match end {
         None => fence_if_empty(&mut opened, Fence::LostStore),
         Some((end, _)) if !position.is_end(&end) => fence_if_empty(&mut opened, Fence::Unread),
@@ -99,7 +107,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
     complete(opened, Some((log, position)), now).await
 }
 
-/// An orchestrator without rules must not serve nodes while there are, or were, rules elsewhere.
+/// Fences an empty store, because it must not serve nodes while rules exist, or existed, elsewhere.
 fn fence_if_empty(opened: &mut Opened, fence: Fence) {
     if is_untouched(opened) {
         opened.held.commits.raise_fence(fence);
@@ -114,7 +122,7 @@ fn open_single(storage: &Storage) -> Result<Opened, StoreError> {
     }
 }
 
-/// Whether a store holds nothing: a first start was cut short.
+/// Whether a store has no commits, as after an interrupted first start.
 fn is_untouched(opened: &Opened) -> bool {
     opened.held.commits.ledger().head().revision.0 == 0
 }
@@ -128,9 +136,10 @@ async fn complete(
         if let (Some((_, position)), None) = (&log, opened.held.position)
             && position.log != LogPosition::nowhere().log
         {
-            // From now on it is a copy of that log, however little is in it.
+            // Storing the position marks the store as a copy of this log, even while it is empty.
             opened.store.set_log_position(&opened.held.commits, Some(*position))?;
         }
+
         let changes = RecentChanges::read(&opened.store, opened.held.commits.ledger(), now)?;
         Ok(Start { opened, changes, log })
     })
@@ -150,11 +159,12 @@ impl From<LogError> for StoreError {
     }
 }
 
-/// Copies the rules of a stopped orchestrator into etcd, where there are none yet. Its directory holds
-/// a copy of that store from then on.
+/// Copies the rules of a stopped orchestrator into an etcd prefix that has none yet. The data
+/// directory then holds a copy of the shared store.
 ///
 /// # Errors
-/// Nothing was copied, or `to` holds everything and the directory is as it was.
+/// After an error, either nothing was copied, or `to` holds everything and the directory is
+/// unchanged.
 pub async fn move_to_etcd(
     data: &Path,
     keys: Option<&Path>,
@@ -163,11 +173,13 @@ pub async fn move_to_etcd(
     let storage = Storage::of(data, keys, None);
     let log = SharedLog::new(to)?;
     let path = storage.data.join(STORE);
+
     let state = log.state().await?;
     if state.end.is_some() {
         return Err(StoreError::Log(format!("{to} holds rules already: name another prefix")));
     }
     require_store(&path)?;
+
     let (opened, entries) = blocking(move || {
         let opened = Store::open(&storage.data, &storage.keys)?;
         if opened.held.commits.fence() == Some(&Fence::LostStore) {
@@ -177,9 +189,11 @@ pub async fn move_to_etcd(
         Ok((opened, entries))
     })
     .await?;
+
     let base = tradewind_control::wire::log_proto::join_entries(&entries);
     let position = log.begin(opened.keys.key.public(), Some(base)).await?;
     let position = position.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
+
     blocking(move || {
         opened.store.set_log_position(&opened.held.commits, Some(position))?;
         opened.store.close();
@@ -188,8 +202,8 @@ pub async fn move_to_etcd(
     .await
 }
 
-/// Makes the copy that a stopped orchestrator has of a store in etcd its own, and ends that one: the
-/// other orchestrators take no more writes.
+/// Turns a stopped orchestrator's copy of the shared store into a standalone store, and ends the
+/// log in etcd. The other orchestrators then accept no more writes.
 ///
 /// # Errors
 /// Nothing was changed.
@@ -202,8 +216,9 @@ pub async fn move_from_etcd(
     require_store(&path)?;
     let start = open(Storage::of(data, keys, Some(from.clone())), WallTime(0)).await?;
     let Some((log, position)) = start.log else { return Ok(()) };
+
     let is_complete = match log.end(position).await {
-        // The copy is all that is left.
+        // The log is gone, so it cannot have newer entries than the copy.
         Err(LogError::Gone) => true,
         ended => ended?,
     };
@@ -212,6 +227,7 @@ pub async fn move_from_etcd(
                    stop it, and try again";
         return Err(StoreError::OtherLog(path, why));
     }
+
     blocking(move || {
         start.opened.store.set_log_position(&start.opened.held.commits, None)?;
         start.opened.store.close();

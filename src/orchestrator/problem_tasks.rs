@@ -14,18 +14,21 @@ use super::fleet::others::Others;
 use super::problems::{describe, problems_in};
 use super::shared::Shared;
 
-/// Between these limits, the interval is this many times as long as the last evaluation took.
+/// The interval between evaluations is this multiple of the last evaluation's duration, clamped to
+/// `MIN_INTERVAL` and `MAX_INTERVAL`.
 const INTERVAL_FACTOR: u32 = 100;
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
-/// Orchestrators take turns of this length by the wall clock. It also merges bursts and spaces retries.
+/// The length of the wall-clock slots in which orchestrators take turns to send notifications. The
+/// slots also merge bursts and space out retries.
 const TURN_MS: u64 = 10_000;
-/// After a start, the other orchestrators first have to report what they have sent.
+/// The delay of the first notification after a start, in which other orchestrators report what they
+/// have already sent.
 const FIRST_TURN_DELAY: Duration = Duration::from_secs(15);
 /// How often the times of open problems are saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs until the orchestrator ends.
+/// Runs the timers for evaluating, saving and notifying, until the orchestrator stops.
 pub(crate) async fn run(shared: ErasedArc<Shared>) {
     let timers = async { tokio::join!(evaluate(&shared), notify(&shared)) };
     tokio::join!(shared.stopping.run_until_cancelled(timers), save(&shared));
@@ -55,8 +58,9 @@ async fn evaluate(shared: &ErasedArc<Shared>) {
                 .iter()
                 .for_each(log);
         };
-        // A panic has been printed, and the next evaluation may succeed.
+        // The panic hook has already printed a panic, and the next evaluation may succeed.
         drop(spawn_blocking(evaluation).await);
+
         let took = begun.elapsed();
         tracing::debug!(?took, "evaluated the problems");
         sleep_until(begun + (took * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
@@ -80,9 +84,11 @@ async fn notify(shared: &Shared) {
         let now = shared.clock.wall().0;
         let turn = now / TURN_MS + 1;
         sleep(Duration::from_millis(turn * TURN_MS - now)).await;
+
         let now = shared.clock.wall().0;
         if now.abs_diff(turn * TURN_MS) > TURN_MS / 2 {
-            // The process was frozen or the clock was set, so what it knows is out of date.
+            // The process was frozen or the clock was set, so the known problems may be out of
+            // date.
             sleep(FIRST_TURN_DELAY).await;
         } else if is_own_turn(&shared.others, turn) {
             shared.on_call.notify(&shared.cluster.name, now).await;
@@ -108,6 +114,7 @@ async fn save(shared: &ErasedArc<Shared>) {
             () = sleep(SAVE_INTERVAL) => false,
         };
         let is_last = shared.stopping.is_cancelled();
+
         if has_changed || has_failed || shared.on_call.has_open_problems() {
             let shared = shared.clone();
             let error = spawn_blocking(move || shared.on_call.save().err()).await.ok().flatten();
@@ -118,6 +125,7 @@ async fn save(shared: &ErasedArc<Shared>) {
             }
             has_failed = error.is_some();
         }
+
         if is_last {
             return;
         }

@@ -1,6 +1,7 @@
 //! What needs attention in the fleet: one list for `status`, `check`, the API and the dashboard.
 //!
-//! Collects what others know; each part stands with its data. Only what is shown is grouped and limited.
+//! This module only collects findings. Each check lives beside the data that it reads. Findings are
+//! grouped and limited only for display.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -61,7 +62,7 @@ pub(crate) fn all_problems(shared: &Shared) -> Vec<Finding> {
     problems_in(shared, &shared.fleet.traffic())
 }
 
-/// Everything that needs attention with this traffic, the worst first.
+/// Returns all findings for this snapshot of the traffic, the worst first.
 pub(crate) fn problems_in(shared: &Shared, traffic: &FleetTraffic) -> Vec<Finding> {
     let now = shared.clock.now();
     let view = shared.records.view();
@@ -74,8 +75,8 @@ pub(crate) fn problems_in(shared: &Shared, traffic: &FleetTraffic) -> Vec<Findin
     problems_of(shared, traffic, &rules, now)
 }
 
-/// Findings as people see them: grouped, with their past and their silences, and the worst first. With a
-/// rule, only its problems are listed.
+/// Prepares findings for display: grouped, annotated with their history and silences, and the worst
+/// first. If `rule` is given, only its problems are listed.
 pub(crate) fn listed(
     shared: &Shared,
     found: &[Finding],
@@ -86,19 +87,21 @@ pub(crate) fn listed(
         shared.on_call.annotated(&lines, |it| describe(it, shared.clock), shared.clock.wall().0);
     let mut all: Vec<_> = lines.iter().map(|line| &line.shown).zip(described).collect();
 
-    // No warning takes the place of an error, on which the exit code of `check` depends.
+    // The list is cut by severity, so that no warning displaces an error. The exit code of `check`
+    // depends on errors.
     all.sort_by_key(|(shown, problem)| (shown.severity, rank(shown, problem.silence.is_some())));
     let more = if all.len() > PROBLEMS { all.drain(PROBLEMS - 1..).count() } else { 0 };
     all.sort_by_key(|(shown, problem)| rank(shown, problem.silence.is_some()));
 
     let mut problems: Vec<_> = all.into_iter().map(|(_, problem)| problem).collect();
     if let Some(id) = rule {
-        // A problem lists only its first thousand rules.
+        // A problem lists only its first thousand rules, so the requested rule may be missing.
         problems
             .iter_mut()
             .filter(|it| !it.concerns_rule(id.as_str()))
             .for_each(|it| it.rules.push(id.to_string()));
     }
+
     if more > 0 {
         let next = Next::run("tradewind check --since 1m");
         problems.push(describe(
@@ -118,7 +121,7 @@ pub(crate) fn describe(found: &Finding, clock: Clock) -> ProblemEntry {
     ProblemEntry::of(found, |at| clock.wall_at(at).0)
 }
 
-/// Everything that needs attention with this traffic of these rules, the worst first.
+/// Returns all findings for this snapshot of the traffic and these decoded rules, the worst first.
 pub(crate) fn problems_of(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -127,17 +130,21 @@ pub(crate) fn problems_of(
 ) -> Vec<Finding> {
     let overview = &Overview::for_problems(traffic, rules, now);
     let view = shared.records.view();
+
     let trouble = shared.records.trouble();
-    // The trouble says why they were not read.
+    // The `Unread` fence is left out if the store's trouble already explains why the log was not
+    // read.
     let is_told = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_told).map(fenced).collect();
     let store_works = trouble.is_none();
     problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
+
     let full_disk = shared.dependencies.full_disk().map(full_disk);
     problems
         .extend(full_disk.map(|it| it.about(shared.others.own_url.get().map_or("", |url| url))));
     problems.extend(shared.others.colleagues().findings(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
+
     {
         let protection = shared.records.protection.of(&view.ledger);
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
@@ -150,6 +157,7 @@ pub(crate) fn problems_of(
         let retired = shared.cluster.retired_keys();
         problems.extend(groups.iter().filter_map(|group| group.retired_token_finding(&retired)));
     }
+
     {
         let wall = shared.clock.wall();
         problems.extend(relay_problems(
@@ -158,6 +166,7 @@ pub(crate) fn problems_of(
             now,
         ));
         add_detours(&mut problems, shared.fleet.followers().iter().filter_map(current_links));
+
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
@@ -171,21 +180,25 @@ pub(crate) fn problems_of(
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
     problems.extend(hosts_without_certificates(shared, traffic, now));
+
     problems.extend(shared.fleet.heartbeats.problems(&view.ledger, &shared.fleet.followers()));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, traffic, overview, now));
+
     let has_authority = shared.cluster.authority.is_some();
     problems.extend(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
     );
-    // A store that fails says so elsewhere.
+
+    // Read errors are ignored, because a failing store is reported as a problem of its own.
     problems
         .extend(shared.records.store.conflicts(PROBLEMS).iter().flatten().map(Conflict::problem));
     problems.extend(archived(&shared.records));
     if store_works {
         problems.extend(shared.dependencies.silent_members());
     }
+
     problems.extend(of_setup(shared, traffic, &view.ledger, now));
     let mut found = of_clients(shared, traffic, overview, rules, now);
     found.extend(problems);
@@ -215,12 +228,13 @@ fn is_revoked(shared: &Shared, follower: &Follower) -> bool {
     let Some(revoked) = revocation_of_node(name).and_then(|id| view.written(&id)) else {
         return false;
     };
+
     let mut tokens = token_records(&view.ledger, "").map(|token| token.identity);
     follower.opened() <= shared.clock.moment_at(revoked)
         && !tokens.any(|it| it.name == name && !it.is_revoked(|id| view.written(id)))
 }
 
-/// The requests that go wrong.
+/// Returns the findings about requests that fail or are refused.
 fn of_clients(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -238,13 +252,16 @@ fn of_clients(
 /// What is wrong with clocks, authentication and releases, and which clients and nodes are refused.
 fn of_setup(shared: &Shared, traffic: &FleetTraffic, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
+
     let protection = shared.records.protection.of(ledger);
     found.extend(protection.protected_auth_services(ledger));
     found.extend(protection.opened_locks(shared.fleet.clock.wall()));
     found.extend(shared.records.passthrough.problems(ledger));
+
     found.extend(shared.records.ports.problems(ledger, &shared.fleet.followers()));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
+
     found.extend(auth_problems(traffic, now));
     found.extend(refused_clients(traffic, now));
     found.extend(shared.fleet.refusals.recent(now));
@@ -252,7 +269,8 @@ fn of_setup(shared: &Shared, traffic: &FleetTraffic, ledger: &Ledger, now: Momen
     found
 }
 
-/// The tokens that were made with a revoked one, between a restore and the merge that followed it.
+/// Reports tokens that a revoked token has issued between a restore of the store and the merge that
+/// followed.
 pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
     let view = shared.records.view();
     let mut findings = Vec::new();
@@ -283,12 +301,14 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
     let HeldCertificates { account, names: held } = shared.records.certificates();
     let status = &shared.acme_status;
     let mut problems = Vec::new();
+
     {
         let skipped = status.skipped_hosts();
         let skipped = skipped.iter().filter(|(host, _)| !held.contains_key(*host));
         let causes: Vec<(&str, &str)> = skipped.map(|(host, it)| (&**host, &*it.why)).collect();
         problems.extend(fleet_certificates::skipped_hosts(&causes));
     }
+
     if let Some(account) = account.map(|account| account.value) {
         let directory = status.directory(shared.acme.as_ref(), &account);
         let states = held.values().map(|held| &held.state.value);
@@ -299,15 +319,18 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
             problems.push(fleet_certificates::superseded(&own.directory, directory));
         }
     }
+
     if held.is_empty() {
         return problems;
     }
+
     let names = held.values().map(|held| {
         let certificate = held.certificate.as_ref().map(|certificate| &certificate.value);
         (&held.state.value, certificate)
     });
     let (orders, now) = (shared.acme.is_some(), shared.clock.wall());
     problems.extend(fleet_certificates::certificate_problems(names, orders, now));
+
     let older = shared.fleet.older_nodes.all();
     let connected = |node: &&NodeId| {
         shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())
@@ -317,7 +340,7 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
     problems
 }
 
-/// The hosts of rules for which HTTPS does not work, and no order is under way.
+/// Reports hosts of rules for which HTTPS does not work and no certificate is being ordered.
 fn hosts_without_certificates(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -328,6 +351,7 @@ fn hosts_without_certificates(
         Some(acme) if acme.from_rules => Ordering::RuleHosts,
         Some(_) => Ordering::AddedNames,
     };
+
     let names = shared.records.certificates().names;
     let skipped: BTreeSet<String> = shared.acme_status.skipped_hosts().keys().cloned().collect();
     let is_ordered = |host: &str| {
@@ -336,6 +360,7 @@ fn hosts_without_certificates(
             || wildcard.is_some_and(|name| names.contains_key(&name))
             || ordering == Ordering::RuleHosts && !skipped.contains(host)
     };
+
     host_problems(traffic, ordering, is_ordered, now)
 }
 
@@ -345,12 +370,15 @@ fn uploaded_certificates(shared: &Shared) -> Vec<Finding> {
     if held.all.is_empty() {
         return Vec::new();
     }
+
     let all: Vec<_> = held.all.iter().map(|held| &held.value).collect();
     let names = shared.records.certificates().names;
     let ordered = names.values().filter_map(|held| held.certificate.as_ref());
     let ordered: Vec<_> = ordered.map(|held| &held.value).collect();
+
     let mut problems = uploads::expiry_problems(&all, &ordered, shared.clock.wall());
     problems.extend(uploads::displaced_problem(&all, &ordered, shared.clock.wall()));
+
     let keys = UploadKeys::of(&held, &shared.cluster.keys);
     let exposed = all.iter().filter(|upload| keys.is_exposed(upload));
     let exposed: Vec<&str> = exposed.map(|upload| upload.name()).collect();
@@ -381,12 +409,14 @@ fn store_trouble(dependencies: &Dependencies, why: String) -> Finding {
         0 => String::new(),
         _ => format!("; no answer from {}", silent.join(", ")),
     };
+
     let text = format!("writes are refused until the store works again: {why}{members}");
     let next = "correct the disk or etcd; nodes keep their rules meanwhile".to_owned();
     Finding::new(Severity::Error, ProblemKind::StoreUnavailable, text, next)
 }
 
-/// Calls without the cluster's token: their senders are not known by name.
+/// Reports calls that were refused for lack of credentials. Only the address of their sender is
+/// known.
 fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     let from = from.map_or(String::new(), |from| format!(", the last from {from}"));
     let text = format!("refused calls without credentials of this fleet{from}");
@@ -398,7 +428,8 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     Finding::new(Severity::Notice, ProblemKind::CallRefused, text, next.to_owned())
 }
 
-/// Regions that are drained, not ready or deserted, and `ready` rules that do less than they seem to.
+/// Reports regions that are drained, are not ready or have lost their visitors, and `ready` rules
+/// that lack their intended effect.
 fn readiness(
     shared: &Shared,
     traffic: &FleetTraffic,
@@ -408,11 +439,13 @@ fn readiness(
     let (view, drains) = (shared.records.view(), shared.records.drained_regions());
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
+
     let mut problems = not_ready_problems(traffic, now);
     problems.extend(refused_check_problems(&ready, traffic, now));
     let followers = shared.fleet.followers();
     let uncounted = |drained: &_| unreported_nodes(drained, &followers, traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
+
     let is_drained = |node: &NodeId, region: &str| {
         let is_leaving =
             |it: &Follower| it.shut_down || it.report.as_ref().is_some_and(|it| it.draining);
@@ -432,25 +465,29 @@ fn readiness(
     problems
 }
 
-/// Hosts whose rules do not serve.
+/// Returns a notice for each host in maintenance.
 fn maintenance(records: &Records) -> Vec<Finding> {
     let hosts = records.hosts_in_maintenance();
     let more = hosts.len().saturating_sub(NAMED);
     let next = || Next::run("tradewind maintenance list");
     let notice = |text| Finding::new(Severity::Notice, ProblemKind::Maintenance, text, next());
+
     let named = hosts.into_iter().take(NAMED).map(|(host, since)| {
         let host = if host == "*" { "'*'" } else { &host };
         notice(format!("{host} is in maintenance"))
             .about(host)
             .with_since(records.clock.moment_at(since))
     });
+
     let rest = (more > 0).then(|| notice(format!("{more} more hosts are in maintenance")));
     named.chain(rest).collect()
 }
 
-/// Versions that lost in merges, until an operator has dealt with them.
+/// Returns notices for rule versions that lost in a merge, until an operator restores or discards
+/// them.
 fn archived(records: &Records) -> Vec<Finding> {
-    // The archive is small, and a store that fails says so elsewhere.
+    // The archive is small enough to read here, and a failing store is reported as a problem of its
+    // own.
     let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
     let notice = |text, next| Finding::new(Severity::Notice, ProblemKind::Archived, text, next);
     let view = records.view();
@@ -474,6 +511,7 @@ fn archived(records: &Records) -> Vec<Finding> {
             notice(text, next).with_rule(id.clone()).with_node(node.clone())
         })
         .collect();
+
     let more = total.saturating_sub(notices.len() as u64);
     if more > 0 {
         let next = Next::run("tradewind rule archived");
@@ -482,7 +520,7 @@ fn archived(records: &Records) -> Vec<Finding> {
     notices
 }
 
-/// Problems in one list: more are not read one by one.
+/// The maximum length of a list of problems. Nobody would read a longer list.
 const PROBLEMS: usize = 100;
-/// Archived versions and hosts that are named one by one.
+/// How many archived versions, or hosts in maintenance, get a notice of their own.
 const NAMED: usize = 20;

@@ -29,14 +29,13 @@ use super::records::Records;
 
 /// The file of the batches, in the data directory.
 const FILE_NAME: &str = "purges.log";
-/// Requests that wait for the task.
 const MAX_QUEUED_REQUESTS: usize = 1_024;
-/// How often a caller that waits for the nodes looks at their reports.
+/// The initial interval at which a waiting caller checks whether the nodes have applied its purge.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often old logs are forgotten.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The logs, and the way to the task that adds to this orchestrator's own.
+/// The purge logs, and the queue of the task that appends to this orchestrator's own log.
 pub(crate) struct Purges {
     cluster: ErasedArc<ClusterIdentity>,
     logs: watch::Sender<PurgeLogs>,
@@ -50,9 +49,9 @@ pub(crate) struct PurgeWriter {
     purges: Arc<Purges>,
     requests: mpsc::Receiver<Submission>,
     issuer: Issuer<Reply>,
-    /// None only after a write has panicked.
+    /// The file in which batches are stored. It stays `None` only after a write has panicked.
     journal: Option<Journal>,
-    /// What the journal has.
+    /// The positions up to which the journal has stored the logs.
     stored: PurgePositions,
     has_failed: bool,
 }
@@ -75,11 +74,13 @@ impl Purges {
         let (logs, cached_hosts) = (watch::Sender::default(), CachedHosts::default());
         let started = cluster.clock.now();
         let purges = Arc::new(Purges { cluster, logs, requests: sender, cached_hosts, started });
+
         let mut invalid = 0;
         let journal = Journal::open(data.join(FILE_NAME), 2 * RETAINED_BYTES as u64, |record| {
             invalid += purges.insert_trusted(decode_batch(record).ok());
         });
         warn_of_untrusted(invalid);
+
         let writer = PurgeWriter {
             stored: purges.logs().positions().clone(),
             purges: purges.clone(),
@@ -101,7 +102,8 @@ impl Purges {
         self.logs.subscribe()
     }
 
-    /// Issues purges whose rights were checked, and waits for the nodes if the request says so.
+    /// Issues purges that are already authorised, and waits for the nodes if the request asks for
+    /// that.
     pub(crate) async fn issue(
         &self,
         request: PurgeRequest,
@@ -112,10 +114,12 @@ impl Purges {
         let PurgeRequest { purges, wait } = request;
         let mut warnings = limit_warnings(&purges);
         warnings.extend(self.cached_hosts.warning(&records.view().ledger, &purges));
+
         let submission = Submission { purges, is_awaited: wait.is_some(), reply };
         self.requests.try_send(submission).map_err(|_| PurgeRefused::TooMany)?;
         let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)?;
         let Some(wait) = wait else { return Ok(Purged { receipt, progress: None, warnings }) };
+
         let deadline = fleet.clock.now() + wait;
         let mut pause = POLL_INTERVAL;
         loop {
@@ -124,18 +128,20 @@ impl Purges {
             if progress.is_complete() || fleet.clock.now() >= deadline {
                 return Ok(Purged { receipt, progress: Some(progress), warnings });
             }
+
             tokio::time::sleep(pause).await;
-            // Each look reads all nodes, and one frozen node keeps every caller waiting.
+            // The pause grows, because each check reads all nodes, and one frozen node keeps every
+            // caller waiting.
             pause = pause.mul_f64(1.2).min(POLL_INTERVAL * 25);
         }
     }
 
-    /// Verifies and takes batches of a node or a colleague.
+    /// Verifies and adds batches from a node or another orchestrator.
     pub(crate) fn receive(&self, batches: Vec<Arc<PurgeBatch>>) {
         warn_of_untrusted(self.insert_trusted(batches));
     }
 
-    /// Returns the number of batches that it has refused.
+    /// Adds the batches that a trusted key has signed. Returns the number of refused batches.
     fn insert_trusted(&self, batches: impl IntoIterator<Item = Arc<PurgeBatch>>) -> usize {
         let (cluster, mut invalid) = (&self.cluster, 0_usize);
         for batch in batches {
@@ -146,7 +152,9 @@ impl Purges {
                 invalid += 1;
                 continue;
             }
-            // A node that joined after a key rotation cannot verify what a former key has signed.
+
+            // Batches of a former key are signed again, because a node that joined after the
+            // rotation cannot verify them.
             let root = batch.certificate.as_ref().map_or(batch.key, |node| node.issuer);
             if root == cluster.keys.key.public() {
                 self.insert(batch);
@@ -164,11 +172,12 @@ impl Purges {
 }
 
 impl PurgeWriter {
-    /// Runs until the orchestrator stops.
+    /// Seals and stores submitted purges until the orchestrator stops.
     pub(crate) async fn run(mut self, stopping: CancellationToken) {
         let clock = self.purges.cluster.clock;
         let mut changed = self.purges.subscribe();
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
+
         loop {
             let due = self.issuer.deadline();
             let due_at = clock.instant(due.unwrap_or_default());
@@ -177,7 +186,7 @@ impl PurgeWriter {
                 () = tokio::time::sleep_until(due_at.into()), if due.is_some() => {}
                 _ = changed.changed() => {}
                 _ = expiry.tick() => {
-                    // No stream has anything to send because of this.
+                    // Streams are not woken, because an expiry gives them nothing to send.
                     self.purges.logs.send_if_modified(|logs| {
                         logs.expire(clock.wall());
                         false
@@ -185,9 +194,11 @@ impl PurgeWriter {
                 }
                 () = stopping.cancelled() => return,
             }
+
             while let Ok(submission) = self.requests.try_recv() {
                 self.submit(submission);
             }
+
             let sealed = self.seal();
             self.store().await;
             if let Some((receipt, replies)) = sealed {
@@ -198,7 +209,8 @@ impl PurgeWriter {
     }
 
     fn submit(&mut self, Submission { purges, is_awaited, reply }: Submission) {
-        // Dropping the reply tells the caller that too many purges wait.
+        // If too many purges are waiting, the reply channel is dropped, which signals that to the
+        // caller.
         drop(self.issuer.submit(purges, is_awaited, reply));
     }
 
@@ -209,17 +221,20 @@ impl PurgeWriter {
         let signer = BatchSigner { cluster: *id, key: &keys.key, certificate: None };
         let logs = self.purges.logs();
         let (batch, replies) = self.issuer.seal(signer, &logs, clock.now(), clock.wall())?;
+
         let receipt = Receipt::from(&*batch);
         self.purges.insert(batch);
         Some((receipt, replies))
     }
 
-    /// Syncs the batches that the disk lacks. Purges go on if the disk fails: the nodes keep them, too.
+    /// Writes and syncs the batches that are not on disk yet. Purges still work if the disk fails,
+    /// because nodes keep them too.
     async fn store(&mut self) {
         let logs = self.purges.logs();
         if logs.after(&self.stored).next().is_none() {
             return;
         }
+
         let Some(mut journal) = self.journal.take() else { return };
         let stored = std::mem::replace(&mut self.stored, logs.positions().clone());
         let writing = tokio::task::spawn_blocking(move || {
@@ -229,6 +244,7 @@ impl PurgeWriter {
             (journal, written)
         });
         let Ok((journal, written)) = writing.await else { return };
+
         self.journal = Some(journal);
         if let Err(error) = &written
             && !self.has_failed

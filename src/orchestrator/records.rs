@@ -53,7 +53,8 @@ pub(crate) struct Records {
     pub(crate) sites: SitesIndex,
     pub(crate) search: SearchIndex,
     pub(crate) targets: TargetIndex,
-    /// Why the store takes no writes now, although nothing is wrong with the rules.
+    /// Why the disk or the shared log accepts no writes at present. This is independent of the
+    /// fence.
     pub(crate) trouble: Mutex<Option<String>>,
     /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.
     pub(crate) awaits_nodes: watch::Sender<bool>,
@@ -61,7 +62,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// With empty indexes, which read the ledger when they are first used.
+    /// Starts with empty indexes, which read the ledger when they are first used.
     pub(crate) fn new(
         published: Arc<Published>,
         store: Store,
@@ -99,7 +100,8 @@ impl Records {
         self.published.load()
     }
 
-    /// The state for reading a write to the rules of the newest commit.
+    /// Returns the state for parsing a write, which recognises rules that the newest commit already
+    /// has.
     pub(crate) fn read_state(&self) -> ReadState {
         let view = self.view();
         ReadState::of_write(Arc::new(move |id, data| {
@@ -123,7 +125,7 @@ impl Records {
         self.ask(|reply| Command::Write(write, None, reply)).await?
     }
 
-    /// Why the store takes no writes now, if so.
+    /// Why the store accepts no writes at present, or `None` if it works.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.trouble.locked().clone()
     }
@@ -137,12 +139,14 @@ impl Records {
         self.changes.list(self.clock.wall())
     }
 
-    /// One page of the stored commits of a period, and the revision before which the next one begins.
+    /// Reads one page of the stored commits of a period. Also returns the `before` revision for the
+    /// next page.
     pub(crate) async fn stored_changes(
         &self,
         period: Period,
     ) -> Result<Result<(Vec<RecentChange>, Option<Revision>), StoreError>, JoinError> {
         let turn = self.changes.reading.clone().lock_owned().await;
+
         let (store, ledger) = (self.store.clone(), self.view().ledger.clone());
         tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -153,12 +157,11 @@ impl Records {
         .await
     }
 
-    /// Each host in maintenance, `*` for all, and since when.
+    /// The hosts in maintenance, each with its start time. The host `*` means all hosts.
     pub(crate) fn hosts_in_maintenance(&self) -> Vec<(String, WallTime)> {
         self.maintenance.hosts(&self.view().ledger)
     }
 
-    /// The regions that operators have drained.
     pub(crate) fn drained_regions(&self) -> Vec<DrainedRegion> {
         self.readiness.drained_regions(&self.view().ledger, &self.store)
     }

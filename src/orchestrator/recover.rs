@@ -1,7 +1,9 @@
-//! A recovery that an operator asks for: fetches the ledgers of nodes and has them merged.
+//! Runs a recovery at an operator's request: fetches the ledgers of nodes, and has the driver merge
+//! them.
 //!
-//! Followers send theirs over their streams, named nodes over their peer ports; what they answer
-//! is checked by signature and fingerprint, and judged by the engine.
+//! Connected nodes send their ledgers over their streams. Nodes that the operator names are queried
+//! at their peer ports. Each ledger is verified by its signature and fingerprint, and the engine
+//! decides what to merge.
 
 use std::time::Duration;
 
@@ -22,10 +24,10 @@ use tradewind_platform::http_client::dialer::Dialer;
 use super::command::{Command, DriverError, Outcome, Request};
 use super::shared::Shared;
 
-/// A recovery that worked.
+/// The result of a successful recovery.
 pub(crate) struct Done {
     pub(crate) outcome: Outcome,
-    /// Which nodes did not help, and why.
+    /// The named nodes that supplied no ledger, each with the reason.
     pub(crate) failures: Vec<(String, String)>,
 }
 
@@ -35,11 +37,11 @@ pub(crate) enum Failure {
     Recover(RecoverError),
     /// The driver did not answer.
     Driver(DriverError),
-    /// More nodes are named than one recovery takes.
+    /// More nodes are named than one recovery can query.
     TooManyNodes,
 }
 
-/// Why a node's ledger was not taken.
+/// Why a node's ledger could not be fetched or verified.
 #[derive(Debug, thiserror::Error)]
 enum PullError {
     #[error("is not a URL of a peer port")]
@@ -60,7 +62,8 @@ enum PullError {
     Late,
 }
 
-/// Merges the ledgers that followers and these nodes have, and takes writes again.
+/// Merges the ledgers of the followers and of the nodes at the URLs in `from`, so that writes are
+/// accepted again.
 pub(crate) async fn recover(
     shared: &Shared,
     from: &[String],
@@ -70,23 +73,28 @@ pub(crate) async fn recover(
     if from.len() > limits::RECOVER_FROM {
         return Err(Failure::TooManyNodes);
     }
+
     let ((offers, failures), ()) =
         tokio::join!(pull_all(from, token), followers_answer(shared, from.is_empty()));
+
     let outcome = shared.records.ask(|reply| Command::Recover(offers, request, reply)).await;
     let outcome = outcome.and_then(|outcome| outcome).map_err(Failure::Driver)?;
     let outcome = outcome.map_err(Failure::Recover)?;
     Ok(Done { outcome, failures })
 }
 
-/// Waits until nodes that can still connect have done so, and have sent what is new.
+/// Waits for followers to send their ledgers. If they are the only source (`only_these`), first
+/// gives them time to reconnect.
 async fn followers_answer(shared: &Shared, only_these: bool) {
     if shared.records.view().fence.is_none() {
         return;
     }
+
     if only_these {
         let start = Instant::from(shared.clock.instant(Moment::START));
         sleep_until(start + shared.fleet.beacon_interval * RECONNECTED).await;
     }
+
     let until = Instant::now() + if only_these { PATIENCE } else { SHORT_PATIENCE };
     let mut freed = shared.fleet.fetches.subscribe();
     while !shared.fleet.fetches.is_idle() {
@@ -105,13 +113,14 @@ async fn pull_all(from: &[String], token: Option<&str>) -> (Vec<Offer>, Vec<(Str
             (url, pulled.unwrap_or(Err(PullError::Late)))
         });
     }
+
     let (mut offers, mut failures): (Vec<Offer>, _) = (Vec::new(), Vec::new());
     while let Some(pulled) = pulls.join_next().await {
         match pulled {
             Ok((_, Ok(offer))) => {
                 let held = offers.iter().any(|held| held.ledger.head() == offer.ledger.head());
                 offers.extend((!held).then_some(offer));
-                // Full: the least advanced gives way.
+                // If there are too many ledgers, the one with the lowest position is dropped.
                 offers.sort_by_key(|offer| std::cmp::Reverse(offer.ledger.position()));
                 offers.truncate(limits::OFFERED_LEDGERS);
             }
@@ -129,11 +138,13 @@ async fn pull(url: &str, authorization: Option<String>) -> Result<Offer, PullErr
         request = request.header("authorization", authorization);
     }
     let request = request.body(Bytes::new()).map_err(|_| PullError::Url)?;
+
     let client = HttpClient::new(Dialer::default(), Options::new(PULL));
     let response = client.send(request).await.map_err(PullError::Request)?;
     if response.status() != http::StatusCode::OK {
         return Err(PullError::Status(response.status()));
     }
+
     let name = response.headers().get("x-tradewind-node").and_then(|name| name.to_str().ok());
     let from = name.and_then(NodeId::parse);
     let delta = read_ledger(response.into_body()).await?;
@@ -142,7 +153,7 @@ async fn pull(url: &str, authorization: Option<String>) -> Result<Offer, PullErr
     Ok(Offer { from, ledger })
 }
 
-/// The first replacement in a body; the rest of it is not read.
+/// Reads the first delta of a response body, which holds the whole ledger. The rest is not read.
 async fn read_ledger(mut body: hyper::body::Incoming) -> Result<Delta, PullError> {
     let mut decoder = PullDecoder::new();
     while let Some(frame) = body.frame().await {
@@ -158,11 +169,11 @@ async fn read_ledger(mut body: hyper::body::Incoming) -> Result<Delta, PullError
     Err(PullError::NoLedger)
 }
 
-/// Beacon intervals after a start in which nodes that lost their stream have opened another one.
+/// The number of beacon intervals after a start within which nodes reconnect.
 const RECONNECTED: u32 = 6;
-/// How long followers may take where nobody else is asked.
+/// How long followers may take to send their ledgers, if the operator has named no nodes.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long followers may take where nodes are named.
+/// How long followers may take to send their ledgers, if named nodes are queried too.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);
 /// How long one named node may take for a whole ledger.
 const PULL: Duration = Duration::from_secs(60);

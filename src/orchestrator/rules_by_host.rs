@@ -1,4 +1,5 @@
-//! The rules of a ledger by their hosts, so that a write reads only the rules that share a host with it.
+//! Indexes the rules of a ledger by host, so that a write reads only the rules that share a host
+//! with it.
 //!
 //! The index is a part of the driver's state and of each view. Like the ledger, it is copied in constant
 //! time, so a write that is refused or not stored leaves no trace in it.
@@ -42,9 +43,9 @@ pub(crate) enum Listing {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     listing: Listing,
-    /// That of a host pattern, as `host_index` makes it.
+    /// The key of a host pattern, as `host_index` builds it. For `Mirroring`, it is a rule id.
     key: Arc<str>,
-    /// None only as the lower bound of a search.
+    /// The listed rule. It is `None` only in the lower bound of a search.
     id: Option<RuleId>,
 }
 
@@ -54,7 +55,7 @@ impl RulesByHost {
         RulesByHost { ledger: ledger.clone(), entries }
     }
 
-    /// Reads what has changed in a ledger that continues this one.
+    /// Updates the index to a newer ledger.
     pub(crate) fn follow(&mut self, ledger: &Ledger) {
         let Some(changed) = ledger.changes_for_index(Some(self.ledger.position())) else {
             *self = RulesByHost::of(ledger);
@@ -83,7 +84,7 @@ impl RulesByHost {
         Some((&record.id, record.body.data()?))
     }
 
-    /// The rules with exactly this pattern. `None` is that of a rule without hosts.
+    /// The rules with exactly this host pattern. `None` selects the rules without hosts.
     pub(crate) fn with_pattern(
         &self,
         listing: Listing,
@@ -102,8 +103,8 @@ impl RulesByHost {
         self.with_pattern(listing, None).chain(named)
     }
 
-    /// The same without the rules for every host. Each comes with the key of its overlapping pattern,
-    /// and equal keys follow each other.
+    /// The rules that name a host in common with a pattern, leaving out rules that match every
+    /// host. Each rule comes with the key of its overlapping pattern, and equal keys are adjacent.
     pub(crate) fn naming(
         &self,
         listing: Listing,
@@ -123,7 +124,7 @@ impl RulesByHost {
         wider.chain(within.filter(|(key, _)| !key.is_empty()))
     }
 
-    /// The rules that send copies of their requests to this one.
+    /// The rules that mirror their requests to the rule `id`.
     pub(crate) fn mirroring_to(&self, id: &RuleId) -> impl Iterator<Item = &RuleId> {
         self.with_key(Listing::Mirroring, id.as_str().into())
     }
@@ -150,6 +151,7 @@ fn entries_of(record: &Record) -> BTreeSet<Entry> {
     if !record.is_live_rule() || versions(data).iter().all(|version| is_pool(version)) {
         return entries;
     }
+
     let entry =
         |listing, key: &str| Entry { listing, key: key.into(), id: Some(record.id.clone()) };
 

@@ -1,6 +1,6 @@
-//! One orchestrator: its store, its thread, its ports, and its shutdown.
+//! Starts and stops one orchestrator, with its store, its commit thread and its ports.
 //!
-//! Has no global state. Invariant: a control port beyond loopback requires a token.
+//! There is no global state. Invariant: a control port beyond loopback requires a token.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -76,9 +76,10 @@ pub struct OrchestratorOptions {
     pub http_listen: SocketAddr,
     /// The directory of the store and the key.
     pub data: PathBuf,
-    /// The directory of the keys; none means that of the data.
+    /// The directory of the keys. `None` means the data directory.
     pub keys: Option<PathBuf>,
-    /// The store that it shares with other orchestrators; none keeps the rules in its directory only.
+    /// The store that is shared with other orchestrators. With `None`, the rules are only in the
+    /// data directory.
     pub store: Option<EtcdOptions>,
     /// The cluster's display name.
     pub cluster: String,
@@ -86,27 +87,27 @@ pub struct OrchestratorOptions {
     pub token: Option<String>,
     /// The time between two beacons.
     pub beacon_interval: Duration,
-    /// Where traces of writes go; none exports none.
+    /// Where traces of writes are exported. `None` disables the export.
     #[cfg_attr(not(doc), doc(hidden))]
     pub traces: Option<TraceOptions>,
-    /// Where other machines reach this one, `HOST` or `HOST:PORT`: creates a CA, and serves
-    /// with TLS.
+    /// The `HOST` or `HOST:PORT` at which other machines reach this orchestrator. Setting it
+    /// creates a CA and enables TLS.
     pub advertise: Option<String>,
-    /// Which rules are rolled out in stages without being asked for.
+    /// The rules that are rolled out in stages by default.
     pub rollouts: Vec<RolloutSetting>,
-    /// Where certificates for the fleet are ordered; none orders none.
+    /// How certificates for the fleet are ordered. `None` disables ACME.
     #[cfg_attr(not(doc), doc(hidden))]
     pub acme: Option<AcmeSettings>,
     /// The program's version, with its commit if that is known.
     #[cfg_attr(not(doc), doc(hidden))]
     pub release: &'static str,
-    /// What answers `GET /v1/explain`; without it, that endpoint does not exist.
+    /// The handler of `GET /v1/explain`. Without it, that endpoint does not exist.
     #[cfg_attr(not(doc), doc(hidden))]
     pub explain: Option<Explain>,
     /// Certificates of both ports, for browsers and other clients.
     #[cfg_attr(not(doc), doc(hidden))]
     pub control_certificates: Option<Arc<Certificates>>,
-    /// Where errors are posted; none posts none.
+    /// The webhook to which errors are posted. `None` disables notifications.
     #[cfg_attr(not(doc), doc(hidden))]
     pub notify: Option<Webhook>,
 }
@@ -123,7 +124,7 @@ pub struct Orchestrator {
 /// Why an orchestrator could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OrchestratorError {
-    /// A port beyond loopback without a token.
+    /// A port is reachable beyond loopback, but there is no token.
     #[error(
         "{0} is reachable from other machines: give --advertise HOST, which creates certificates, or \
          listen on 127.0.0.1. In a network that you trust, --token-file does, too"
@@ -147,7 +148,7 @@ pub enum OrchestratorError {
 }
 
 impl OrchestratorOptions {
-    /// On loopback, at free ports, without a token.
+    /// Returns options for an orchestrator on free loopback ports, without a token.
     pub fn local(data: impl Into<PathBuf>) -> OrchestratorOptions {
         let local = SocketAddr::from(([127, 0, 0, 1], 0));
         OrchestratorOptions {
@@ -170,7 +171,6 @@ impl OrchestratorOptions {
         }
     }
 
-    /// Where its data is.
     pub(crate) fn storage(&self) -> Storage {
         Storage {
             data: self.data.clone(),
@@ -184,17 +184,18 @@ impl Orchestrator {
     /// Opens the store and the ports, and serves.
     ///
     /// # Errors
-    /// Nothing runs then.
+    /// After an error, nothing is left running.
     pub async fn start(options: OrchestratorOptions) -> Result<Orchestrator, OrchestratorError> {
         Orchestrator::start_with(options, Inherited::default()).await
     }
 
-    /// Starts with sockets that listen already, and closes those that it does not use.
+    /// Starts with inherited listening sockets, and closes the unused ones.
     pub async fn start_with(
         options: OrchestratorOptions,
         mut inherited: Inherited,
     ) -> Result<Orchestrator, OrchestratorError> {
         check(&options)?;
+
         let grpc = listen(options.grpc_listen, &mut inherited)?;
         let http = listen(options.http_listen, &mut inherited)?;
         for address in inherited.left() {
@@ -218,6 +219,7 @@ impl Orchestrator {
         let (shared, purge_writer) =
             share(&options, (grpc_addr, clock), &storage, changes, commands, opened)
                 .map_err(OrchestratorError::Runtime)?;
+
         let sharing = log.clone().map(|(log, place)| {
             let (runtime, commands) = (Handle::current(), shared.records.commands.clone());
             Sharing::new(log, shared.cluster.keys.key.public(), place, runtime, commands)
@@ -264,22 +266,21 @@ impl Orchestrator {
         self.http_addr
     }
 
-    /// The key that signs.
+    /// The public part of the cluster key, which signs the rules.
     pub fn public_key(&self) -> PublicKey {
         self.shared.cluster.keys.key.public()
     }
 
-    /// The fleet.
+    /// The id of the cluster.
     pub fn cluster(&self) -> ClusterId {
         self.shared.cluster.id
     }
 
-    /// Why it accepts no writes, if so.
+    /// Why the orchestrator is fenced and accepts no writes, or `None` if it is not.
     pub fn fenced(&self) -> Option<String> {
         self.shared.records.view().fence.as_ref().map(ToString::to_string)
     }
 
-    /// The state that its tasks share.
     pub(crate) fn shared(&self) -> &Shared {
         &self.shared
     }
@@ -293,6 +294,7 @@ impl Orchestrator {
                 drop(task.await);
             }
         }
+
         drop(self.shared.records.commands.send(Command::Stop).await);
         let (driver, tracer) = (self.driver.take(), self.shared.tracer.clone());
         let end = move || {
@@ -308,7 +310,7 @@ impl Orchestrator {
 }
 
 impl Drop for Orchestrator {
-    /// Without `shutdown` everything ends, too, but without waiting for calls in progress.
+    /// Stops the orchestrator like `shutdown`, but does not wait for calls in progress.
     fn drop(&mut self) {
         self.shared.stopping.cancel();
         drop(self.shared.records.commands.try_send(Command::Stop));
@@ -316,7 +318,7 @@ impl Drop for Orchestrator {
     }
 }
 
-/// The state that its tasks share, and the task that issues purges.
+/// Builds the state that the orchestrator's tasks share, and the task that issues purges.
 fn share(
     options: &OrchestratorOptions,
     (grpc_addr, clock): (SocketAddr, Clock),
@@ -327,7 +329,7 @@ fn share(
 ) -> std::io::Result<(ErasedArc<Shared>, PurgeWriter)> {
     let Opened { store, keys, held: Held { commits, nodes, .. }, .. } = opened;
     let followers = known_followers(nodes, *commits.ledger().signed());
-    // With an empty directory the rules are read next.
+    // `Unread` is no error: the directory is empty, and the rules are read from the log next.
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
         tracing::error!(%fence, "the orchestrator is fenced and accepts no writes");
     }
@@ -421,6 +423,7 @@ fn check(options: &OrchestratorOptions) -> Result<(), OrchestratorError> {
         }
         keeper::check(acme).map_err(OrchestratorError::Acme)?;
     }
+
     let open = [options.grpc_listen, options.http_listen];
     let open = open.into_iter().find(|listen| !listen.ip().is_loopback());
     match (&options.token, open.filter(|_| options.advertise.is_none())) {
@@ -440,6 +443,7 @@ fn known_followers(known: StoredNodes, head: SignedHead) -> Followers {
     known.hellos.into_iter().for_each(|hello| followers.remember(hello));
     known.shut_down.iter().for_each(|node| followers.remember_shut_down(node));
     known.forgotten_relays.into_iter().for_each(|node| followers.add_former_relay(node));
+
     followers.propagation.committed(head, None);
     followers
 }
@@ -478,6 +482,7 @@ fn listen(at: SocketAddr, inherited: &mut Inherited) -> Result<TcpListener, Orch
         if let Some(socket) = inherited.take(at)?.pop() {
             return TcpListener::from_std(socket);
         }
+
         let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.set_reuseaddr(true)?;
         socket.bind(at)?;
@@ -515,11 +520,13 @@ async fn serve_http(
     let router = router::router(shared, access);
     let (end, ended) = watch::channel(false);
     let mut serving = std::pin::pin!(connections::serve(listener, router, BOUNDS, tls, ended));
+
     tokio::select! {
         () = serving.as_mut() => return,
         () = stopping.cancelled() => {}
     }
-    // Responses may be cut off: readers notice an incomplete one.
+
+    // Cutting responses off is safe, because readers notice an incomplete response.
     let _ = end.send(true);
     serving.await;
 }
@@ -538,9 +545,9 @@ impl fmt::Debug for OrchestratorOptions {
     }
 }
 
-/// Connections that may wait to be accepted: a whole fleet reconnects at once.
+/// The length of the accept queue, which is large because a whole fleet reconnects at once.
 const BACKLOG: u32 = 4_096;
-/// Commands in the driver's queue; beyond it callers wait.
+/// The capacity of the driver's queue. Callers wait while it is full.
 const COMMANDS: usize = 1_024;
 /// How long calls in progress may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,7 +22,6 @@ use super::on_call::state::OnCall;
 use super::purges::Purges;
 use super::records::Records;
 
-/// One orchestrator's shared state.
 pub(crate) struct Shared {
     pub(crate) records: ErasedArc<Records>,
     pub(crate) fleet: ErasedArc<FleetState>,
@@ -33,7 +32,7 @@ pub(crate) struct Shared {
     pub(crate) dependencies: Arc<Dependencies>,
     pub(crate) metrics: Metrics,
     pub(crate) tracer: Option<Arc<Tracer>>,
-    /// Where this orchestrator orders certificates; none if it does not.
+    /// How this orchestrator orders certificates. `None` if ACME is disabled.
     pub(crate) acme: Option<AcmeSettings>,
     pub(crate) acme_status: Arc<AcmeStatus>,
     pub(crate) release: &'static str,

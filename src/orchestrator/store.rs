@@ -1,8 +1,11 @@
-//! The embedded store: one directory with `store.redb` and, apart from it, `cluster.key`.
+//! The embedded store: a directory with the database `store.redb` and the separate file
+//! `cluster.key`.
 //!
-//! One group of commits is one transaction, on disk before anybody is answered. Decides nothing.
-//! Where orchestrators share a log, each has such a store with a copy of what the log says.
-//! Invariant: what is read back is what its signed head says, or it is refused loudly.
+//! Each group of commits is one transaction, which is on disk before any caller gets a reply. The
+//! store makes no decisions. If orchestrators share a log, each has such a store with a copy of the
+//! log's content.
+//!
+//! Invariant: data that is read back matches its signed head, or is refused with an error.
 
 pub(super) mod archive;
 pub(super) mod backup;
@@ -52,15 +55,15 @@ use super::etcd::log::LogPosition;
 
 /// An open store; one per directory.
 pub(crate) struct Store {
-    // None once it is closed: streams may outlive their orchestrator by a moment, its lock on the
-    // directory must not.
+    // This is `None` once the store is closed. Streams may briefly outlive their orchestrator, but
+    // the lock on the directory must not.
     database: Mutex<Option<StoreFile>>,
     path: PathBuf,
-    /// Where the cluster key is.
     directory_of_keys: PathBuf,
-    /// With whose signatures it is read.
+    /// The current cluster key, and the trusted keys with which the stored ledger is verified.
     keys: OnceLock<(PublicKey, Trust)>,
-    /// Device and inode of the open file: it goes on working after it was deleted.
+    /// The device and inode of the open file. They reveal a deletion, after which writes would
+    /// still succeed.
     opened: Option<(u64, u64)>,
     backup_hangs: AtomicBool,
 }
@@ -70,45 +73,43 @@ pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) keys: ClusterKeys,
     pub(crate) held: Held,
-    /// The key was made just now.
+    /// Whether the cluster key was created just now.
     pub(crate) is_new: bool,
 }
 
-/// What a store holds.
 pub(crate) struct Held {
     pub(crate) commits: Commits,
     pub(crate) nodes: StoredNodes,
-    /// No beacon had a higher tick.
+    /// An upper bound on the ticks of all earlier beacons.
     pub(crate) tick: u64,
-    /// The last entry of the shared log that is contained; none in the store of a single
-    /// orchestrator.
+    /// The position of this copy in the shared log. `None` in a standalone store.
     pub(crate) position: Option<LogPosition>,
 }
 
-/// What goes to disk as one.
+/// The changes that are written to disk atomically.
 pub(crate) struct Group<'a> {
     pub(crate) before: &'a Ledger,
     pub(crate) commits: &'a Commits,
     pub(crate) filed: &'a [Filed],
     pub(crate) answers: &'a [(WriteId, Remembered)],
-    /// How many of the oldest answers go for them.
+    /// How many of the oldest remembered answers are dropped to make room for `answers`.
     pub(crate) forgotten: usize,
     pub(crate) nodes: &'a [NodeChange],
     /// Nodes that an operator removed.
     pub(crate) dismissed: &'a [NodeId],
-    /// Archived versions that are taken out.
+    /// Archived versions that an operator discarded.
     pub(crate) discarded: &'a [Filed],
     pub(crate) tick: Option<u64>,
-    /// Another history was merged.
+    /// Whether another history was merged.
     pub(crate) merged: bool,
-    /// Where this leaves the shared log.
+    /// The position in the shared log after this group.
     pub(crate) position: Option<LogPosition>,
-    /// All histories are written anew.
+    /// Whether the stored histories of all rules are cleared first.
     pub(crate) is_base: bool,
 }
 
 impl<'a> Group<'a> {
-    /// Nothing but the way from a ledger to the next.
+    /// Creates a group with only the changes between two ledgers.
     pub(crate) fn between(before: &'a Ledger, commits: &'a Commits) -> Group<'a> {
         Group {
             before,
@@ -128,11 +129,12 @@ impl<'a> Group<'a> {
 }
 
 impl Store {
-    /// Opens the directory, or makes it. The cluster key is in `keys`.
+    /// Opens the store in `directory`, or creates it. The cluster key is in the directory `keys`.
     pub(crate) fn open(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
         let key_file = KeyFile::within(keys);
         let store = Store::open_file(directory, keys)?;
         let head = store.head()?;
+
         match (key_file.settled()?, head) {
             (Some(key), Some(head)) => store.read(key, &head),
             (Some(key), None) => store.begin(key, Some(Fence::LostStore)),
@@ -151,11 +153,13 @@ impl Store {
         }
     }
 
-    /// Opens the store as a copy of a shared log that exists: an empty directory is no loss.
+    /// Opens the store as a copy of an existing shared log. An empty directory is not treated as
+    /// data loss.
     pub(crate) fn open_copy(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
         let key_file = KeyFile::within(keys);
         let key = key_file.settled()?;
         let key = key.ok_or_else(|| StoreError::NoSharedKey(key_file.path().to_owned()))?;
+
         let store = Store::open_file(directory, keys)?;
         match store.head()? {
             Some(head) => store.read(key, &head),
@@ -168,6 +172,7 @@ impl Store {
             fs::create_dir_all(directory).map_err(StoreError::io("make", directory))?;
             private_file::correct_all(directory, &[STORE, ".key", ".token"]);
         }
+
         let path = directory.join(STORE);
         let newer = |format: NewerFormat| StoreError::Newer(path.clone(), format.to_string());
         format::check_file(&path, FORMAT).map_err(newer)?;
@@ -175,6 +180,7 @@ impl Store {
         let read = file.database.begin_read()?;
         format::check(&read, FORMAT).map_err(newer)?;
         drop(read);
+
         let (database, opened) = (Mutex::new(Some(file)), identity(&path));
         let (directory_of_keys, keys) = (keys.to_owned(), OnceLock::new());
         Ok(Store {
@@ -190,21 +196,24 @@ impl Store {
     /// Opens the file again after it failed, and reads what it holds.
     pub(crate) fn reopen(&self, keys: &ClusterKeys) -> Result<Held, StoreError> {
         self.check_log_position(keys)?;
+
         let mut database = self.database.locked();
-        // Two at once cannot be open.
+        // The old handle is closed first, because the file cannot be open twice.
         drop(database.take());
         database.insert(StoreFile::open(&self.path)?).writable(&self.path)?;
         drop(database);
+
         let head = self.head()?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
         self.load(keys, &head)
     }
 
-    /// Checks that the file was not deleted or replaced. If it was, writes the key beside it again:
-    /// with the key alone, the rules can be had from the nodes.
+    /// Checks that the store's file was not deleted or replaced. If it was, restores a missing key
+    /// file, because the key is enough to recover the rules from the nodes.
     pub(crate) fn check_log_position(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
         if identity(&self.path) == self.opened {
             return Ok(());
         }
+
         let restored = KeyFile::within(&self.directory_of_keys).restore(keys);
         let key = match restored {
             Ok(()) => "the cluster key is there, or was written again",
@@ -213,18 +222,18 @@ impl Store {
         Err(StoreError::Deleted(self.path.clone(), key))
     }
 
-    /// Writes a group; on disk when this returns.
+    /// Writes a group, and syncs it to disk.
     ///
     /// # Errors
-    /// Whether the group is on disk is not known then.
+    /// After an error, the group may or may not be on disk.
     pub(crate) fn write(&self, group: &Group<'_>) -> Result<(), StoreError> {
         self.write_all([group])
     }
 
-    /// Writes groups that follow each other as one.
+    /// Writes consecutive groups in one transaction.
     ///
     /// # Errors
-    /// As `write`.
+    /// After an error, the groups may or may not be on disk.
     pub(crate) fn write_all<'a, 'g: 'a>(
         &self,
         groups: impl IntoIterator<Item = &'a Group<'g>>,
@@ -236,7 +245,7 @@ impl Store {
         Ok(transaction.commit()?)
     }
 
-    /// Makes it the copy of a shared log that goes up to here, or a store of its own.
+    /// Marks the store as a copy of a shared log at `position`, or as standalone for `None`.
     pub(crate) fn set_log_position(
         &self,
         commits: &Commits,
@@ -250,7 +259,7 @@ impl Store {
         self.write(&Group { position, ..Group::between(commits.ledger(), commits) })
     }
 
-    /// Lets go of the directory; every later call fails.
+    /// Closes the store and releases its lock. Every later call fails.
     pub(crate) fn close(&self) {
         drop(self.database.locked().take());
     }
@@ -283,6 +292,7 @@ impl Store {
         let ledger = Ledger::genesis(keys.cluster(), |head| head.sign(&keys.key));
         let commits = Commits::new(ledger.clone(), keys.key.public(), fence).trusting(keys.trust());
         self.trust(&keys);
+
         self.write(&Group { tick: Some(0), ..Group::between(&ledger, &commits) })?;
         let held = Held { commits, nodes: StoredNodes::default(), tick: 0, position: None };
         Ok(Opened { store: self, keys, held, is_new: false })
@@ -301,7 +311,7 @@ impl Store {
         self.reader()?.held()
     }
 
-    /// Reads the store as it is now, whatever is written meanwhile.
+    /// Returns a reader of the current state, which later writes do not affect.
     pub(crate) fn reader(&self) -> Result<Reader, StoreError> {
         let transaction = self.database()?.begin_read()?;
         Ok(Reader { transaction, keys: self.keys.get().cloned() })
@@ -312,7 +322,7 @@ impl Store {
     }
 }
 
-/// Reads the tables of an opened store, once.
+/// Reads the tables of a store from one consistent snapshot.
 pub(crate) struct Reader {
     pub(crate) transaction: ReadTransaction,
     keys: Option<(PublicKey, Trust)>,
@@ -324,12 +334,14 @@ impl Reader {
         let head = read.meta("head")?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
         let head = coding::decode_signed_head(&head).map_err(damaged("the head"))?;
         let ledger = read_ledger(&read.transaction, &head, read.keys.as_ref())?;
+
         let fence = read.meta("fence")?;
         let fence = fence.and_then(|words| Fence::parse(&String::from_utf8_lossy(&words)));
         let mut commits = match &read.keys {
             Some((key, trust)) => Commits::new(ledger, *key, fence).trusting(trust.clone()),
             None => Commits::new(ledger, head.key, fence),
         };
+
         for (id, answer) in read.answers()? {
             commits.remember(id, answer);
         }
@@ -341,11 +353,13 @@ impl Reader {
         }
         let known = archive::read_known(&read.transaction)?;
         commits.restore_known(known);
+
         let tick = read.meta("tick")?.and_then(|tick| tick.try_into().ok());
         let tick = u64::from_le_bytes(tick.unwrap_or_default());
         let name = read.meta(LOG_POSITION_NAME)?;
         let position = read.meta(LOG_POSITION)?;
         let position = position.and_then(|bytes| LogPosition::decode(&bytes, name.as_deref()));
+
         let nodes = read_nodes(&read.transaction)?;
         for hello in &nodes.hellos {
             commits.admit(hello.node.clone(), hello.key);
@@ -382,14 +396,15 @@ impl Reader {
         pinned.collect()
     }
 
-    /// What was adopted or filed of overrides, so that it is not filed again.
+    /// Reads the overrides that were adopted or recorded as conflicts, so that they are not
+    /// recorded again.
     fn settled(&self) -> Result<Vec<Filed>, StoreError> {
         let table = self.transaction.open_table(HISTORY)?;
         let mut settled = Vec::new();
         for line in table.iter()? {
             let (_, value) = line?;
             let (kind, node, record) = value.value();
-            // A merge names a node, too.
+            // The kind is checked too, because versions from a merge also name a node.
             let by_hand = [FiledKind::Adopted, FiledKind::Conflict].map(|kind| kind as u8);
             if !node.is_empty() && by_hand.contains(&kind) {
                 settled.push(read_filed(kind, node, record)?);
@@ -416,17 +431,20 @@ fn read_ledger(
         records.push(Arc::new(record));
     }
     records.sort_unstable_by(|a: &Arc<Record>, b| (a.revision, &a.id).cmp(&(b.revision, &b.id)));
+
     let mut branches = Vec::new();
     let table = transaction.open_table(BRANCHES)?;
     for line in table.iter()? {
         let (_, branch) = line?;
         branches.push(coding::decode_branch(branch.value()).map_err(damaged("a branch point"))?);
     }
+
     let delta = Delta { basis: Basis::Nothing, to: *head, branches, records };
     let ledger = match keys {
         Some((_, trust)) if head.head.revision.0 > 0 => Ledger::from_replace(&delta, trust),
-        // A backup is read without a key. The empty ledger that replaces a lost store is in the first
-        // epoch, whichever key has signed it.
+        // Trust is not checked for a backup, which may be read without keys. Nor is it for the
+        // empty ledger that replaces a lost store, which is in the first epoch whichever key has
+        // signed it.
         _ => named_ledger(&delta),
     };
     ledger.map_err(|refusal| StoreError::Damaged(format!("its ledger {refusal}")))
@@ -438,6 +456,7 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
         transaction.open_table(WRITES)?.retain(|_, _| false)?;
         archive::clear(transaction)?;
     }
+
     let changed = write_ledger(transaction, group)?;
     let replaced = (!group.is_base).then_some((group.before, &changed[..]));
     history::write(transaction, replaced, group.filed)?;
@@ -446,6 +465,7 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
     archive::discard(transaction, group.discarded)?;
     let moved = group.before.head().epoch != group.commits.ledger().head().epoch;
     archive::write_known(transaction, group.commits, moved || group.merged || group.is_base)?;
+
     let mut writes = transaction.open_table(WRITES)?;
     for (id, answer) in group.answers {
         let next = writes.last()?.map_or(0, |(number, _)| number.value() + 1);
@@ -454,17 +474,20 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
     for _ in 0..group.forgotten {
         writes.pop_first()?;
     }
+
     write_nodes(transaction, group.nodes)?;
     if !group.dismissed.is_empty() {
         let forgotten = group.dismissed.iter().cloned().map(NodeChange::Forgotten);
         write_nodes(transaction, &forgotten.collect::<Vec<_>>())?;
     }
+
     let mut pinned = transaction.open_table(PINNED)?;
     if pinned.len()? != group.commits.pinned().count() as u64 {
         for (node, key) in group.commits.pinned() {
             pinned.insert(node.as_str(), key.0.as_slice())?;
         }
     }
+
     let mut meta = transaction.open_table(META)?;
     let head = coding::encode_signed_head(group.commits.ledger().signed());
     meta.insert("head", head.as_slice())?;
@@ -472,6 +495,7 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
         Some(words) => drop(meta.insert("fence", words.as_bytes())?),
         None => drop(meta.remove("fence")?),
     }
+
     if let Some(tick) = group.tick {
         meta.insert("tick", tick.to_le_bytes().as_slice())?;
     }
@@ -479,12 +503,13 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
         meta.insert(LOG_POSITION, position.encode().as_slice())?;
         meta.insert(LOG_POSITION_NAME, position.encode_name().as_slice())?;
     }
+
     let format = if meta.get(LOG_POSITION)?.is_some() { FORMAT } else { SINGLE };
     meta.insert(FORMAT_NAME, [format].as_slice())?;
     Ok(())
 }
 
-/// Returns what it wrote of the rules.
+/// Writes the ledger's changed records and its branches. Returns the written records.
 fn write_ledger(
     transaction: &WriteTransaction,
     group: &Group<'_>,
@@ -493,6 +518,7 @@ fn write_ledger(
     let mut records = transaction.open_table(RECORDS)?;
     let mut branches = transaction.open_table(BRANCHES)?;
     let mut history = transaction.open_table(HISTORY)?;
+
     let changed = if before.head().epoch == after.head().epoch && !group.is_base {
         if before.head().floor != after.head().floor {
             for gone in before.records().filter(|record| after.record(&record.id).is_none()) {
@@ -503,14 +529,16 @@ fn write_ledger(
         }
         after.changed_after(before.head().revision)
     } else {
-        // Another line of history: nothing of the old one may stay.
+        // The ledger is from another line of history, so none of the old records may stay.
         records.retain(|_, _| false)?;
         branches.retain(|_, _| false)?;
         after.records().cloned().collect()
     };
+
     for record in &changed {
         records.insert(record.id.as_str(), coding::encode_record(record).as_slice())?;
     }
+
     for branch in after.branches() {
         if branches.get(branch.epoch.0)?.is_none() {
             branches.insert(branch.epoch.0, coding::encode_branch(branch).as_slice())?;
@@ -539,7 +567,7 @@ const LOG_POSITION_NAME: &str = "log-entry";
 pub(crate) const STORE: &str = "store.redb";
 /// The newest version of this table layout. A store with a newer one is not touched.
 const FORMAT: u8 = 2;
-/// The version of a store that is no copy of a shared log: earlier releases open it, too.
+/// The format version of a standalone store, which earlier releases can open too.
 const SINGLE: u8 = 1;
 
 #[cfg(test)]

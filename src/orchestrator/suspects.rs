@@ -1,8 +1,9 @@
 //! Reads the histories of the rules and sites whose requests go wrong, so that a problem can name the
 //! commit that caused it.
 //!
-//! The histories are in the store, so they survive a restart. Only those of suspects that have changed
-//! within the last hour are read. Of the others, the current version is taken from the ledger.
+//! The histories are in the store, so they survive a restart. A history is read only if its rule
+//! has changed within the last hour. For other suspects, the current version is taken from the
+//! ledger.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -24,14 +25,14 @@ use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::records::Records;
 
-/// Histories that are read for one list of problems.
+/// How many histories are read for each kind of suspect in one evaluation.
 const SUSPECTS_MAX: usize = 20;
-/// Rules and sites of which at least the current version is read.
+/// The maximum number of suspected rules and sites whose current version is read.
 const OUTLINES_MAX: usize = 200;
-/// How `sync` begins the messages of its commits. The description of its source follows.
+/// The prefix of the commit messages of `sync`, which is followed by the description of the source.
 const SYNC_MESSAGE: &str = "sync with ";
 
-/// The versions that the problems of traffic and refusals need.
+/// Collects the rule versions that may be to blame for failed or refused requests.
 pub(super) fn versions(
     records: &Records,
     traffic: &FleetTraffic,
@@ -52,13 +53,17 @@ pub(super) fn versions(
         let current = || view.ledger.record(id).map(|record| current_version(record, wall));
         versions.entry(id.clone()).or_insert_with(|| current().into_iter().collect());
     }
+
+    // A change to the rule of a suspect's auth service may be the cause too.
     let outlines = versions.values().filter_map(|versions| versions.first()?.outline.as_ref());
     let services: BTreeSet<RuleId> = outlines.flat_map(|it| it.auth_rules.clone()).collect();
     versions.extend(services.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
+
     let troubled: Vec<RuleId> = traffic.rules_with_incidents(now).cloned().collect();
     let sources: BTreeSet<&RuleId> = troubled.iter().flat_map(|id| sources(id, rules)).collect();
     versions
         .extend(sources.into_iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
+
     let mut unserved: Vec<RuleId> = traffic.unserved_rules(now).cloned().collect();
     unserved.retain(|id| has_changed(id));
     unserved.sort_by_key(|id| Reverse(view.ledger.record(id).map(|record| record.revision)));
@@ -66,7 +71,8 @@ pub(super) fn versions(
     versions
 }
 
-/// The version in force, for its outline. It is never blamed, because its predecessor is unknown.
+/// Describes the current version of a rule, of which only the outline is needed. This version is
+/// never blamed, because its predecessor is unknown.
 fn current_version(record: &Record, now: WallTime) -> PastVersion {
     PastVersion {
         version: record.version,
@@ -102,6 +108,7 @@ fn past_versions(
             has_moved_protection: false,
         }
     });
+
     let mut versions: Vec<PastVersion> = versions.collect();
     if let Some(current) = versions.first_mut() {
         current.has_moved_protection = has_moved_protection(records, ledger, id, current.revision);
@@ -109,7 +116,8 @@ fn past_versions(
     versions
 }
 
-/// Whether this commit removed protection from another rule, and none of its rules has changed since.
+/// Whether the commit at `revision` removed protection from a rule other than `id`, and none of the
+/// commit's rules has changed since.
 fn has_moved_protection(
     records: &Records,
     ledger: &Ledger,
@@ -120,27 +128,29 @@ fn has_moved_protection(
     let Some(commit) = commits.iter().find(|commit| commit.position.revision == revision) else {
         return false;
     };
+
     let is_unchanged = |id: &RuleId| ledger.record(id).is_some_and(|it| it.revision == revision);
     let is_loosened = |id: &RuleId| {
         let versions = in_force(records, id);
         let [after, before] = [0, 1].map(|index| outline(&versions.get(index)?.record));
         RuleChange { id: id.clone(), before, after }.loosened().is_some()
     };
+
     let mut rules = commit.rules.iter().map(|rule| &rule.id);
     commit.rules.len() == commit.rules_total
         && rules.clone().all(is_unchanged)
         && rules.any(|other| other != id && is_loosened(other))
 }
 
-/// The versions of a rule that were in force, the newest first. A store that fails is reported as a
-/// problem of its own.
+/// The versions of a rule that were in force, the newest first. Read errors are ignored, because a
+/// failing store is reported as a problem of its own.
 fn in_force(records: &Records, id: &RuleId) -> Vec<Filed> {
     let history = records.store.history(id).unwrap_or_default();
     history.into_iter().map(|entry| entry.filed).filter(Filed::was_in_force).collect()
 }
 
 fn outline(record: &Record) -> Option<Outline> {
-    // A pool has none, and must not pass for a deleted rule.
+    // A pool has no outline. It gets an empty one, because `None` would mean a deleted rule.
     Some(StoredRules.outline(&newest(record.body.data()?)).unwrap_or_default())
 }
 

@@ -1,8 +1,10 @@
-//! What every reader of the orchestrator sees: one immutable state, swapped as a whole.
+//! The immutable snapshot that all readers of the orchestrator see, and that is replaced as a
+//! whole.
 //!
-//! The ledger, the last frames as they go over streams, each encoded once for all followers, and
-//! the newest beacon. There is no queue per follower: a cursor and this are all it takes.
-//! Invariant: the frames follow each other and end at the ledger's position, or there are none.
+//! A view holds the ledger, the newest beacon, and the recent deltas as frames, each encoded once
+//! for all followers. A follower therefore needs only a cursor, and no queue of its own.
+//!
+//! Invariant: the frames, if there are any, are consecutive and end at the ledger's position.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -25,7 +27,7 @@ use tradewind_model::protocol::exchange::FromOrchestrator;
 
 use crate::rules_by_host::RulesByHost;
 
-/// One state of the orchestrator.
+/// An immutable snapshot of the orchestrator's committed state.
 pub(crate) struct View {
     pub(crate) ledger: Ledger,
     pub(crate) hosts: RulesByHost,
@@ -35,20 +37,20 @@ pub(crate) struct View {
     pub(crate) known: KnownHeads,
     frames: Vector<Arc<Frame>>,
     frame_bytes: usize,
-    // What was put together for followers further behind, for others at the same place.
+    // Frames that span several commits are cached for other followers at the same position.
     joined: Mutex<Vec<Arc<Frame>>>,
-    // The same where it is large: kept while somebody is sent it.
+    // Large frames are cached only while they are being sent to a follower.
     large: Mutex<Vec<Weak<Frame>>>,
 }
 
-/// A delta as it goes over streams.
+/// A delta, encoded for the streams of followers.
 pub(crate) struct Frame {
     pub(crate) from: Option<Position>,
     pub(crate) to: SignedHead,
     pub(crate) parts: Vec<Bytes>,
 }
 
-/// A beacon as it goes over streams.
+/// A beacon, encoded for the streams of followers.
 pub(crate) struct BeaconFrame {
     pub(crate) tick: u64,
     pub(crate) bytes: Bytes,
@@ -56,22 +58,22 @@ pub(crate) struct BeaconFrame {
 
 /// What a follower gets next.
 pub(crate) enum Next {
-    /// It has everything.
+    /// The follower is up to date.
     Current,
-    /// These bytes.
+    /// A frame of ordinary size.
     Frame(Arc<Frame>),
-    /// So much that beacons have to go between its parts.
+    /// A frame so large that beacons must be sent between its parts.
     Large(Arc<Frame>),
 }
 
-/// Where the newest view is, and who waits for it.
+/// Holds the newest view, and notifies subscribers when it changes.
 pub(crate) struct Published {
     view: ArcSwap<View>,
     changed: watch::Sender<()>,
 }
 
 impl View {
-    /// When a record of the ledger was written; none where there is none.
+    /// When a record of the ledger was created, or `None` if it does not exist.
     pub(crate) fn written(&self, id: &RuleId) -> Option<WallTime> {
         self.ledger.record(id).map(|record| record.created)
     }
@@ -90,7 +92,8 @@ impl View {
         }
     }
 
-    /// The view after this one. Gives the bytes of the frame that leads there, if any.
+    /// Builds the next view. Also returns the size in bytes of the added frame, or 0 if none was
+    /// added.
     pub(crate) fn advance(
         &self,
         commits: &Commits,
@@ -104,6 +107,7 @@ impl View {
             frame_bytes: self.frame_bytes,
             ..View::new(commits, hosts)
         };
+
         let from = self.ledger.position();
         if next.ledger.position() == from {
             let joined = self.joined.locked();
@@ -112,6 +116,7 @@ impl View {
             next.large = Mutex::new(large.clone());
             return (next, 0);
         }
+
         let bytes =
             if next.ledger.position().epoch == from.epoch { next.add_frame(from) } else { 0 };
         if bytes == 0 {
@@ -121,16 +126,19 @@ impl View {
         (next, bytes)
     }
 
-    /// Gives 0 where the change is too large to be kept.
+    /// Adds a frame with the changes since `from`, and returns its size. Returns 0 if the changes
+    /// are too large to keep.
     fn add_frame(&mut self, from: Position) -> usize {
         let Changes::Delta(delta) = self.ledger.changes_since(Some(from)) else { return 0 };
         if delta.size() > SHARED_BYTES {
             return 0;
         }
+
         let frame = Frame::new(Some(from), &delta);
         let bytes = frame.bytes();
         self.frame_bytes += bytes;
         self.frames.push_back(Arc::new(frame));
+
         while self.frames.len() > FRAMES || self.frame_bytes > FRAMES_BYTES {
             let Some(oldest) = self.frames.pop_front() else { break };
             self.frame_bytes -= oldest.bytes();
@@ -144,21 +152,27 @@ impl View {
         if cursor.is_some_and(|at| at >= head) {
             return Next::Current;
         }
+
+        // A follower that is only a few frames behind receives them one by one.
         let at = self.frames.binary_search_by(|frame| frame.from.cmp(&cursor));
         if let Some(frame) = at.ok().and_then(|at| self.frames.get(at).map(|frame| (at, frame)))
             && self.frames.len() - frame.0 <= ONE_BY_ONE
         {
             return Next::Frame(frame.1.clone());
         }
+
+        // Any other follower receives all its missing changes in one frame.
         let mut joined = self.joined.locked();
         if let Some(frame) = joined.iter().find(|frame| frame.from == cursor) {
             return Next::Frame(frame.clone());
         }
+
         let Changes::Delta(delta) = self.ledger.changes_since(cursor) else { return Next::Current };
         if delta.size() > SHARED_BYTES {
             drop(joined);
             return Next::Large(self.large(cursor, &delta));
         }
+
         let frame = Arc::new(Frame::new(cursor, &delta));
         if joined.len() < JOINED {
             joined.push(frame.clone());
@@ -168,14 +182,15 @@ impl View {
 }
 
 impl View {
-    /// Encodes a large delta, or takes what another follower is sent. Others wait meanwhile, as they
-    /// need the same.
+    /// Encodes a large delta, or reuses the frame that is being sent to another follower. The lock
+    /// is held while encoding, so that followers that need the same frame wait for it.
     fn large(&self, cursor: Option<Position>, delta: &Delta) -> Arc<Frame> {
         let mut large = self.large.locked();
         let mut sent = large.iter().filter_map(Weak::upgrade);
         if let Some(frame) = sent.find(|frame| frame.from == cursor) {
             return frame;
         }
+
         let frame = Arc::new(Frame::new(cursor, delta));
         large.retain(|held| held.strong_count() > 0);
         large.push(Arc::downgrade(&frame));
@@ -206,18 +221,17 @@ impl Published {
         Published { view: ArcSwap::from_pointee(view), changed: watch::Sender::new(()) }
     }
 
-    /// The newest view.
     pub(crate) fn load(&self) -> Arc<View> {
         self.view.load_full()
     }
 
-    /// Wakes with every newer view.
+    /// Returns a receiver that is notified of each new view.
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// The first view whose position is far enough. A caller may know a position from another orchestrator,
-    /// so this waits a moment. Fails with the own position.
+    /// Waits up to `MAX_LAG` for a view whose position is far enough, because the caller may know a
+    /// newer position from another orchestrator. On a timeout, the error is the current position.
     pub(crate) async fn catch_up(
         &self,
         is_far_enough: impl Fn(Position) -> bool,
@@ -228,12 +242,12 @@ impl Published {
         if is_in_time { Ok(self.load()) } else { Err(self.load().ledger.position()) }
     }
 
-    /// Everybody who looks sees this from now on.
+    /// Makes a view visible to readers, without waking subscribers.
     pub(crate) fn store(&self, view: View) {
         self.view.store(Arc::new(view));
     }
 
-    /// Wakes all who wait for a newer view. With thousands of them that takes its time.
+    /// Wakes all subscribers, which takes a while if there are thousands.
     pub(crate) fn announce(&self) {
         self.changed.send_replace(());
     }
@@ -241,15 +255,17 @@ impl Published {
 
 /// How far an orchestrator may be behind the others.
 const MAX_LAG: Duration = Duration::from_secs(5);
-/// Frames kept: a follower further behind gets the newest versions only.
+/// How many frames are kept. A follower that is further behind receives only the newest version of
+/// each rule.
 const FRAMES: usize = 256;
-/// Bytes of frames kept.
+/// The maximum total size of the kept frames.
 const FRAMES_BYTES: usize = 16 << 20;
-/// Frames sent one by one before it is better to join them.
+/// How many frames a follower may be behind before they are joined into one.
 const ONE_BY_ONE: usize = 4;
-/// Joined frames kept with one view.
+/// How many joined frames one view caches.
 const JOINED: usize = 64;
-/// Larger deltas are held only while a follower is sent them.
+/// The size of the largest delta that is cached. A larger delta is kept only while it is being
+/// sent.
 const SHARED_BYTES: usize = 4 << 20;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The fleet's account at the CA.
 //!
-//! One orchestrator makes it, and all use it: it is a record of the ledger, sealed with a key that only
-//! orchestrators have. Its thumbprint is in clear text, for the nodes.
+//! One orchestrator creates the account, and all of them use it. It is a record of the ledger,
+//! sealed with a key that only orchestrators have. Its thumbprint is in clear text, because nodes
+//! need it.
 //!
 //! After a rotation of the cluster key the account gets a new key in three steps, each of which any
 //! orchestrator can repeat: the next key is stored, the CA accepts it, and it is stored as the current one.
@@ -29,14 +30,15 @@ use crate::acme_status::AcmeStatus;
 use crate::identity::ClusterIdentity;
 use crate::records::Records;
 
-/// The CA, and the account there.
+/// Opens, creates and updates the fleet's ACME account.
 pub(super) struct Authority {
     pub(super) settings: AcmeSettings,
     client: AuthorityClient,
     records: ErasedArc<Records>,
     cluster: ErasedArc<ClusterIdentity>,
     status: Arc<AcmeStatus>,
-    /// The account in use. Locked while one is made, so that this orchestrator makes one only.
+    /// The account in use. The lock is held while an account is created, so that this orchestrator
+    /// creates only one.
     open: Mutex<Option<OpenAccount>>,
     /// The thumbprint of an account that the CA does not know any more.
     lost: std::sync::Mutex<Option<String>>,
@@ -45,9 +47,9 @@ pub(super) struct Authority {
 #[derive(Clone)]
 struct OpenAccount {
     account: Account,
-    /// The credentials in the ledger from which it was opened.
+    /// The credentials in the ledger from which the account was opened.
     sealed: Sealed,
-    /// Why it still has a key that a former cluster key opens.
+    /// Why the account's key could not be replaced after a rotation of the cluster key.
     key_change_failure: Option<Failed>,
 }
 
@@ -70,7 +72,7 @@ impl Authority {
         })
     }
 
-    /// The account, which is made if there is none.
+    /// Returns the account, and creates it if there is none.
     pub(super) async fn account(&self) -> Result<Account, Failed> {
         Ok(self.open(&mut *self.open.lock().await).await?.account)
     }
@@ -85,14 +87,15 @@ impl Authority {
             || !credentials.ok().flatten().is_some_and(is_current)
     }
 
-    /// Brings an outdated account up to date, or says why that is not possible now.
+    /// Brings an outdated account up to date.
     pub(super) async fn update(&self) -> Result<(), Failed> {
         let mut open = self.open.lock().await;
         open.take_if(|open| open.key_change_failure.is_some());
         self.open(&mut open).await?.key_change_failure.map_or(Ok(()), Err)
     }
 
-    /// Why something failed at the CA. Notices where it does not know the account.
+    /// Converts an error of the CA into a failure. If the CA does not know the account, marks the
+    /// account as lost.
     pub(super) fn failed(&self, error: &Error, account: &Account) -> Failed {
         if matches!(error, Error::Api(problem) if is_of_type(problem, "accountDoesNotExist")) {
             let thumbprint = Some(account.key_thumbprint().to_owned());
@@ -104,13 +107,14 @@ impl Authority {
         self.at_authority(error)
     }
 
-    /// Takes one step after another until the account of the ledger can be used.
+    /// Creates or updates the account in the ledger, step by step, until it can be used.
     async fn open(&self, open: &mut Option<OpenAccount>) -> Result<OpenAccount, Failed> {
         loop {
             // An orchestrator with a former cluster key must not replace an account that it cannot open.
             if let Some(fence) = &self.records.view().fence {
                 return Err(Failed::early(format!("the orchestrator takes no writes: {fence}")));
             }
+
             let Some(held) = self.records.certificates().account.map(|held| held.value) else {
                 self.create(None).await?;
                 continue;
@@ -118,11 +122,13 @@ impl Authority {
             if self.status.is_superseded(&self.settings, &held) {
                 return Err(Failed::early(format!("the fleet has moved to {}", held.directory)));
             }
+
             if has_new_cluster_key(&held, &self.cluster) {
                 let replaced = replace_after_rotation(&self.records, &self.cluster).await;
                 replaced.map_err(|error| Failed::early(error.to_string()))?;
                 continue;
             }
+
             let is_current = |open: &&OpenAccount| open.sealed == held.credentials;
             match open.as_ref().filter(is_current) {
                 Some(open) if !self.is_lost(&held) => return Ok(open.clone()),
@@ -134,7 +140,7 @@ impl Authority {
         }
     }
 
-    /// Opens the account, or changes its record and returns none.
+    /// Opens the account. If its record must change first, makes one change and returns `None`.
     async fn next_step(&self, held: &AcmeAccount) -> Result<Option<OpenAccount>, Failed> {
         let credentials = Credentials::open(&held.credentials, &self.cluster.keys)?;
         match credentials {
@@ -155,11 +161,12 @@ impl Authority {
                 return Ok(Some(OpenAccount { account, sealed, key_change_failure: None }));
             }
         }
+
         Ok(None)
     }
 
-    /// Gives the account its next key. If the CA refuses that, a new account takes its place. While
-    /// neither is possible the old key is used, because certificates must still be renewed.
+    /// Changes the account to its next key, or creates a new account if the CA refuses the change.
+    /// While neither is possible the old key is used, because certificates must still be renewed.
     async fn replace_key(
         &self,
         held: &AcmeAccount,
@@ -176,6 +183,7 @@ impl Authority {
                 return Ok(None);
             }
         };
+
         let mut failure = self.at_authority(&error);
         failure.why = format!("its key may be exposed, and is not replaced yet: {}", failure.why);
         if is_refusal(&error) {
@@ -183,6 +191,7 @@ impl Authority {
             failure.why =
                 format!("{}; there is no new account either: {}", failure.why, refused.why);
         }
+
         let account = self.restore(credentials).await?;
         let sealed = held.credentials.clone();
         Ok(Some(OpenAccount { account, sealed, key_change_failure: Some(failure) }))
@@ -194,7 +203,7 @@ impl Authority {
         restored.await.map_err(|error| self.at_authority(&error))
     }
 
-    /// Makes an account in place of `former`, unless another orchestrator is faster.
+    /// Creates an account that replaces `former`, unless another orchestrator replaces it first.
     async fn create(&self, former: Option<&AcmeAccount>) -> Result<(), Failed> {
         let AcmeSettings { directory, contacts, external_account, .. } = &self.settings;
         let contacts: Vec<String> =
@@ -207,6 +216,7 @@ impl Authority {
         };
         let external =
             external_account.as_ref().map(|(id, key)| ExternalAccountKey::new(id.clone(), key));
+
         let builder = || Account::builder_with_http(Box::new(self.client.clone()));
         let created =
             with_fresh_nonce!(builder().create(&new, directory.clone(), external.as_ref()).await);
@@ -217,6 +227,7 @@ impl Authority {
             }
             failed
         })?;
+
         let credentials = Credentials::from_library(&credentials);
         let credentials = credentials.map_err(|error| Failed::late(error.to_string()))?;
         if self.store(former, &credentials, account.key_thumbprint()).await? {
@@ -225,8 +236,11 @@ impl Authority {
         Ok(())
     }
 
-    /// Stores credentials in place of those of `former`; false if another orchestrator has replaced them.
-    /// Other changes only repeat the write, because the CA may not grant another account.
+    /// Replaces the credentials of `former` in the ledger. Returns `false` if another orchestrator
+    /// has already replaced them.
+    ///
+    /// After any other concurrent change the write is retried, because the CA may not grant another
+    /// account.
     async fn store(
         &self,
         former: Option<&AcmeAccount>,
@@ -235,12 +249,14 @@ impl Authority {
     ) -> Result<bool, Failed> {
         let directory = &self.settings.directory;
         let sealed = credentials.seal(&self.cluster.keys)?;
+
         loop {
             let held = self.records.certificates();
             let current = held.account.as_ref().map(|held| &held.value);
             if current.map(|it| &it.credentials) != former.map(|it| &it.credentials) {
                 return Ok(false);
             }
+
             let generation = current.map_or(0, |current| current.generation);
             let account = AcmeAccount {
                 thumbprint: thumbprint.to_owned(),
@@ -250,16 +266,19 @@ impl Authority {
                 on_demand: self.settings.ask.is_some(),
                 credentials: sealed.clone(),
             };
+
             let version = held.account.as_ref().map_or(0, |held| held.version);
             let mut intents = vec![put(&CertificateRecord::Account(account.clone()), version)];
             if current.is_some_and(|current| current.directory != *directory) {
                 let states = held.names.into_values().map(|held| held.state);
                 intents.extend(states.map(|state| put(&at_new_ca(state.value), state.version)));
             }
+
             let note = CommitNote::new("", "the account at the certificate authority");
             let written = write(&self.records, intents, note).await;
             if written.map_err(|error| Failed::early(error.to_string()))? {
-                // From now on, a change of the directory is that of another orchestrator.
+                // This call records that our CA is in use, so a later change of the directory is
+                // attributed to another orchestrator.
                 self.status.is_superseded(&self.settings, &account);
                 return Ok(true);
             }
@@ -280,8 +299,10 @@ impl Authority {
     }
 }
 
-/// The state of a name when the fleet moves to another CA: failures at the former one no longer apply.
-/// Writing it also stores `issued_by` for certificates of releases that did not record it.
+/// Resets the state of a name when the fleet moves to another CA, because failures at the former CA
+/// no longer apply.
+///
+/// Writing the record also stores `issued_by`, which earlier releases did not record.
 fn at_new_ca(mut state: ManagedName) -> CertificateRecord {
     if let Some(order) = &mut state.order {
         order.url.clear();

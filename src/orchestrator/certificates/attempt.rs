@@ -1,7 +1,8 @@
-//! Leads one name to its certificate, and notes how that went.
+//! Makes one attempt to obtain the certificate of a name, and records the result.
 //!
-//! It begins with an entry in the ledger that keeps other orchestrators from ordering the same. The entry
-//! ends by itself: nothing has to be released where an orchestrator is killed.
+//! An attempt begins with a claim in the ledger, which prevents other orchestrators from ordering
+//! for the same name. The claim expires, so nothing has to be released if an orchestrator is
+//! killed.
 
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
         forget_unneeded(&keeper.records, name).await;
         return None;
     }
+
     let held = match claim(keeper, name).await {
         Ok(claimed) => claimed?,
         Err(error) => {
@@ -41,11 +43,13 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
             return None;
         }
     };
-    // Another orchestrator must not begin while this one goes on.
+
+    // The attempt must end before its claim expires and another orchestrator takes over.
     let most = keeper.authority.settings.pace.order * 9 / 10;
     let obtained = tokio::time::timeout(most, obtain(keeper, name, &held)).await;
     let obtained =
         obtained.unwrap_or_else(|_| Err(Failed::late(format!("there was none after {most:?}"))));
+
     match obtained {
         Ok(issued) => {
             succeed(keeper, name, &issued).await;
@@ -59,7 +63,7 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
     }
 }
 
-/// Whether the application does not want a name any more that a client had asked for.
+/// Whether the application of `--acme-ask` refuses the renewal of an on-demand certificate.
 async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
     let held = keeper.records.certificates().names.remove(name);
     let is_renewal = held.is_some_and(|held| {
@@ -71,17 +75,20 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
     }
 }
 
-/// Says in the ledger that this orchestrator orders now; none if another one was faster.
+/// Records in the ledger that this orchestrator is ordering for the name. Returns `None` if the
+/// name is no longer due, or another orchestrator has claimed it first.
 async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverError> {
     let Some(held) = keeper.records.certificates().names.remove(name) else { return Ok(None) };
     let now = keeper.records.clock.wall();
     if keeper.due(&held) > now {
         return Ok(None);
     }
+
     let url = held.state.value.order.as_ref().map_or_else(String::new, |order| order.url.clone());
     let until = WallTime(now.0 + millis(keeper.authority.settings.pace.order));
     let order = Some(OrderUnderWay { by: keeper.own.clone(), until, url });
     let state = ManagedName { order, ..held.state.value };
+
     let note = CommitNote::new("", &format!("orders a certificate for {name}"));
     let intent = put(&CertificateRecord::Name(state), held.state.version);
     if !write(&keeper.records, vec![intent], note).await? {
@@ -96,6 +103,7 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
     let solver = solver(&held.state.value, settings)?;
     let account = authority.account().await?;
     let fail = |error: &Error| authority.failed(error, &account);
+
     if matches!(solver, Solver::Nodes) {
         // Nodes have to know the name and the account's current key before the CA asks them.
         keeper.reached_nodes().await;
@@ -103,6 +111,7 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
             rehearse(name, account.key_thumbprint(), settings.http_port).await?;
         }
     }
+
     let url = held.state.value.order.as_ref().map_or("", |order| &order.url);
     let resumed = if url.is_empty() { None } else { order::resume(&account, url).await };
     let mut order = match resumed {
@@ -114,12 +123,14 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
             begun.map_err(|error| fail(&error))?
         }
     };
+
     note_order(keeper, name, order.url()).await;
     order::prove(&mut order, name, solver, &fail).await?;
     order::finish(&mut order, name, &fail).await
 }
 
-/// How this orchestrator answers the challenge of a name. If it cannot, the CA is not asked at all.
+/// Chooses how the challenge of a name is answered. Fails before any request to the CA if the name
+/// needs a DNS hook and there is none.
 fn solver<'a>(state: &ManagedName, settings: &'a AcmeSettings) -> Result<Solver<'a>, Failed> {
     match (state.challenge, &settings.dns_hook) {
         (Challenge::Http, _) => Ok(Solver::Nodes),
@@ -145,7 +156,7 @@ fn leaf_from<'a>(held: &'a HeldName, directory: &str) -> Option<&'a Bytes> {
     held.certificate.as_ref()?.value.chain.first()
 }
 
-/// Keeps the order's URL: another orchestrator goes on with it if this one is killed.
+/// Stores the order's URL, so that another orchestrator can resume the order if this one is killed.
 async fn note_order(keeper: &Keeper, name: &str, url: &str) {
     change(keeper, name, &format!("orders a certificate for {name}"), |state| {
         let order = state.order.clone().map(|order| OrderUnderWay { url: url.to_owned(), ..order });
@@ -158,11 +169,13 @@ async fn note_failure(keeper: &Keeper, name: &str, attempted: Challenge, failed:
     let (now, pace) = (keeper.records.clock.wall(), keeper.authority.settings.pace);
     let held = keeper.records.certificates().names.remove(name);
     let ends = held.and_then(|held| Some(held.certificate?.value.ends));
+
     change(keeper, name, &format!("there is no new certificate for {name}"), |state| {
         if state.challenge != attempted {
             // An operator has chosen the other challenge during this attempt. It is tried at once.
             return ManagedName { order: None, ..state.clone() };
         }
+
         let failures = state.failures.saturating_add(1);
         let left = ends.map(|ends| Duration::from_millis(ends.0.saturating_sub(now.0)));
         let retry = WallTime(now.0 + millis(pause(failed.retry, failures, left, pace)));
@@ -187,12 +200,13 @@ async fn change(
     }
 }
 
-/// Writes the certificate, from where nodes take it.
+/// Stores a new certificate in the ledger, from which nodes receive it.
 async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
     for _ in 0..ATTEMPTS {
         let mut held = keeper.records.certificates();
         // Somebody may have removed the name meanwhile.
         let (Some(former), Some(account)) = (held.names.remove(name), held.account) else { return };
+
         let key = SealingKey::for_certificates(&keeper.cluster.keys.key, account.value.generation);
         let Ok(key) = key.seal(&issued.key, name) else {
             return tracing::error!(name, "the private key of a certificate cannot be encrypted");
@@ -204,6 +218,7 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
             begins: issued.begins,
             ends: issued.ends,
         };
+
         let directory = &keeper.authority.settings.directory;
         let is_exposed = former.state.value.revoke;
         let mut to_revoke = former.state.value.to_revoke.clone();
@@ -221,12 +236,14 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
             revoke: false,
             ..former.state.value.clone()
         };
+
         let version = former.certificate.as_ref().map_or(0, |held| held.version);
         let intents = vec![
             put(&CertificateRecord::Certificate(certificate), version),
             put(&CertificateRecord::Name(state), former.state.version),
         ];
         let note = CommitNote::new("", &format!("a new certificate for {name}"));
+
         match write(&keeper.records, intents, note).await {
             Ok(false) => {}
             Ok(true) => {
@@ -241,21 +258,22 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
                 }
                 return;
             }
-            // The CA lets the same order be made again.
+            // The certificate can be dropped, because the CA allows the same order again.
             Err(error) => return tracing::error!(name, %error, "a new certificate is not stored"),
         }
     }
 }
 
-/// When a certificate is renewed. Names that came together are not renewed together: CAs limit the
-/// orders of a few hours.
+/// Returns when a certificate is renewed, with a jitter that depends on its name. CAs limit the
+/// orders within a few hours, so names that were added together must not be renewed together.
 fn spread(name: &str, certificate: &FleetCertificate) -> WallTime {
     let share = u64::from(blake3::hash(name.as_bytes()).as_bytes()[0]);
     let life = certificate.ends.0.saturating_sub(certificate.begins.0);
     WallTime(certificate.renewal().0.saturating_sub(life / 30 * share / 256))
 }
 
-/// How long to wait after so many failures; less where a certificate has little time `left`.
+/// Returns the delay after this many failures. The delay is shorter if the current certificate has
+/// little time `left`.
 fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) -> Duration {
     let before = failures.saturating_sub(1);
     match retry {
@@ -271,7 +289,7 @@ fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) ->
     }
 }
 
-/// Attempts to write while others change the same.
+/// How often a write is tried when it conflicts with concurrent writes.
 const ATTEMPTS: usize = 10;
 /// The longest time between two checks of a name that does not lead to the fleet.
 const MAX_REHEARSAL_INTERVAL: Duration = Duration::from_secs(600);

@@ -1,4 +1,5 @@
-//! HTTPS to a certificate authority. An order takes a dozen requests, each over a connection of its own.
+//! The HTTPS client for a certificate authority. An order takes a dozen requests, each on a new
+//! connection.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -14,23 +15,22 @@ use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::http_client::dialer::Dialer;
 
-/// Sends requests to the CA.
 #[derive(Clone)]
 pub(super) struct AuthorityClient {
     http: HttpClient,
-    /// What its last refusal said in `Retry-After`.
+    /// The `Retry-After` of the CA's last response, if that response was an error.
     wait: Arc<Mutex<Option<Duration>>>,
 }
 
 impl AuthorityClient {
-    /// Trusts the public CAs, or those in a PEM file.
+    /// Creates a client that trusts the CAs in this PEM file, or else the public CAs.
     pub(super) fn new(authorities: Option<&Path>) -> Result<AuthorityClient, String> {
         let dialer = Dialer::external(authorities).map_err(|error| error.to_string())?;
         let http = HttpClient::new(dialer, Options::new(TIMEOUT));
         Ok(AuthorityClient { http, wait: Arc::default() })
     }
 
-    /// How long the CA asks clients to wait, if its last refusal said so.
+    /// Returns the `Retry-After` of the CA's last response, if that response was an error.
     pub(super) fn wait(&self) -> Option<Duration> {
         *self.wait.locked()
     }
@@ -67,16 +67,16 @@ impl instant_acme::HttpClient for AuthorityClient {
     }
 }
 
-/// Seconds, or a date.
+/// Parses a `Retry-After` value, which is a number of seconds or a date.
 fn read_wait(text: &str, now: SystemTime) -> Option<Duration> {
     let text = text.trim();
     let seconds = text.parse().ok().map(Duration::from_secs);
     seconds.or_else(|| httpdate::parse_http_date(text).ok()?.duration_since(now).ok())
 }
 
-/// From the connection to the end of an answer.
+/// The time limit of a request, from connecting to the end of the response.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The largest answer: a certificate with its chain has a few kilobytes.
+/// The size limit of a response. A certificate with its chain has only a few kilobytes.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use tradewind_platform::identity::sealing::SealingKey;
 use super::failed::Failed;
 use crate::store::key_file::ClusterKeys;
 
-/// What the credentials are sealed for.
+/// The label to which sealed credentials are bound. Opening them requires the same label.
 const ABOUT: &str = "acme account";
 
 /// The credentials of an ACME account.
@@ -43,11 +43,12 @@ impl Credentials {
         let Some(secret) = key.and_then(|key| key.open(sealed, ABOUT).ok()) else {
             return Ok(None);
         };
+
         serde_json::from_slice(&secret)
             .map_err(|error| Failed::late(format!("the stored account cannot be read: {error}")))
     }
 
-    /// Encrypts them with the current cluster key.
+    /// Encrypts the credentials with the current cluster key.
     pub(super) fn seal(&self, keys: &ClusterKeys) -> Result<Sealed, Failed> {
         let secret = serde_json::to_vec(self).map_err(|error| Failed::late(error.to_string()))?;
         let sealed = SealingKey::for_account(&keys.key).seal(&secret, ABOUT);

@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 use super::failed::Failed;
 
-/// A TXT record that is removed again.
+/// The temporary TXT record of a DNS-01 challenge.
 pub(super) struct TxtRecord {
     hook: PathBuf,
     name: String,
@@ -32,7 +32,8 @@ impl TxtRecord {
         }
     }
 
-    /// Removes it. That it stays has no effect on certificates.
+    /// Removes the record. A failure is only logged, because a leftover record does not affect
+    /// certificates.
     pub(super) async fn remove(self) {
         if let Err(why) = self.run("cleanup").await {
             tracing::warn!(name = %self.name, %why, "the record of a challenge was not removed");
@@ -42,6 +43,7 @@ impl TxtRecord {
     async fn run(&self, action: &str) -> Result<(), String> {
         let mut command = Command::new(&self.hook);
         command.args([action, &self.name, &self.value]).stdin(Stdio::null()).kill_on_drop(true);
+
         let hook = self.hook.display();
         let output = match tokio::time::timeout(HOOK_TIMEOUT, command.output()).await {
             Err(_) => return Err(format!("{hook} {action} took more than {HOOK_TIMEOUT:?}")),
@@ -51,11 +53,12 @@ impl TxtRecord {
         if output.status.success() {
             return Ok(());
         }
+
         let said = String::from_utf8_lossy(&output.stderr);
         let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no message");
         Err(format!("{hook} {action} failed ({}): {last}", output.status))
     }
 }
 
-/// Long enough for name servers that take a minute to publish a record.
+/// The time limit of the hook. Some name servers take a minute to publish a record.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(300);

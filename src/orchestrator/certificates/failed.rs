@@ -1,4 +1,4 @@
-//! Why a certificate could not be ordered, for people, and when to try again.
+//! Failures of certificate orders: a message for operators, and when to try again.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tradewind_model::ledger::certificate::CA_UNAVAILABLE;
 /// Why an attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failed {
-    /// Cause and evidence, for people.
+    /// The cause and its evidence, as a message for operators.
     pub(super) why: String,
     pub(super) retry: Retry,
 }
@@ -17,26 +17,28 @@ pub(super) struct Failed {
 /// When the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retry {
-    /// Soon: the CA was not asked for anything.
+    /// After a short delay, because no request reached the CA.
     Soon,
-    /// After a pause that grows: CAs limit attempts that fail.
+    /// After a growing delay, because CAs limit failed attempts.
     Later,
-    /// As the CA says.
+    /// After the CA's rate limit has ended.
     After(Duration),
 }
 
 impl Failed {
-    /// Before the CA was asked.
+    /// Creates a failure that happened before any request to the CA, and is retried soon.
     pub(super) fn early(why: impl Into<String>) -> Failed {
         Failed { why: why.into(), retry: Retry::Soon }
     }
 
-    /// An attempt that counts.
+    /// Creates a failure that may count against the CA's limits, and is retried with a growing
+    /// delay.
     pub(super) fn late(why: impl Into<String>) -> Failed {
         Failed { why: why.into(), retry: Retry::Later }
     }
 
-    /// What the CA answered; `wait` is what it said in its last refusal.
+    /// Converts the error of a call to the CA. `wait` is the `Retry-After` of the CA's last
+    /// response.
     pub(super) fn at_authority(error: &Error, wait: Option<Duration>) -> Failed {
         let Error::Api(problem) = error else {
             let text = match error {
@@ -48,6 +50,7 @@ impl Failed {
         if is_of_type(problem, "serverInternal") && !is_refusal(error) {
             return Failed::late(format!("{CA_UNAVAILABLE}: it says: {}", words(problem)));
         }
+
         let is_limit = is_of_type(problem, "rateLimited");
         let retry = match wait.filter(|_| is_limit) {
             Some(wait) => Retry::After(wait),
@@ -57,8 +60,11 @@ impl Failed {
         Failed { why: format!("the certificate authority says: {}", words(problem)), retry }
     }
 
-    /// How long to wait if an order for this name has met a rate limit of the whole account. ACME has
-    /// one type for all limits, so only the text says that; any other limit applies to the name alone.
+    /// Returns how long to wait if the order for this name has hit a rate limit of the whole
+    /// account.
+    ///
+    /// ACME has one error type for all rate limits, so the message decides. Any other limit applies
+    /// to the name alone.
     pub(super) fn account_limit(&self, name: &str) -> Option<Duration> {
         let Retry::After(wait) = self.retry else { return None };
         let is_of_account = ACCOUNT_LIMITS.iter().any(|text| self.why.contains(text));
@@ -66,12 +72,13 @@ impl Failed {
     }
 }
 
-/// Whether the CA has refused a request as such, so that repeating it would not help.
+/// Whether the CA has refused a request permanently, so that repeating it would not help.
 pub(super) fn is_refusal(error: &Error) -> bool {
     let Error::Api(problem) = error else { return matches!(error, Error::Unsupported(_)) };
     if ["badNonce", "rateLimited"].iter().any(|kind| is_of_type(problem, kind)) {
         return false;
     }
+
     match problem.status.and_then(|status| StatusCode::from_u16(status).ok()) {
         Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT) => false,
         Some(status) => status.is_client_error() || status == StatusCode::NOT_IMPLEMENTED,
@@ -79,14 +86,14 @@ pub(super) fn is_refusal(error: &Error) -> bool {
     }
 }
 
-/// Whether a problem is of this type of ACME.
+/// Whether a problem has this ACME error type.
 pub(super) fn is_of_type(problem: &Problem, kind: &str) -> bool {
     let of =
         problem.r#type.as_deref().and_then(|it| it.strip_prefix("urn:ietf:params:acme:error:"));
     of == Some(kind)
 }
 
-/// What a problem says, with its parts.
+/// Joins the details of a problem and of its subproblems into one message.
 pub(super) fn words(problem: &Problem) -> String {
     let parts = problem.subproblems.iter().filter_map(|part| part.detail.clone());
     let all: Vec<String> = problem.detail.iter().cloned().chain(parts).collect();
@@ -96,7 +103,7 @@ pub(super) fn words(problem: &Problem) -> String {
     }
 }
 
-/// How Let's Encrypt words the limits that apply to all names.
+/// The phrases in Let's Encrypt's messages that identify a rate limit of the whole account.
 const ACCOUNT_LIMITS: [&str; 2] = ["too many new orders", "too many new registrations"];
 /// The pause when a CA does not say for how long its rate limit lasts.
 const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_secs(3_600);

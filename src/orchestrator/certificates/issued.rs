@@ -1,4 +1,4 @@
-//! What is read of a certificate that a CA has issued.
+//! Parses the certificates that a CA has issued.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -10,9 +10,9 @@ use tradewind_platform::tls::x509::X509;
 
 /// A certificate with its private key.
 pub(super) struct Issued {
-    /// DER: the certificate, then its issuers.
+    /// The certificate followed by its issuers, in DER.
     pub(super) chain: Vec<Bytes>,
-    /// PKCS #8.
+    /// The private key, in PKCS #8.
     pub(super) key: Vec<u8>,
     pub(super) begins: WallTime,
     pub(super) ends: WallTime,
@@ -26,6 +26,7 @@ impl Issued {
         let first = pem.certificates.first().ok_or("it sent no certificate")?;
         let first =
             X509::parse(first).map_err(|error| format!("it sent no certificate: {error}"))?;
+
         let (begins, ends) = first.validity();
         let at = |seconds: u64| WallTime(seconds.saturating_mul(1_000));
         let chain = pem.certificates.iter().map(|one| Bytes::copy_from_slice(one)).collect();

@@ -49,7 +49,7 @@ pub(crate) struct Keeper {
     pub(super) fleet: ErasedArc<FleetState>,
     pub(super) cluster: ErasedArc<ClusterIdentity>,
     pub(super) authority: Authority,
-    /// How the ledger names this orchestrator.
+    /// The name of this orchestrator in the orders that the ledger records.
     pub(super) own: String,
     pub(super) status: Arc<AcmeStatus>,
     /// Notified when a certificate that has to be revoked was replaced.
@@ -57,12 +57,12 @@ pub(crate) struct Keeper {
     started: Instant,
 }
 
-/// Whether certificates can be ordered with these settings.
+/// Checks that a client for the CA can be built from these settings.
 pub(crate) fn check(settings: &AcmeSettings) -> Result<(), String> {
     AuthorityClient::new(settings.authorities.as_deref()).map(drop)
 }
 
-/// Runs until the orchestrator ends; without ACME settings there is nothing to do.
+/// Runs the certificate tasks until the orchestrator stops. Returns at once without ACME settings.
 pub(crate) async fn run(shared: ErasedArc<Shared>) {
     let Some(settings) = shared.acme.clone() else { return };
     let Shared { records, cluster, acme_status: status, .. } = &*shared;
@@ -72,6 +72,7 @@ pub(crate) async fn run(shared: ErasedArc<Shared>) {
         // The settings were checked before the start; the file has changed since.
         Err(why) => return tracing::error!(why, "no certificates are ordered"),
     };
+
     let own = shared.cluster.advertised.clone().unwrap_or_default();
     let keeper = Arc::new(Keeper {
         records: shared.records.clone(),
@@ -83,6 +84,7 @@ pub(crate) async fn run(shared: ErasedArc<Shared>) {
         replaced: Notify::new(),
         started: Instant::now(),
     });
+
     tokio::select! {
         () = keeper.clone().order_all() => {}
         () = keeper.update_account() => {}
@@ -101,16 +103,20 @@ impl Keeper {
         let mut attempts: JoinSet<Option<Duration>> = JoinSet::new();
         let mut running: BTreeMap<Id, String> = BTreeMap::new();
         let mut paused_until = WallTime(0);
+
         loop {
             changed.borrow_and_update();
             let now = self.records.clock.wall();
             let mut next = WallTime(now.0 + millis(IDLE_INTERVAL));
+
             for (name, held) in self.names() {
                 let state = &held.state.value;
-                // An operator who asks again has corrected the cause.
+                // An operator who retries a failed name has fixed the cause, so the pause does not
+                // apply.
                 let is_asked_for = state.failures > 0 && state.retry.0 == 0;
                 let due =
                     self.due(&held).max(if is_asked_for { WallTime(0) } else { paused_until });
+
                 if running.values().any(|other| *other == name) {
                     continue;
                 }
@@ -118,6 +124,7 @@ impl Keeper {
                     next = next.min(due.max(WallTime(now.0 + 1_000)));
                     continue;
                 }
+
                 let keeper = self.clone();
                 let task = attempts.spawn({
                     let name = name.clone();
@@ -125,6 +132,7 @@ impl Keeper {
                 });
                 running.insert(task.id(), name);
             }
+
             let pause = Duration::from_millis(next.0.saturating_sub(now.0));
             tokio::select! {
                 Some(done) = attempts.join_next_with_id() => {
@@ -133,15 +141,15 @@ impl Keeper {
                         paused_until = WallTime(now.0 + millis(wait.min(MAX_RATE_LIMIT_PAUSE)));
                     }
                 }
-                // Rules may change many times a second.
+                // Changes are debounced, because rules may change many times a second.
                 () = changed_and_settled(&mut changed) => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
     }
 
-    /// The names with their certificates; none while nothing can be written, or while the fleet uses the
-    /// CA of another orchestrator.
+    /// Returns the managed names with their certificates. The map is empty while nothing can be
+    /// written, or while the fleet uses the CA of another orchestrator.
     pub(super) fn names(&self) -> BTreeMap<String, HeldName> {
         let held = self.records.certificates();
         let is_superseded = held.account.is_some_and(|held| self.is_superseded(&held.value));
@@ -164,8 +172,9 @@ impl Keeper {
         held.renewal().max(state.retry).max(until)
     }
 
-    /// Waits until the connected nodes have the newest records; not for nodes that are stuck. Shortly
-    /// after a start, it also waits for the known nodes that have not connected again yet.
+    /// Waits until the connected nodes have activated the newest records, for at most
+    /// `PROPAGATION_TIMEOUT`. Shortly after a start, also waits for known nodes that have not
+    /// reconnected yet.
     pub(super) async fn reached_nodes(&self) {
         let position = self.records.view().ledger.position();
         let is_expected = |follower: &&Follower| {
@@ -177,6 +186,7 @@ impl Keeper {
                 follower.report.as_ref().is_some_and(|report| report.active >= Some(position))
             })
         };
+
         let reached = async {
             while !all_have_it() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -197,11 +207,13 @@ impl Keeper {
             while !self.can_write() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+
             let is_outdated = self.records.certificates().account.is_some_and(|held| {
                 !self.is_superseded(&held.value) && self.authority.is_outdated(&held.value)
             });
             let failed = if is_outdated { self.authority.update().await.err() } else { None };
             *self.status.account_failure() = failed.as_ref().map(|failed| failed.why.clone());
+
             let pause = match failed {
                 None => {
                     failures = 0;
@@ -217,17 +229,20 @@ impl Keeper {
         }
     }
 
-    /// An order or another orchestrator may complete the update in the meantime.
+    /// Sleeps for `pause`, but wakes early if the account changes. An order or another orchestrator
+    /// may complete its update in the meantime.
     async fn sleep_until_account_changes(&self, pause: Duration) {
         let version = || self.records.certificates().account.map(|held| held.version);
         let (before, end) = (version(), Instant::now() + pause.min(IDLE_INTERVAL));
+
         let interval = self.authority.settings.pace.look;
         while Instant::now() < end && version() == before {
             tokio::time::sleep_until(end.min(Instant::now() + interval)).await;
         }
     }
 
-    /// The ACME account, for callers that have no name at which to record a failure.
+    /// Returns the ACME account, or logs why there is none. This is for callers that have no
+    /// managed name on which to record the failure.
     pub(super) async fn account_or_log(&self) -> Option<Account> {
         let log = |failed: &Failed| tracing::warn!(why = failed.why, "there is no ACME account");
         self.authority.account().await.inspect_err(log).ok()
@@ -241,23 +256,27 @@ impl Keeper {
                 // An account that is created now already has `on_demand` set.
                 self.account_or_log().await;
             }
+
             let held = self.records.certificates().account;
             let Some(held) = held.filter(|held| held.value.on_demand != wanted) else {
                 // The account is right, or there is none and the first order will create it.
                 return std::future::pending().await;
             };
+
             let account = AcmeAccount { on_demand: wanted, ..held.value };
             let intent = put(&CertificateRecord::Account(account), held.version);
             let note = CommitNote::new("", "certificates on demand");
             if let Err(error) = write(&self.records, vec![intent], note).await {
                 tracing::warn!(%error, "the setting for certificates on demand is not stored yet");
             }
+
             tokio::time::sleep(self.authority.settings.pace.look).await;
         }
     }
 }
 
-/// The pause after this many failures of a task that concerns no single order. It doubles from 5 s.
+/// Returns the delay before an account update or a revocation is retried. It starts at 5 s and
+/// doubles with each failure.
 pub(super) fn retry_delay(failed: &Failed, failures: u32, pace: AcmePace) -> Duration {
     let doubled = pace.retry / 12 * 2_u32.pow(failures.saturating_sub(1).min(16));
     match failed.retry {
@@ -285,7 +304,7 @@ fn finish_attempt(
     }
 }
 
-/// Returns `POLL_INTERVAL` after the next change of the ledger.
+/// Waits for the next change of the ledger, and then for `POLL_INTERVAL`.
 async fn changed_and_settled(changed: &mut tokio::sync::watch::Receiver<()>) {
     if changed.changed().await.is_err() {
         std::future::pending::<()>().await;

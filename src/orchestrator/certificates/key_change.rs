@@ -25,9 +25,9 @@ const COORDINATE_BYTES: usize = 32;
 
 /// Which key the CA has after an attempt to change it.
 pub(super) enum KeyChange {
-    /// One of the next keys, as in these credentials.
+    /// The CA has one of the next keys, which is the current key of these credentials.
     Changed(Credentials),
-    /// Still the old key, because of this error.
+    /// The CA still has the old key, because of this error.
     Unchanged(Error),
 }
 
@@ -41,7 +41,9 @@ pub(super) async fn change_key(
     let Err(error) = with_fresh_nonce!(request_change(client, credentials, newest).await) else {
         return Ok(KeyChange::Changed(credentials.with_next_key(next_keys.len() - 1)));
     };
-    // This request, an earlier one or that of another orchestrator may have succeeded all the same.
+
+    // Despite the error the key may have changed, through this request, an earlier one, or another
+    // orchestrator.
     for (index, key) in next_keys.iter().enumerate().rev() {
         match with_fresh_nonce!(find_account(client, &credentials.directory, key).await) {
             Ok(url) if url == credentials.id => {
@@ -51,6 +53,7 @@ pub(super) async fn change_key(
             _ => {}
         }
     }
+
     Ok(KeyChange::Unchanged(error))
 }
 
@@ -76,6 +79,7 @@ async fn request_change(
     let directory: Value = serde_json::from_slice(directory.body())?;
     let nonce_url = directory["newNonce"].as_str().ok_or(Error::Str("the URL for nonces"))?;
     let url = directory["keyChange"].as_str().ok_or(Error::Unsupported("key changes"))?;
+
     let response = send(client, Method::HEAD, nonce_url, Bytes::new()).await?;
     let nonce = response.headers().get("replay-nonce").and_then(|nonce| nonce.to_str().ok());
     let nonce = nonce.ok_or(Error::Str("a nonce"))?;
@@ -100,11 +104,13 @@ async fn send(
     if !body.is_empty() {
         request = request.header(CONTENT_TYPE, "application/jose+json");
     }
+
     let response = client.fetch(request.body(body)?).await?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
+
     let problem: Problem = serde_json::from_slice(response.body())
         .or_else(|_| serde_json::from_value(json!({ "detail": status.to_string() })))?;
     Err(Error::Api(Problem { status: Some(status.as_u16()), ..problem }))

@@ -1,4 +1,4 @@
-//! The names that the fleet has certificates for: added and removed by operators, and by the hosts of rules.
+//! Adds, renews and removes the names for which the fleet orders certificates.
 
 use tradewind_model::ledger::certificate::{
     CertificateRecord, Challenge, ManagedName, NameOrigin, certificate_id, name_id,
@@ -18,25 +18,26 @@ use crate::records::Records;
 /// Why a name cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NameError {
-    /// No certificate is possible for it; nothing was changed.
+    /// The name cannot have a certificate; nothing was changed.
     #[error("{0}")]
     Invalid(String),
-    /// The fleet does not have it.
+    /// The fleet does not manage the name.
     #[error("the fleet orders no certificates for {0}")]
     Unknown(String),
-    /// Others change the same all the time; nothing was changed.
+    /// Every attempt conflicted with a concurrent write; nothing was changed.
     #[error("others change the same names: try again")]
     Contested,
     #[error("{0}")]
     Driver(DriverError),
 }
 
-/// A name that a CA may certify, in its normal form.
+/// Checks that a CA can certify a name, and returns its normal form.
 pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
     let pattern = host_pattern(text).map_err(|flaw| {
         let hint = flaw.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
         NameError::Invalid(format!("{}{hint}", flaw.detail))
     })?;
+
     let (HostPattern::Exact(host) | HostPattern::Suffix(host)) = &pattern;
     let refuse = |why: &str| Err(NameError::Invalid(format!("{text} {why}")));
     if host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok() {
@@ -45,15 +46,17 @@ pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
     if !host.contains('.') || host.contains('_') || host.ends_with(".localhost") {
         return refuse("is no public name: certificate authorities do not know it");
     }
+
     Ok(pattern.normal().into_owned())
 }
 
-/// Like `read_name`, with the error as text for callers outside the orchestrator.
+/// Checks that a CA can certify a name, and returns its normal form or an error message.
 pub fn certifiable_name(text: &str) -> Result<String, String> {
     read_name(text).map_err(|error| error.to_string())
 }
 
-/// Adds names; gives those that were not there. Names that are there are tried again at once.
+/// Adds managed names, and returns the new ones. Failed orders of existing names are retried at
+/// once.
 pub(crate) async fn add(
     records: &Records,
     names: &[String],
@@ -63,7 +66,7 @@ pub(crate) async fn add(
     add_with_challenge(records, names, origin, None, author).await
 }
 
-/// Like `add`. If there is a `challenge`, it applies to all these names from now on.
+/// Adds managed names like `add`. A `challenge` applies to all these names from now on.
 pub(crate) async fn add_with_challenge(
     records: &Records,
     names: &[String],
@@ -81,6 +84,7 @@ pub(crate) async fn add_with_challenge(
                 "a fleet has certificates for at most {most} names"
             )));
         }
+
         let changed = names.iter().filter_map(|name| {
             let known = &held.get(name)?.state;
             let state = added_again(&known.value, origin, challenge);
@@ -95,6 +99,7 @@ pub(crate) async fn add_with_challenge(
         if intents.is_empty() {
             return Ok(new);
         }
+
         let note = CommitNote::new(author, &format!("certificates for {}", names.join(", ")));
         if write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(new);
@@ -103,7 +108,8 @@ pub(crate) async fn add_with_challenge(
     Err(NameError::Contested)
 }
 
-/// The state of a known name after it was added once more. A certificate that is not due stays.
+/// Returns the state of an existing name that is added again. A certificate that is not yet due for
+/// renewal is kept.
 fn added_again(
     known: &ManagedName,
     origin: NameOrigin,
@@ -116,6 +122,7 @@ fn added_again(
         // `certificate add` then waits for the new certificate, and does not report the old one.
         state.renew = WallTime(0);
     }
+
     if let Some(challenge) = challenge.filter(|challenge| *challenge != known.challenge) {
         state.challenge = challenge;
         // Failures of the other challenge must not lengthen the pauses of this one.
@@ -123,6 +130,7 @@ fn added_again(
         // The choice would be lost if the name were removed together with its rule.
         state.origin = origin;
     }
+
     state
 }
 
@@ -137,7 +145,7 @@ pub(crate) async fn renew(records: &Records, name: &str, author: &str) -> Result
     .await
 }
 
-/// Nodes stop serving the certificate of a name, and nobody renews it.
+/// Removes a name and its certificate, which is then neither served nor renewed.
 pub(crate) async fn forget(records: &Records, name: &str, author: &str) -> Result<(), NameError> {
     let note = CommitNote::new(author, &format!("no certificates for {name} any more"));
     change(records, name, note, |held| {
@@ -148,7 +156,7 @@ pub(crate) async fn forget(records: &Records, name: &str, author: &str) -> Resul
     .await
 }
 
-/// Replaces the records of a name, however often others do at the same time.
+/// Replaces the records of a name, and retries after conflicts with concurrent writes.
 pub(super) async fn change(
     records: &Records,
     name: &str,
@@ -173,7 +181,7 @@ pub(super) async fn forget_unneeded(records: &Records, name: &str) {
     }
 }
 
-/// Attempts to write while others change the same.
+/// How often a write is tried when it conflicts with concurrent writes.
 const ATTEMPTS: usize = 10;
 
 #[cfg(test)]

@@ -30,5 +30,5 @@ pub(super) fn is_refused<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Api(problem)) if is_of_type(problem, "badNonce"))
 }
 
-/// Calls of the library, each with three requests.
+/// How often the ACME library is called at most. Each call makes up to three requests.
 pub(super) const MAX_ATTEMPTS: u32 = 5;

@@ -14,8 +14,8 @@ use super::failed::{Failed, words};
 use super::issued::{Issued, identifier};
 use super::nonce::with_fresh_nonce;
 
-/// Begins an order for a name. Says which certificate it replaces, where the CA wants to know: such
-/// orders do not count towards its limits.
+/// Begins an order for a name. If the CA supports it, the order names the certificate that it
+/// replaces, which exempts it from the CA's rate limits.
 pub(super) async fn begin(
     account: &Account,
     name: &str,
@@ -27,6 +27,7 @@ pub(super) async fn begin(
         let order = NewOrder::new(&identifiers);
         profile.into_iter().fold(order, NewOrder::profile)
     };
+
     if let Some(former) = former.and_then(identifier) {
         match with_fresh_nonce!(account.new_order(&new().replaces(former.clone())).await) {
             // The CA has no renewal information, or knows of another replacement.
@@ -34,10 +35,12 @@ pub(super) async fn begin(
             result => return result,
         }
     }
+
     with_fresh_nonce!(account.new_order(&new()).await)
 }
 
-/// An order that another orchestrator began. One that is further has a key that went with it.
+/// Resumes an order that another orchestrator began. Returns `None` for a finalised order, because
+/// only that orchestrator had its private key.
 pub(super) async fn resume(account: &Account, url: &str) -> Option<Order> {
     let mut order = with_fresh_nonce!(account.order(url.to_owned()).await).ok()?;
     let can_go_on = matches!(order.state().status, OrderStatus::Pending | OrderStatus::Ready);
@@ -68,12 +71,14 @@ pub(super) async fn prove(
     for record in records {
         record.remove().await;
     }
+
     let error = match status? {
         Ok(OrderStatus::Ready) => return Ok(()),
         Ok(_) => None,
         Err(error) => Some(error),
     };
-    // The order says less than the challenge that failed.
+
+    // The failed challenge has a more detailed error than the order.
     let why = refusal(order).await;
     Err(match (why, error) {
         (None, Some(error)) => fail(&error),
@@ -84,7 +89,8 @@ pub(super) async fn prove(
     })
 }
 
-/// Makes the answer to each challenge available. For HTTP-01 it is already: nodes know it.
+/// Publishes the answer to each challenge, and asks the CA to validate it. For HTTP-01, nodes
+/// already know the answer.
 async fn answer_challenges(
     order: &mut Order,
     name: &str,
@@ -97,27 +103,31 @@ async fn answer_challenges(
         Solver::DnsHook(_) => ChallengeType::Dns01,
     };
     with_fresh_nonce!(fetch_authorizations(order).await).map_err(|error| fail(&error))?;
+
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization.map_err(|error| fail(&error))?;
         if authorization.status == AuthorizationStatus::Valid {
             continue;
         }
+
         let Some(mut challenge) = authorization.challenge(kind.clone()) else {
             return Err(Failed::late(format!(
                 "the certificate authority offers no {kind:?} challenge"
             )));
         };
+
         if let Solver::DnsHook(hook) = solver {
             let value = challenge.key_authorization().dns_value();
             records.push(TxtRecord::add(hook, name, value).await?);
         }
         with_fresh_nonce!(challenge.set_ready().await).map_err(|error| fail(&error))?;
     }
+
     Ok(())
 }
 
-/// Fetches the authorizations of an order, which keeps them.
+/// Fetches the authorizations of an order, so that `order` caches them.
 async fn fetch_authorizations(order: &mut Order) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -126,7 +136,7 @@ async fn fetch_authorizations(order: &mut Order) -> Result<(), Error> {
     Ok(())
 }
 
-/// What the CA found wrong when it looked at a name.
+/// Returns the CA's error message for the first failed challenge of an order.
 async fn refusal(order: &mut Order) -> Option<String> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -140,7 +150,7 @@ async fn refusal(order: &mut Order) -> Option<String> {
     None
 }
 
-/// Gets the certificate of an order that is ready, for a new key.
+/// Finalises a ready order with a new private key, and downloads the certificate.
 pub(super) async fn finish(
     order: &mut Order,
     name: &str,
@@ -152,8 +162,10 @@ pub(super) async fn finish(
         Ok((parameters.serialize_request(&key)?, key))
     });
     let (request, key) = made.map_err(|error| Failed::late(error.to_string()))?;
+
     with_fresh_nonce!(order.finalize_csr(request.der()).await).map_err(|error| fail(&error))?;
     let text = with_fresh_nonce!(fetch_certificate(order).await).map_err(|error| fail(&error))?;
+
     let issued = Issued::read(&text, key.serialize_der());
     issued.map_err(|why| Failed::late(format!("the certificate authority cannot be used: {why}")))
 }

@@ -11,7 +11,8 @@ use tower::BoxError;
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::http_client::dialer::Dialer;
 
-/// Whether the application agrees to `URL?domain=NAME`; none if it does not answer.
+/// Requests `URL?domain=NAME`, and returns whether the application agrees. Returns `None` if it
+/// does not answer.
 pub(crate) async fn agrees(dialer: &Dialer, url: &str, name: &str) -> Option<bool> {
     match ask(dialer, url, name).await {
         Ok(status) => Some(status.is_success()),

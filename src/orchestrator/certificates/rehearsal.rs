@@ -1,8 +1,9 @@
-//! Finds out whether a name leads to the fleet, as a CA will: asks every address of the
-//! name for a challenge.
+//! Checks that a name points to the fleet, by requesting a challenge from each of its addresses as
+//! a CA would.
 //!
-//! CAs allow few attempts that fail, and say less about the cause. The check fails only on evidence
-//! that an order would: an address belongs to somebody else, or no address answers.
+//! CAs allow only a few failed attempts, and report less about the cause. The check fails only on
+//! evidence that an order would fail too: an address belongs to another server, or no address
+//! answers.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -22,12 +23,12 @@ use tradewind_platform::tls::client::{self, Trust};
 
 use super::failed::Failed;
 
-/// What is found at one address of a name.
+/// The result of the rehearsal at one address of a name.
 enum Finding {
     Node,
     /// Nothing answers, as when a node is down.
     Silent(String),
-    /// Something else answers.
+    /// A server answers, but not as a node of this fleet would.
     Foreign(String),
 }
 
@@ -46,6 +47,7 @@ pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<
         let why = format!("{name} has no address: add A or AAAA records with those of the nodes");
         return Err(Failed::early(why));
     }
+
     rehearse_at(name, thumbprint, port, addresses, has_route).await
 }
 
@@ -64,9 +66,11 @@ async fn rehearse_at(
             tracing::info!(name, %address, "an address is not checked: there is no IPv6 route");
             continue;
         }
+
         let (name, thumbprint) = (name.to_owned(), thumbprint.to_owned());
         checks.spawn(async move { (address, examine(at, &name, &thumbprint).await) });
     }
+
     let mut findings = checks.join_all().await;
     findings.sort_by_key(|(address, _)| *address);
     let mut has_node = false;
@@ -79,6 +83,7 @@ async fn rehearse_at(
             Finding::Foreign(what) => return Err(Failed::early(describe(&what))),
         }
     }
+
     match silent {
         None => Ok(()),
         Some(why) if has_node => {
@@ -113,7 +118,8 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
     }
 }
 
-/// Follows one redirect, such as that of a CDN, but only to HTTPS at the same host and address.
+/// Requests a challenge. Follows one redirect, such as a CDN's, but only to HTTPS at the same host
+/// and address.
 async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Bytes), BoxError> {
     let mut answer = get(at, format!("http://{name}{PATH}{token}").parse()?).await?;
     let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
@@ -121,15 +127,18 @@ async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Byt
         url.scheme() == Some(&Scheme::HTTPS)
             && url.host().is_some_and(|host| host.eq_ignore_ascii_case(name))
     });
+
     if let Some(url) = location {
         let at = SocketAddr::new(at.ip(), url.port_u16().unwrap_or(HTTPS_PORT));
         let failed = |error| format!("it redirects to HTTPS at port {}: {error}", at.port());
         answer = get(at, url).await.map_err(failed)?;
     }
+
     Ok((answer.status(), answer.into_body()))
 }
 
-/// Like a CA, it accepts every certificate: the name has none yet.
+/// Sends a GET request to one address. Like a CA, it accepts any TLS certificate, because the name
+/// has no valid one yet.
 async fn get(at: SocketAddr, url: Uri) -> Result<Response<Bytes>, BoxError> {
     let request = Request::get(url).header(USER_AGENT, "tradewind").body(Bytes::new())?;
     let dialer = Dialer::with_tls(Arc::new(client::config(Trust::Any, None)?));
@@ -138,11 +147,12 @@ async fn get(at: SocketAddr, url: Uri) -> Result<Response<Bytes>, BoxError> {
 }
 
 const HTTPS_PORT: u16 = 443;
-/// CAs ask from several places, and may get any address of the name.
+/// How many addresses of a name are checked. CAs validate from several places, and may use any of
+/// the addresses.
 const ADDRESSES: usize = 32;
-/// CAs wait for ten seconds.
+/// The time limit of a request, which matches the limit that CAs use.
 const ANSWER: Duration = Duration::from_secs(10);
-/// A page of somebody else may be large.
+/// The size limit of a response. A foreign server may answer with a large page.
 const ANSWER_BYTES: usize = 4 << 20;
 
 #[cfg(test)]

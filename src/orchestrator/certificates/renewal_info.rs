@@ -1,6 +1,7 @@
 //! Asks the CA when each certificate should be renewed (RFC 9773).
 //!
-//! The CA does not know that a key is exposed, so its answer never postpones such a replacement.
+//! The CA does not know that a key is exposed, so its answer never postpones the replacement of an
+//! exposed key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::indexes::certificate_records::HeldName;
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Asks at least once a day for each certificate, until the orchestrator ends.
+/// Fetches the renewal window of each certificate at least once a day, until the orchestrator
+/// stops.
 pub(super) async fn follow_windows(keeper: &Keeper) {
     let settings = &keeper.authority.settings;
     let mut next: BTreeMap<String, WallTime> = BTreeMap::new();
@@ -30,11 +32,13 @@ pub(super) async fn follow_windows(keeper: &Keeper) {
         {
             tracing::warn!(%error, "the replacement of exposed keys cannot be planned");
         }
+
         names.retain(|_, held| {
             let state = &held.state.value;
             held.certificate.is_some() && !state.revoke && state.issued_by == settings.directory
         });
         next.retain(|name, _| names.contains_key(name));
+
         for (name, held) in names {
             let now = keeper.records.clock.wall();
             if next.get(&name).is_some_and(|at| *at > now) {
@@ -43,6 +47,7 @@ pub(super) async fn follow_windows(keeper: &Keeper) {
             let again = ask_window(keeper, &name, &held).await.unwrap_or(DAY);
             next.insert(name, WallTime(now.0 + millis(again.clamp(HOUR, DAY))));
         }
+
         tokio::time::sleep(settings.pace.look).await;
     }
 }
@@ -60,12 +65,14 @@ async fn ask_window(keeper: &Keeper, name: &str, held: &HeldName) -> Option<Dura
             return Some(HOUR);
         }
     };
+
     let at = |time: i64| WallTime(u64::try_from(time).unwrap_or(0).saturating_mul(1_000));
     let (start, end) = (at(window.start.unix_timestamp()), at(window.end.unix_timestamp()));
     let state = &held.state.value;
     if end <= start || (start..=end).contains(&state.renew) || state.renew.0 == 0 {
         return Some(again);
     }
+
     let renew = WallTime(rand::random_range(start.0..=end.0));
     tracing::info!(name, "the CA suggests another time for the renewal");
     let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });

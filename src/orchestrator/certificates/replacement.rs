@@ -16,22 +16,22 @@ use crate::identity::ClusterIdentity;
 use crate::indexes::certificate_records::HeldName;
 use crate::records::Records;
 
-/// The time between two replacements. Let's Encrypt takes 300 orders in three hours.
+/// The time between two replacements. Let's Encrypt accepts 300 orders in three hours.
 const ORDER_INTERVAL: Duration = Duration::from_secs(40);
-/// Attempts to write while others change the same.
+/// How often a write is tried when it conflicts with concurrent writes.
 const ATTEMPTS: usize = 10;
 
 /// The certificates whose private keys somebody else has.
 #[derive(Debug, Default)]
 pub(crate) struct Exposed {
-    /// How many are ordered anew.
+    /// The number of ordered certificates that will be replaced.
     pub(crate) replaced: usize,
-    /// The uploaded ones, which only their owners can replace.
+    /// The uploaded certificates, which only their owners can replace.
     pub(crate) uploads: Vec<String>,
 }
 
-/// Replaces all ordered certificates and marks the uploaded ones, because `who` has their private keys.
-/// They are ordered one after another, within the limits of CAs.
+/// Replaces all ordered certificates and marks all uploads as exposed, because `who` has their
+/// private keys. The new orders are spaced out to stay within the rate limits of CAs.
 pub(crate) async fn replace_all(
     records: &Records,
     cluster: &ClusterIdentity,
@@ -57,11 +57,13 @@ pub(super) async fn replace_after_rotation(
     replace_if(records, cluster, note, |account| has_new_cluster_key(account, cluster)).await
 }
 
-/// Plans replacements again that an earlier release has postponed for the CA's renewal information.
+/// Reschedules replacements of exposed keys that an earlier release postponed to the CA's renewal
+/// window.
 pub(super) async fn restore_postponed(records: &Records) -> Result<(), DriverError> {
     let now = records.clock.wall();
     let mut exposed: Vec<HeldName> = records.certificates().names.into_values().collect();
     exposed.retain(|held| held.state.value.revoke);
+
     let latest = WallTime(now.0 + millis(ORDER_INTERVAL) * exposed.len() as u64);
     if exposed.iter().any(|held| held.state.value.renew > latest) {
         let note = CommitNote::new("", "replaces certificates whose keys may be exposed");
@@ -81,9 +83,11 @@ async fn replace_if(
         let Some(account) = held.account.filter(|held| is_needed(&held.value)) else {
             return Ok(0);
         };
+
         let generation = account.value.generation + 1;
         let next_key = SealingKey::for_certificates(&cluster.keys.key, generation).id();
         let changed = AcmeAccount { generation, next_key, ..account.value };
+
         let certified = held.names.into_values().filter(|held| held.certificate.is_some());
         let mut intents = plan(certified.collect(), records.clock.wall());
         let count = intents.len();
@@ -92,10 +96,12 @@ async fn replace_if(
             return Ok(count);
         }
     }
+
     Err(NameError::Contested)
 }
 
-/// Marks names for replacement, one every `ORDER_INTERVAL`. None is renewed later than it was before.
+/// Schedules the replacement of these names' certificates, one every `ORDER_INTERVAL`. A renewal
+/// that is due earlier keeps its time.
 fn plan(mut names: Vec<HeldName>, now: WallTime) -> Vec<Intent> {
     names.sort_by_key(|held| held.state.value.renew);
     let planned = (0..).zip(names).map(|(before, HeldName { state, .. })| {

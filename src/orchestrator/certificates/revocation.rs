@@ -1,7 +1,7 @@
 //! Revokes replaced certificates whose private keys somebody else may have.
 //!
-//! They stay in the record of their name until the CA has answered, so neither a crash nor an outage of
-//! the CA loses a revocation.
+//! Such a certificate stays in the record of its name until the CA has answered, so neither a crash
+//! nor an outage of the CA loses a revocation.
 
 use bytes::Bytes;
 use instant_acme::{Account, Error, RevocationReason, RevocationRequest};
@@ -16,7 +16,7 @@ use super::names;
 use super::nonce::with_fresh_nonce;
 use super::writing::put;
 
-/// Revokes what waits for it, until the orchestrator ends.
+/// Revokes replaced certificates in a loop, until the orchestrator stops.
 pub(super) async fn revoke_replaced(keeper: &Keeper) {
     let pace = keeper.authority.settings.pace;
     let mut failures = 0;
@@ -32,6 +32,7 @@ pub(super) async fn revoke_replaced(keeper: &Keeper) {
                 retry_delay(&failed, failures, pace)
             }
         };
+
         tokio::select! {
             () = keeper.replaced.notified() => {}
             () = tokio::time::sleep(pause) => {}
@@ -39,16 +40,19 @@ pub(super) async fn revoke_replaced(keeper: &Keeper) {
     }
 }
 
-/// One certificate that fails does not keep the others from being revoked.
+/// Revokes all certificates that await revocation. Continues after a failure, and returns the first
+/// error.
 async fn revoke_waiting(keeper: &Keeper) -> Result<(), Failed> {
     let mut names = keeper.names();
     names.retain(|_, held| !held.state.value.to_revoke.is_empty());
     if names.is_empty() {
         return Ok(());
     }
-    // Clients must not get a revoked certificate.
+
+    // Nodes must have the replacement first, so that clients never receive a revoked certificate.
     keeper.reached_nodes().await;
     let account = keeper.authority.account().await?;
+
     let mut result = Ok(());
     for (name, held) in names {
         for der in &held.state.value.to_revoke {
@@ -76,6 +80,7 @@ async fn revoke_and_forget(
             Err(error) => return Err(keeper.authority.failed(&error, account)),
         }
     }
+
     let note = CommitNote::new("", &format!("the replaced certificate of {name} is dealt with"));
     let forgotten = names::change(&keeper.records, name, note, |held| {
         let mut state = held.state.value.clone();

@@ -1,6 +1,6 @@
 //! Adds the hosts of rules to the managed names (`--acme-rules`), and removes those that no rule has.
 //!
-//! A host that does not lead to the fleet is skipped, and its cause is kept for the operator.
+//! A host that does not point to the fleet is skipped, and the reason is kept for the operator.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,11 +23,13 @@ use crate::indexes::ledger_index::LedgerIndex;
 const MAX_NEW_HOSTS: usize = 32;
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Follows the hosts of rules until the orchestrator ends, if the settings ask for that.
+/// With `--acme-rules`, keeps the managed names in step with the hosts of rules until the
+/// orchestrator stops.
 pub(super) async fn follow_rules(keeper: &Keeper) {
     if !keeper.authority.settings.from_rules {
         return std::future::pending().await;
     }
+
     let mut index: LedgerIndex<(Vec<String>, Ports)> = LedgerIndex::default();
     loop {
         if keeper.records.view().fence.is_none() {
@@ -40,7 +42,9 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
                 Some((exact.collect::<Vec<String>>(), ports_of(record.body.data()?)))
                     .filter(|(hosts, _)| !hosts.is_empty())
             });
-            // Their targets have the certificates.
+
+            // Hosts with TLS passthrough need no order, because their targets have the
+            // certificates.
             let passed = keeper.records.passthrough.hosts(&keeper.records.view().ledger);
             let is_passed = |host: &String, ports: &Ports| {
                 passed.get(host).is_some_and(|at| {
@@ -51,22 +55,27 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
             for (named, ports) in index.rules.values() {
                 hosts.extend(named.iter().filter(|host| !is_passed(host, ports)).cloned());
             }
+
             remove_uploaded(keeper, &mut hosts);
             add_new(keeper, &hosts).await;
             forget_unused(keeper, &hosts).await;
         }
+
         tokio::time::sleep(keeper.authority.settings.pace.look).await;
     }
 }
 
-/// Leaves out the hosts that have a valid uploaded certificate with an issuer. An order would make the
-/// nodes answer the HTTP challenges with which another ACME client renews that certificate.
+/// Removes the hosts that have a valid uploaded certificate which is not self-signed.
+///
+/// Another ACME client may renew that certificate. If the fleet managed the name, nodes would
+/// intercept that client's HTTP challenges.
 fn remove_uploaded(keeper: &Keeper, hosts: &mut BTreeSet<String>) {
     let now = keeper.records.clock.wall();
     let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value);
     let issued = uploads.filter(|upload| !upload.is_self_signed).map(|upload| upload.certificate);
     let valid = issued.filter(|certificate| (certificate.begins..certificate.ends).contains(&now));
     let names: BTreeSet<String> = valid.map(|certificate| certificate.name).collect();
+
     hosts.retain(|host| {
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
         !names.contains(host) && wildcard.is_none_or(|wildcard| !names.contains(&wildcard))
@@ -81,6 +90,7 @@ async fn add_new(keeper: &Keeper, hosts: &BTreeSet<String>) {
     if new.is_empty() {
         return;
     }
+
     match add(&keeper.records, &new, NameOrigin::Rule, "").await {
         Ok(_) => keeper.status.skipped_hosts().retain(|host, _| !new.contains(host)),
         Err(error) => new.iter().for_each(|host| skip(keeper, host, &error.to_string())),
@@ -94,6 +104,7 @@ fn due_hosts(keeper: &Keeper, hosts: &BTreeSet<String>) -> Vec<String> {
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
         held.contains_key(host) || wildcard.is_some_and(|wildcard| held.contains_key(&wildcard))
     };
+
     let mut skipped = keeper.status.skipped_hosts();
     skipped.retain(|host, _| hosts.contains(host) && !is_managed(host));
     let is_due = |host: &&String| {
@@ -111,6 +122,7 @@ async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
             return Vec::new();
         }
     };
+
     keeper.reached_nodes().await;
     let port = keeper.authority.settings.http_port;
     let mut checks = JoinSet::new();
@@ -118,6 +130,7 @@ async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
         let thumbprint = account.key_thumbprint().to_owned();
         checks.spawn(async move { (rehearse(&host, &thumbprint, port).await, host) });
     }
+
     let mut found = Vec::new();
     while let Some(checked) = checks.join_next().await {
         match checked {
@@ -136,6 +149,7 @@ fn skip(keeper: &Keeper, host: &str, why: &str) {
     if before.is_none_or(|before| before.why != why) {
         tracing::warn!(host, why, "--acme-rules orders no certificate for the host of a rule");
     }
+
     let failures = before.map_or(0, |before| before.failures);
     let pause = (keeper.authority.settings.pace.look * 2_u32.pow(failures.min(10))).min(DAY);
     let retry = WallTime(keeper.records.clock.wall().0 + millis(pause));

@@ -1,4 +1,5 @@
-//! Stores certificates that were issued elsewhere, and knows whose private keys may be exposed.
+//! Stores certificates that were issued elsewhere, and tracks which of their private keys may be
+//! exposed.
 //!
 //! Invariant: an upload is exposed if and only if the current sealing key does not seal it. Revoking a
 //! node and rotating the cluster key both change that key, so neither has to rewrite the uploads.
@@ -25,15 +26,16 @@ use crate::indexes::certificate_records::{HeldUploads, Versioned};
 use crate::records::Records;
 use crate::store::key_file::ClusterKeys;
 
-/// Attempts to write while others change the same records.
+/// How often a write is tried when it conflicts with concurrent writes.
 const ATTEMPTS: usize = 10;
 /// How far the clock of an issuer may be ahead of ours.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
-/// The keys that seal the uploads of one moment.
+/// The sealing keys for one snapshot of the uploads.
 pub(crate) struct UploadKeys {
     current: SealingKey,
-    /// Those that seal an upload. One is missing if the key file lacks the former cluster key's part.
+    /// The keys that seal at least one upload. A key is missing if it derives from a former account
+    /// key that the key file lacks.
     used: BTreeMap<SealingKeyId, SealingKey>,
 }
 
@@ -42,7 +44,7 @@ pub(crate) struct NewUpload {
     pub(crate) pair: CertificatePair,
     pub(crate) names: Vec<String>,
     pub(crate) source: String,
-    /// The first name in the chain of a limited token.
+    /// The team of the uploader, if its token is limited: the first name in the token's chain.
     pub(crate) team: Option<String>,
 }
 
@@ -52,6 +54,7 @@ impl UploadKeys {
         let sealed = held.all.iter().map(|held| &held.value);
         let needed: BTreeSet<(u64, SealingKeyId)> =
             sealed.map(|upload| (upload.generation, upload.certificate.key.key)).collect();
+
         let find = |(generation, id): (u64, SealingKeyId)| {
             let roots = [&root].into_iter().chain(keys.former_account_keys.values());
             let key = roots.map(|root| root.for_uploads(generation)).find(|key| key.id() == id)?;
@@ -77,8 +80,8 @@ impl UploadKeys {
     }
 }
 
-/// Stores a certificate in place of those of its source for the same names. Returns the names whose
-/// certificate has changed; without any, nothing is committed.
+/// Stores a certificate, replacing earlier uploads of the same source for the same names. Returns
+/// the names whose certificate has changed. If there are none, nothing is committed.
 pub(crate) async fn store(
     records: &Records,
     keys: &ClusterKeys,
@@ -91,22 +94,27 @@ pub(crate) async fn store(
         if planned.is_empty() {
             return Ok(Vec::new());
         }
+
         let (changed, mut intents): (Vec<String>, Vec<Intent>) = planned.into_iter().unzip();
         let added = intents.iter().filter(|intent| intent.expected == Some(0)).count();
         check_room(&records.view().ledger, held.all.len(), added, new.team.as_deref())?;
-        // This condition fails if a node was revoked meanwhile, and so the sealing key has changed.
+
+        // Rewriting the generation makes the commit fail if the sealing key has changed meanwhile,
+        // because a node was revoked.
         let generation = CertificateRecord::UploadKey(held.generation.value);
         intents.push(put(&generation, held.generation.version));
+
         let message = format!("a certificate from {} for {}", new.source, changed.join(", "));
         let note = CommitNote::new(author, &message);
         if write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(changed);
         }
     }
+
     Err(NameError::Contested)
 }
 
-/// Removes the certificates of a source for these names, as far as it has any.
+/// Removes the certificates of a source for these names. Names without an upload are ignored.
 pub(crate) async fn forget(
     records: &Records,
     source: &str,
@@ -120,15 +128,18 @@ pub(crate) async fn forget(
         let removal =
             |it: &Versioned<Upload>| remove(upload_id(source, it.value.name()), it.version);
         let intents: Vec<Intent> = held.iter().map(removal).collect();
+
         let note = CommitNote::new(author, &message);
         if intents.is_empty() || write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(());
         }
     }
+
     Err(NameError::Contested)
 }
 
-/// Changes the sealing key, because `who` has it. Returns the uploads that it opens, for people.
+/// Changes the sealing key of uploads, because `who` has the current one. Returns a description of
+/// each upload that is now exposed.
 pub(crate) async fn expose_all(
     records: &Records,
     author: &str,
@@ -137,10 +148,11 @@ pub(crate) async fn expose_all(
     let message = format!("seals further uploads with a key that {who} does not have");
     for _ in 0..ATTEMPTS {
         let HeldUploads { generation, all } = records.uploads();
-        // Nodes get no such key before the first upload.
+        // Nodes receive no sealing key before the first upload.
         if generation.version == 0 {
             return Ok(Vec::new());
         }
+
         let next = put(&CertificateRecord::UploadKey(generation.value + 1), generation.version);
         let note = CommitNote::new(author, &message);
         if write(records, vec![next], note).await.map_err(NameError::Driver)? {
@@ -149,11 +161,12 @@ pub(crate) async fn expose_all(
             return Ok(all.iter().map(line).collect());
         }
     }
+
     Err(NameError::Contested)
 }
 
-/// Refuses further names for which there is no room. A team leaves as many places free as it takes, so
-/// that other teams always find some.
+/// Checks that `added` more names fit within the limit on uploads. A team must leave as many slots
+/// free as it uses, so that other teams always find room.
 fn check_room(
     ledger: &Ledger,
     held: usize,
@@ -163,12 +176,14 @@ fn check_room(
     if added == 0 {
         return Ok(());
     }
+
     let Some(free) = limits::UPLOADS.checked_sub(held + added) else {
         let why =
             format!("a fleet has uploaded certificates for at most {} names", limits::UPLOADS);
         return Err(NameError::Invalid(why));
     };
-    // The records need not be read while half of all places are free.
+
+    // While half of all slots are free, no team can exceed its share, so the records are not read.
     if let Some(team) = team
         && held + added > free
     {
@@ -181,10 +196,11 @@ fn check_room(
             )));
         }
     }
+
     Ok(())
 }
 
-/// The write for each name whose certificate changes.
+/// Returns a write intent for each name whose certificate changes.
 fn plan(
     held: &HeldUploads,
     keys: &UploadKeys,
@@ -195,11 +211,13 @@ fn plan(
     let of_source = held.all.iter().filter(|held| held.value.source == *source);
     let before: BTreeMap<&str, &Versioned<Upload>> =
         of_source.map(|held| (held.value.name(), held)).collect();
+
     // A private key that is exposed keeps its former sealing key, and so it stays marked.
     let mut exposed = before.values().map(|held| &held.value).filter(|it| keys.is_exposed(it));
     let same_key = exposed.find(|upload| pair.shares_key_with(&upload.certificate.chain));
     let former = same_key.and_then(|upload| Some((keys.key_of(upload)?, upload.generation)));
     let (key, generation) = former.unwrap_or((&keys.current, held.generation.value));
+
     let mut planned = Vec::new();
     for name in names {
         let known = before.get(name.as_str());
@@ -209,6 +227,7 @@ fn plan(
             }
             check_replacement(&known.certificate, pair, now)?;
         }
+
         let sealed = key.seal(&pair.key, name);
         let certificate = FleetCertificate {
             name: name.clone(),
@@ -218,14 +237,17 @@ fn plan(
             begins: pair.begins,
             ends: pair.ends,
         };
-        // Browsers accept neither, so the fleet still orders a certificate for the name.
+        // Browsers reject a certificate without names like a self-signed one, so in both cases the
+        // fleet still orders a certificate.
         let is_self_signed = pair.is_self_signed || pair.names.is_empty();
         let upload = Upload { certificate, source: source.clone(), generation, is_self_signed };
+
         let version = known.map_or(0, |known| known.version);
         let body = Body::Live(encode_upload(&upload, team.as_deref().unwrap_or_default()));
         let id = upload_id(source, name);
         planned.push((name.clone(), Intent { id, body, expected: Some(version), version: None }));
     }
+
     Ok(planned)
 }
 

@@ -1,4 +1,4 @@
-//! Writes records about certificates, each only if it is as it was read.
+//! Writes certificate records on the condition that they have not changed since they were read.
 
 use tradewind_control::wire::certificate_proto::encode;
 use tradewind_engine::commits::write::{Intent, Write};
@@ -11,18 +11,19 @@ use tradewind_model::ledger::record::Body;
 use crate::command::DriverError;
 use crate::records::Records;
 
-/// A record in place of the one with this version; 0 for a new one.
+/// Returns an intent to replace the record that has this version. Version 0 creates a new record.
 pub(crate) fn put(record: &CertificateRecord, version: u64) -> Intent {
     let body = Body::Live(encode(record));
     Intent { id: record.id(), body, expected: Some(version), version: None }
 }
 
-/// No record in place of the one with this version.
+/// Returns an intent to remove the record that has this version.
 pub(crate) fn remove(id: RuleId, version: u64) -> Intent {
     Intent { id, body: Body::Retired, expected: Some(version), version: None }
 }
 
-/// One commit of all of these; `false` if one of the records has changed since it was read.
+/// Commits all intents together. Returns `false` if one of the records has changed since it was
+/// read.
 pub(crate) async fn write(
     records: &Records,
     intents: Vec<Intent>,

@@ -1,6 +1,7 @@
 //! Decides commands one after another, and notes what is to be stored, published and answered.
 //!
-//! Stores nothing and answers nobody. Works on a copy: a group that is not stored leaves no trace.
+//! This module neither stores nor replies. It works on a copy of the state, so a group of commands
+//! that is not stored leaves no trace.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -37,23 +38,24 @@ use crate::store::Group;
 use crate::store::node_table::NodeChange;
 use crate::store::recent_changes::RecentChange;
 
-/// What decisions depend on.
+/// The state against which commands are decided.
 #[derive(Clone)]
 pub(crate) struct State {
     pub(crate) commits: Commits,
     pub(crate) expressions: Expressions,
-    /// Invariant: between commands, it has the rules of `commits`.
+    /// The index from hosts to rules. Invariant: between commands, it matches the ledger in
+    /// `commits`.
     pub(crate) hosts: RulesByHost,
     /// Ledgers that nodes sent, for an operator to recover from; bounded by OFFERED_LEDGERS.
     offers: Vec<Offer>,
 }
 
-/// What one group has come to so far.
+/// The accumulated effects of one group of commands.
 #[derive(Default)]
 pub(crate) struct Turn {
     pub(crate) filed: Vec<Filed>,
     pub(crate) answers: Vec<(WriteId, Remembered)>,
-    /// How many of the oldest answers go for them.
+    /// How many of the oldest remembered answers are dropped to make room for `answers`.
     pub(crate) forgotten: usize,
     pub(crate) nodes: Vec<NodeChange>,
     /// Nodes that an operator removed, or that have left their group.
@@ -61,16 +63,18 @@ pub(crate) struct Turn {
     /// Archived versions that an operator discarded.
     pub(crate) discarded: Vec<Filed>,
     pub(crate) tick: Option<u64>,
-    /// There is something to store.
+    /// Whether there is something to store.
     pub(crate) is_dirty: bool,
-    /// Another history was merged: followers have something new to look at, even if the ledger did
-    /// not move.
+    /// Whether another history was merged. Followers must then be updated even if the ledger has
+    /// not changed.
     pub(crate) is_merged: bool,
-    /// All histories begin anew.
+    /// Whether the state is a new base from the shared log, which restarts the history of every
+    /// rule.
     pub(crate) is_base: bool,
-    /// Writes have to wait for the ledger of a node.
+    /// Whether writes have to wait for the ledger of a node.
     pub(crate) awaits_merge: bool,
-    /// A head is news here, but perhaps not to other orchestrators.
+    /// Whether the shared log must be read first, for example because other orchestrators may know
+    /// a head that is new here.
     pub(crate) is_in_doubt: bool,
     pub(crate) commits: u64,
     pub(crate) adopted: u64,
@@ -83,9 +87,9 @@ pub(crate) struct Turn {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Newest {
     Yes,
-    /// Other orchestrators may have gone on.
+    /// Other orchestrators may have newer commits.
     Perhaps,
-    /// Other orchestrators may have gone on, and the shared log cannot be read now.
+    /// Other orchestrators may have newer commits, and the shared log cannot be read now.
     Unknown,
 }
 
@@ -95,12 +99,13 @@ impl State {
         State::with_index(commits, hosts)
     }
 
-    /// The same if the index of these rules exists already.
+    /// Creates the state with an existing host index of the rules in `commits`.
     pub(crate) fn with_index(commits: Commits, hosts: RulesByHost) -> State {
         State { expressions: Expressions::of(commits.ledger()), hosts, commits, offers: Vec::new() }
     }
 
-    /// Goes on as another orchestrator did. Gives how many of the oldest answers were forgotten.
+    /// Applies a log entry of another orchestrator. Returns how many of the oldest remembered
+    /// answers were dropped.
     pub(crate) fn follow(&mut self, entry: &LogEntry) -> Result<usize, Refusal> {
         let forgotten = self.commits.take_entry(entry)?;
         match &entry.delta {
@@ -113,7 +118,7 @@ impl State {
         Ok(forgotten)
     }
 
-    /// Updates the indexes after the ledger has taken these rules.
+    /// Updates the indexes after these rules have changed in the ledger.
     fn index<'r>(&mut self, changed: impl Iterator<Item = (&'r RuleId, &'r Body)>) {
         for (id, body) in changed {
             self.expressions.set(id, body);
@@ -141,7 +146,7 @@ impl State {
             Command::HandIn(overrides, _) => Reply::HandIn(self.hand_in(overrides, shared, turn)),
 
             Command::Greeted(node, hello) => {
-                // A node of a group may have left, and been forgotten, before its turn came.
+                // A node of a group may have left and been forgotten while this command was queued.
                 let is_known = || shared.fleet.followers().get(node).is_some();
                 if let Some(hello) = hello
                     && (hello.group().is_none() || is_known())
@@ -203,10 +208,12 @@ impl State {
         shared: &Shared,
         turn: &mut Turn,
     ) -> Vec<Settled> {
-        // Behind a fence, any answer would let the node forget what it wrote.
+        // While writes are fenced nothing is settled, because the node would then drop its
+        // overrides.
         if self.commits.fence().is_some() {
             return Vec::new();
         }
+
         let (allowed, refused) = check_overrides(overrides, &self.hosts);
 
         let before = self.commits.ledger().clone();
@@ -237,6 +244,7 @@ impl State {
             turn.refused += 1;
             DriverError::Write(error)
         })?;
+
         if self.commits.ledger().head().revision.0 > revision || write.dry_run {
             match self.check(write, before.ledger(), shared) {
                 Ok(_) if write.dry_run => {}
@@ -260,7 +268,8 @@ impl State {
         Ok(decision.answer)
     }
 
-    /// Checks that the nodes can put a write in force; returns the expressions after it.
+    /// Checks that the nodes can apply a write. Returns the index of path expressions after the
+    /// write.
     fn check(
         &self,
         write: &Write,
@@ -272,6 +281,7 @@ impl State {
             checked.map_err(DriverError::UnknownField)?;
             check_names(before, &write.intents, &shared.fleet.followers())
                 .map_err(DriverError::Port)?;
+
             let changes = ProtectionChanges::of(before, &write.intents);
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
                 // The index follows the published ledger; `before` may have writes that are not stored.
@@ -280,6 +290,7 @@ impl State {
                 checked.map_err(DriverError::NodesTooOld)?;
             }
         }
+
         let published = &shared.records.view().ledger;
         shared
             .records
@@ -294,6 +305,7 @@ impl State {
             turn.is_in_doubt |= newest == Newest::Perhaps;
             return;
         }
+
         let before = self.commits.fence().cloned();
         if self.commits.saw(node, signed) && before.is_none() {
             let position = signed.position();
@@ -303,7 +315,8 @@ impl State {
         turn.is_dirty |= before.as_ref() != self.commits.fence();
     }
 
-    /// Merges what a node sent; where an operator has to decide first it is kept for then.
+    /// Merges the ledger that a node has sent. If an operator has to decide first, keeps the ledger
+    /// for the recovery.
     fn take_offer(&mut self, offer: &Offer, asked: &Head, shared: &Shared, turn: &mut Turn) {
         let fence = self.commits.fence();
         if fence.is_some_and(|fence| !fence.awaits_merge()) {
@@ -312,6 +325,7 @@ impl State {
             self.offers.truncate(limits::OFFERED_LEDGERS);
             return;
         }
+
         let before = self.commits.ledger().clone();
         match self.commits.merge(offer, &shared.cluster.keys.key, shared.clock.wall()) {
             Ok(filed) => {
@@ -320,12 +334,13 @@ impl State {
                 self.read_all_rules();
                 turn.file_merge(filed);
             }
-            // It stays fenced: the same ledger would be refused again.
+            // Writes stay fenced, because the same ledger would be refused again.
             Err(refusal) => {
                 tracing::error!(from = ?offer.from, "the merged ledger {refusal}");
                 return;
             }
         }
+
         if offer.ledger.head() != asked {
             self.commits.forget_head(asked);
         }
@@ -345,24 +360,28 @@ impl State {
         let now = shared.clock.wall();
         let recovered =
             self.commits.recover(offers, request.consent, &shared.cluster.keys.key, now)?;
+
         let ledger = self.commits.ledger();
         let (position, rules) = (ledger.position(), ledger.live_count());
         if request.dry_run {
             self.commits = before;
             return Ok(Outcome { recovered, position, rules });
         }
+
         self.offers.clear();
         self.read_all_rules();
+
         let note = CommitNote::new("", MERGED);
         let change = RecentChange::between(before.ledger(), self.commits.ledger(), note);
         turn.changes.extend(change);
         turn.file_merge(recovered.filed.clone());
         (turn.is_dirty, turn.is_merged) = (true, true);
+
         tracing::info!(?position, "recovered");
         Ok(Outcome { recovered, position, rules })
     }
 
-    /// Counts the commits since `before`, and keeps what they changed for people.
+    /// Counts the commits since `before`, and adds their changes to the list of recent changes.
     fn note_change(&self, before: &Ledger, note: CommitNote, turn: &mut Turn) {
         let after = self.commits.ledger();
         turn.commits += after.head().revision.0 - before.head().revision.0;
@@ -371,7 +390,7 @@ impl State {
 }
 
 impl Turn {
-    /// What other orchestrators have to know of it.
+    /// Builds the log entry that passes these effects to other orchestrators.
     pub(crate) fn log_entry(&self, before: &Commits, after: &Commits) -> LogEntry {
         LogEntry {
             filed: self.filed.clone(),
@@ -383,7 +402,7 @@ impl Turn {
         }
     }
 
-    /// What another orchestrator did.
+    /// Returns the effects of another orchestrator's log entry.
     pub(crate) fn of_entry(
         entry: LogEntry,
         before: &Ledger,
@@ -404,7 +423,7 @@ impl Turn {
         }
     }
 
-    /// For the store, as the way between these.
+    /// Returns what the store must write to get from `before` to `after`.
     pub(crate) fn group<'a>(&'a self, before: &'a Ledger, after: &'a Commits) -> Group<'a> {
         Group {
             filed: &self.filed,
@@ -433,9 +452,11 @@ impl Turn {
         let adopted = adoption.settled.iter().filter(|settled| settled.outcome == Adopted);
         self.adopted += adopted.count() as u64;
         self.conflicts += adoption.conflicts.len() as u64;
+
         for rule in &adoption.conflicts {
             tracing::warn!(%rule, "a rule was written at a node and here: see its history");
         }
+
         self.is_dirty |= !adoption.filed.is_empty() || adoption.pinned;
         self.filed.extend(adoption.filed.iter().cloned());
     }
@@ -455,7 +476,8 @@ fn discard(
     Ok(discarded as u64)
 }
 
-/// The note of what was adopted, by all who wrote it.
+/// Builds the commit note of an adoption, with the authors of all adopted overrides and the first
+/// message.
 fn adopted_note(adoption: &Adoption) -> CommitNote {
     let adopted = adoption.filed.iter().filter(|filed| filed.kind == FiledKind::Adopted);
     let authors: BTreeSet<&str> = adopted.clone().map(|filed| filed.note.author()).collect();
@@ -464,5 +486,5 @@ fn adopted_note(adoption: &Adoption) -> CommitNote {
     CommitNote::new(&authors.join(", "), message)
 }
 
-/// The message of a commit that no user made.
+/// The commit message of a merge.
 const MERGED: &str = "rules of nodes, merged after a restore, a recovery or a split";

@@ -1,10 +1,13 @@
-//! The one thread that owns the commits: it has them decided and stored, publishes, and then
-//! answers.
+//! The thread that owns the commits. It decides commands, stores and publishes the result, and then
+//! replies.
 //!
-//! What waits is taken as a group: decided one after another, stored once, signed once. With several
-//! orchestrators, a group is stored when the shared log has it; if another one was faster, it is
-//! decided again on what that one wrote. Invariants: nobody is answered, and no follower sees
-//! anything, before it is stored; what waits is not decided once its caller has given up.
+//! Queued commands are handled as a group, which is decided in order, stored once and signed once.
+//! With several orchestrators, a group is stored when the shared log has it. If another
+//! orchestrator appends first, the group is decided again on top of that entry.
+//!
+//! Invariants:
+//! - No caller and no follower sees a change before it is stored.
+//! - A queued command is not decided once its caller has given up.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,36 +31,35 @@ use crate::shared::Shared;
 use crate::store::error::StoreError;
 use crate::store::{Group, Held, Store};
 
-/// The thread, to be waited for.
+/// The handle of the driver's thread.
 pub(crate) struct Driver {
     thread: JoinHandle<()>,
 }
 
-/// The state of the thread.
+/// The state of the driver's thread.
 pub(crate) struct Loop {
     pub(crate) shared: ErasedArc<Shared>,
     pub(crate) store: Arc<Store>,
-    /// What is stored, and published.
+    /// The state that has been stored and published.
     pub(crate) state: State,
-    /// With other orchestrators.
+    /// The log that is shared with other orchestrators, if there is one.
     pub(crate) sharing: Option<Sharing>,
-    /// Commands that are not decided yet; bounded by WAITING.
+    /// Commands that are not decided yet. Writes are refused while this queue is full.
     pub(crate) waiting: VecDeque<Command>,
     gate: Option<Gate>,
     /// Until when writes wait for nodes to send their ledgers.
     merge_until: Moment,
-    /// Why the file of the store has to be opened again.
+    /// The error after which the store's file has to be reopened.
     pub(crate) broken: Option<String>,
-    /// Groups that were not stored, since one was.
+    /// The number of failed writes since a group was last stored.
     failures: u32,
-    /// Until when the file is left alone.
+    /// The earliest time at which the store's file is reopened.
     mend_at: Moment,
     tick: u64,
     reserved: u64,
 }
 
 impl Driver {
-    /// Starts the thread.
     pub(crate) fn spawn(
         shared: ErasedArc<Shared>,
         state: State,
@@ -67,12 +69,14 @@ impl Driver {
     ) -> std::io::Result<Driver> {
         let revision = state.commits.ledger().head().revision.0;
         let gate = Gate::after_start(revision, &shared.fleet.followers(), shared.clock.now());
+
         let store = shared.records.store.clone();
         let state = Loop {
             shared,
             store,
             state,
-            // The others have not been away.
+            // With a shared log, other orchestrators kept running, so writes need not wait for
+            // nodes to reconnect.
             gate: sharing.is_none().then_some(gate),
             sharing,
             waiting: VecDeque::new(),
@@ -83,11 +87,11 @@ impl Driver {
             tick,
             reserved: tick,
         };
+
         let builder = std::thread::Builder::new().name("tradewind-commits".to_owned());
         Ok(Driver { thread: builder.spawn(move || state.run(commands))? })
     }
 
-    /// Waits for the thread's end.
     pub(crate) fn join(self) {
         if self.thread.join().is_err() {
             tracing::error!("the thread that owns the commits has panicked");
@@ -99,29 +103,34 @@ impl Loop {
     fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         self.show(None);
         self.publish_waiting();
+
         let mut is_ending = false;
         while let Some(first) = commands.blocking_recv() {
             let was_ending = is_ending;
             let more = std::iter::from_fn(|| commands.try_recv().ok());
             for command in std::iter::once(first).chain(more).take(GROUP) {
-                // At the end, only answers of the shared log count.
+                // During the shutdown, only events of the shared log are handled.
                 if !is_ending || matches!(command, Command::Log(_)) {
                     is_ending |= self.take(command);
                 }
             }
+
             if !was_ending {
                 self.turn();
                 self.publish_waiting();
             }
-            // Commands that wait for the shared log get their results. Nothing else is begun.
+
+            // A write to the shared log that is in flight is awaited, so that its commands get
+            // their results.
             if is_ending && !self.sharing.as_ref().is_some_and(Sharing::is_writing) {
                 break;
             }
         }
+
         self.store.close();
     }
 
-    /// Takes a command, and does at once what does not wait for others; `true` at the end.
+    /// Queues a command, or handles it at once if it needs no decision. Returns `true` for `Stop`.
     fn take(&mut self, command: Command) -> bool {
         match command {
             Command::Stop => return true,
@@ -144,13 +153,14 @@ impl Loop {
         self.sharing.as_ref().is_some_and(Sharing::is_busy)
     }
 
-    /// Decides and stores what waits, group by group.
+    /// Decides and stores the queued commands, group by group.
     fn turn(&mut self) {
         while !self.is_busy() && self.broken.is_none() {
             let group = self.next_group();
             if group.is_empty() {
                 return;
             }
+
             let newest = self.newest();
             let decided = self.decide(group, newest);
             let Some(sharing) = &mut self.sharing else {
@@ -161,13 +171,16 @@ impl Loop {
                 self.finish_alone(decided);
                 continue;
             }
+
             let entry = decided.turn.log_entry(&self.state.commits, &decided.after.commits);
-            // An entry is compared with the end of the log, and shows that all of this was decided on
-            // the newest rules. A refusal alone shows nothing.
+            // Appending an entry succeeds only at the end of the log, which proves that the group
+            // was decided on the newest rules. A group without an entry, such as a refusal, lacks
+            // that proof, so the log is read first.
             let is_in_doubt = decided.turn.is_in_doubt
                 || entry.is_empty()
                     && newest == Newest::Perhaps
                     && !decided.commands.iter().all(Command::is_local);
+
             if is_in_doubt {
                 sharing.read();
                 self.wait_again(decided.commands);
@@ -177,10 +190,12 @@ impl Loop {
                 sharing.write(decided, &entry);
             }
         }
+
         self.refuse_waiting();
     }
 
-    /// While the disk fails nobody waits for an answer: it could take longer than they wait.
+    /// While the store is broken, fails the queued commands that have a caller, because the repair
+    /// may take longer than callers wait.
     fn refuse_waiting(&mut self) {
         let Some(why) = self.broken.clone().map(DriverError::Unavailable) else { return };
         for command in std::mem::take(&mut self.waiting) {
@@ -191,7 +206,7 @@ impl Loop {
         }
     }
 
-    /// Whether the state here is the newest one.
+    /// Whether this orchestrator has the newest state of the cluster.
     fn newest(&mut self) -> Newest {
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
         match &mut self.sharing {
@@ -200,13 +215,14 @@ impl Loop {
         }
     }
 
-    /// The next commands that need not wait any longer.
+    /// Takes the next commands that can be decided now from the queue.
     fn next_group(&mut self) -> Vec<Command> {
         let writes_wait = self.writes_wait();
         let trouble = self.sharing.as_ref().and_then(|sharing| sharing.trouble.clone());
         let is_gone = self.sharing.as_ref().is_some_and(|sharing| sharing.is_gone);
-        // What nodes offer then is kept for a recovery.
+        // Behind such a fence, offered ledgers are only kept for a recovery, which needs no log.
         let is_fenced = self.state.commits.fence().is_some_and(|fence| !fence.awaits_merge());
+
         let (mut group, mut rest) = (Vec::new(), VecDeque::new());
         while let Some(command) = self.waiting.pop_front() {
             match &trouble {
@@ -228,11 +244,13 @@ impl Loop {
                 _ => group.push(command),
             }
         }
+
         self.waiting = rest;
         group
     }
 
-    /// Whether writes wait: after a start for known nodes, and for ledgers that are on their way.
+    /// Whether writes must wait, either for known nodes to reconnect after a start, or for a node's
+    /// ledger to arrive.
     fn writes_wait(&mut self) -> bool {
         let now = self.shared.clock.now();
         if self.gate.as_ref().is_some_and(|gate| gate.is_open(now)) {
@@ -253,24 +271,28 @@ impl Loop {
     fn decide(&self, commands: Vec<Command>, newest: Newest) -> Decided {
         let (mut after, mut turn) = (self.state.clone(), Turn::default());
         turn.is_dirty = after.commits.begin_epoch_of_key(&self.shared.cluster.keys.key);
+
         let mut decide = |command| after.decide(command, newest, &self.shared, &mut turn);
         let replies = commands.iter().map(&mut decide).collect();
+
         after.commits.seal(&self.shared.cluster.keys.key);
         Decided { commands, replies, after, turn }
     }
 
-    /// Stores what was decided, publishes it, and answers. `position` is where the shared log has it.
+    /// Stores a decided group, publishes it, and replies. `position` is the group's position in the
+    /// shared log, if it was appended there.
     pub(crate) fn finish(&mut self, decided: Decided, position: Option<LogPosition>) {
         let Decided { commands, replies, after, turn } = decided;
         self.shared.metrics.refused_writes.add(turn.refused);
         if turn.awaits_merge {
             self.merge_until = self.shared.clock.now() + TIMES.merge;
         }
+
         let is_dirty = turn.is_dirty || position.is_some();
         let stored = if is_dirty { self.store(&after, &turn, position) } else { Ok(()) };
         if let Err(error) = stored {
             let why = self.break_off(&error);
-            // What the shared log has is stored, whatever became of the copy here.
+            // A group in the shared log is durable, even if writing the local copy has failed.
             if position.is_none() {
                 for (command, reply) in commands.into_iter().zip(replies) {
                     match reply.is_refusal() {
@@ -281,33 +303,37 @@ impl Loop {
                 return;
             }
         }
+
         self.state = after;
         let is_news = self.adopt(turn, position);
-        // Writers do not wait until all followers are woken.
+
+        // Replies go first, so that writers do not wait until all followers are woken.
         commands.into_iter().zip(replies).for_each(|(command, reply)| command.answer(reply));
         if is_news {
             self.shared.records.published.announce();
         }
     }
 
-    /// Goes on from what was stored. Returns whether there is a new view.
+    /// Applies the effects of a stored group in memory. Returns whether there is a new view.
     pub(crate) fn adopt(&mut self, mut turn: Turn, position: Option<LogPosition>) -> bool {
         if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
             sharing.position = position;
         }
+
         for node in &turn.dismissed {
             if self.shared.fleet.forget(node) == Forgetting::Connected {
-                // It has come back meanwhile, and the store has to have it again.
+                // The node has reconnected meanwhile, so it must be stored again.
                 let followers = self.shared.fleet.followers();
                 let hello = followers.get(node).map(|known| Box::new(known.hello.clone()));
                 self.waiting.push_back(Command::Greeted(node.clone(), hello));
             }
         }
+
         self.shared.records.changes.add(std::mem::take(&mut turn.changes));
         self.publish(&turn, None)
     }
 
-    /// Stores a group; after a failure, the disk works again with the first one that is stored.
+    /// Stores a group, and resets the count of failures on success.
     pub(crate) fn store(
         &mut self,
         after: &State,
@@ -333,16 +359,18 @@ impl Loop {
         self.store.write(&group)
     }
 
-    /// The file of the store failed. What it holds of the last group is not known until it was
-    /// opened again.
+    /// Handles a failure of the store, and returns its message. Whether the last group was stored
+    /// is unknown until the file is reopened.
     pub(crate) fn break_off(&mut self, error: &StoreError) -> String {
         let why = error.to_string();
         if self.failures == 0 {
             tracing::error!(error = %why, "the store failed; writes are refused until it works again");
         }
+
         self.mend_at =
             self.shared.clock.now() + REOPEN_BACKOFF * self.failures.min(MAX_BACKOFF_STEPS);
         self.failures += 1;
+
         if matches!(error, StoreError::Deleted(..)) {
             self.state.commits.raise_fence(Fence::StoreFailed(why.clone()));
             self.show(None);
@@ -354,12 +382,13 @@ impl Loop {
         why
     }
 
-    /// Opens the file of the store again, and goes on from what it holds.
+    /// Reopens a broken store once its backoff has passed, and continues from the stored state.
     fn mend(&mut self) {
         let Some(broken) = &self.broken else { return };
         if self.shared.clock.now() < self.mend_at {
             return;
         }
+
         match self.store.reopen(&self.shared.cluster.keys) {
             Ok(Held { mut commits, position, .. }) => {
                 self.broken = None;
@@ -383,25 +412,28 @@ impl Loop {
                 self.broken = Some(why);
             }
         }
+
         self.tell_trouble();
     }
 
     /// Publishes why writes are refused.
     pub(crate) fn tell_trouble(&self) {
-        // A fence says the same.
+        // A missing log is not reported if the `LostStore` fence already reports it.
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
         let sharing = self.sharing.as_ref().filter(|sharing| !(sharing.is_gone && is_lost));
         let shared = sharing.and_then(|sharing| sharing.trouble.clone());
         self.shared.records.set_trouble(self.broken.clone().or(shared));
     }
 
-    /// The next tick; a rise above what is reserved goes to disk first.
+    /// Publishes a beacon with the next tick. If the tick exceeds the reserved range, a new
+    /// reservation is stored first.
     fn beat(&mut self) {
         self.mend();
         deferred::retry(self.store.directory());
         if self.state.commits.fence().is_some() {
             return;
         }
+
         self.tick = self.shared.others.next_tick(self.tick, self.shared.clock.wall());
         if self.tick > self.reserved && self.broken.is_none() {
             self.reserved = self.tick + RESERVED;
@@ -410,37 +442,43 @@ impl Loop {
                 self.break_off(&error);
             }
         }
+
         let head = self.state.commits.ledger().signed().head;
         let beacon = Beacon::sign(head, self.tick, &self.shared.cluster.keys.key);
         self.show(Some(beacon));
     }
 
-    /// Publishes the state as it is, where there is anything new.
+    /// Publishes the current state and wakes the followers, if anything has changed.
     pub(crate) fn show(&self, beacon: Option<Beacon>) {
         if self.publish(&Turn::default(), beacon) {
             self.shared.records.published.announce();
         }
     }
 
-    /// Returns whether there is a new view, which is to be announced.
+    /// Publishes a new view if anything has changed. Returns whether it did, in which case the
+    /// caller must announce the view.
     fn publish(&self, turn: &Turn, beacon: Option<Beacon>) -> bool {
         let commits = &self.state.commits;
         let (ledger, fence) = (commits.ledger(), commits.fence());
+
         let metrics = &self.shared.metrics;
         metrics.commits.add(turn.commits);
         metrics.adopted.add(turn.adopted);
         metrics.conflicts.add(turn.conflicts);
+
         let last = self.shared.records.view();
         let moved = *last.ledger.signed() != *ledger.signed() || last.fence.as_ref() != fence;
         let is_news = moved || beacon.is_some() || turn.is_merged;
-        // Every follower wakes for a view: there must be something in it. A copy that was opened
-        // again may be behind what was published.
+        // Each view wakes every follower, so an unchanged view is skipped. So is an older one,
+        // which a reopened store may have.
         if !is_news || ledger.position() < last.ledger.position() {
             return false;
         }
+
         let (now, signed) = (self.shared.clock.now(), *ledger.signed());
         let (view, bytes) = last.advance(commits, &self.state.hosts, beacon);
         metrics.frame_bytes.add(bytes as u64);
+
         let at = (turn.commits > 0).then_some(now);
         self.shared.fleet.followers().propagation.committed(signed, at);
         self.shared.records.published.store(view);
@@ -451,12 +489,14 @@ impl Loop {
     }
 }
 
-/// Commands in one group: bounds how long the first of them waits.
+/// The maximum number of commands in one group, which bounds the latency of the first command.
 const GROUP: usize = 256;
-/// Writes that wait.
+/// The queue length at which further writes are refused.
 const WAITING: usize = 1_024;
-/// How much longer the file is left alone after each further failure, and how often that grows.
+/// How much the delay before reopening the store grows with each failure, up to `MAX_BACKOFF_STEPS`
+/// times.
 const REOPEN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF_STEPS: u32 = 10;
-/// Ticks reserved at once; ticks are milliseconds, so that the disk is written once a minute.
+/// How many beacon ticks are reserved at once. A tick is a millisecond, so the reservation is
+/// written to disk once a minute.
 const RESERVED: u64 = 60_000;

@@ -1,5 +1,7 @@
-//! What the driver does with the log that it shares with other orchestrators: follows their entries,
-//! finishes or repeats its own groups, and joins its copy with a log that has another history.
+//! The driver's handling of the log that it shares with other orchestrators.
+//!
+//! The driver applies their entries, completes or repeats its own groups, and merges its local copy
+//! into a log that has a different history.
 
 use std::fmt::Display;
 
@@ -17,7 +19,7 @@ use crate::store::Group;
 use crate::store::recent_changes::RecentChanges;
 
 impl Loop {
-    /// Something was read from the log, or became of an own entry.
+    /// Handles the result of a read from the shared log, or of an append to it.
     pub(crate) fn hear(&mut self, news: News) {
         self.take_news(news);
         if self.sharing.as_ref().is_some_and(|sharing| sharing.is_complete)
@@ -29,10 +31,11 @@ impl Loop {
 
     fn take_news(&mut self, news: News) {
         let Some(sharing) = &mut self.sharing else { return };
+
         match news {
             News::Entries(entries) => self.follow(entries, false),
             News::Proposed(id, outcome) => {
-                // Unless the watch was faster.
+                // Nothing is pending for this id if the watch has already delivered the entry.
                 if let Some(decided) = sharing.written(id) {
                     self.proposed(decided, outcome);
                 } else if let Some((reading, entry)) = sharing.joined(id) {
@@ -60,7 +63,9 @@ impl Loop {
                     self.state.commits.lose_unread();
                     self.show(None);
                 }
-                // Whoever empties the prefix removes the names of the orchestrators, too.
+
+                // Emptying the prefix in etcd also deletes the members, so without a log the known
+                // list is kept.
                 if let Ok(state) = state
                     && state.end.is_some()
                 {
@@ -71,6 +76,7 @@ impl Loop {
                         is_new
                     });
                 }
+
                 self.tell_trouble();
             }
         }
@@ -87,7 +93,7 @@ impl Loop {
         }
     }
 
-    /// These are decided before all others.
+    /// Puts commands back at the front of the queue.
     pub(crate) fn wait_again(&mut self, commands: Vec<Command>) {
         commands.into_iter().rev().for_each(|command| self.waiting.push_front(command));
     }
@@ -96,7 +102,8 @@ impl Loop {
         let Some(sharing) = &mut self.sharing else { return };
         match newer {
             Newer::Entries(entries, end) if entries.is_empty() => {
-                // Unless a watch has brought later ones since: they would be followed again.
+                // The watch may have delivered later entries meanwhile. Going back to `end` would
+                // apply them twice.
                 if end.number == sharing.position.number {
                     sharing.reached(end);
                 }
@@ -106,12 +113,14 @@ impl Loop {
         }
     }
 
-    /// The shared log did not answer, or refused, or cannot be used: writers get an error.
+    /// Handles an error of the shared log. Overrides, ledgers and hellos from nodes are queued
+    /// again, and all other commands fail.
     fn fail(&mut self, commands: Vec<Command>, error: &LogError) {
         let why = error.to_string();
         if !commands.is_empty() {
             tracing::warn!(error = %why, "a write did not reach the shared store");
         }
+
         let failure = match error.may_be_done() {
             true => DriverError::Unknown(why.clone()),
             false => DriverError::Unavailable(why.clone()),
@@ -122,6 +131,7 @@ impl Loop {
         let told: Vec<Command> = told;
         told.into_iter().for_each(|command| command.fail(&failure));
         self.wait_again(silent);
+
         match (error, &mut self.sharing) {
             (LogError::Gone, Some(sharing)) => sharing.lose_log(),
             (LogError::Newer | LogError::Damaged(_), _) => self.lose_track(why),
@@ -131,7 +141,8 @@ impl Loop {
         self.tell_trouble();
     }
 
-    /// Goes on as other orchestrators did. Entries that a watch has brought are `checked` here only.
+    /// Applies entries of the shared log. `checked` means that the entries are already known to
+    /// continue the local history, which is not so for entries from the watch.
     fn follow(&mut self, entries: Vec<Logged>, checked: bool) {
         for logged in entries {
             let Some(sharing) = &mut self.sharing else { return };
@@ -139,27 +150,32 @@ impl Loop {
             if logged.number <= sharing.position.number || self.broken.is_some() {
                 continue;
             }
+
             let position = match checked {
                 true => sharing.position.after(&logged, true),
                 false => sharing.after(&logged),
             };
             let Some(position) = position else {
-                // What is under way brings what lies between, or says that the log is another one.
+                // A request in flight will return the missing entries, or show that the log has a
+                // different history.
                 if !sharing.is_busy() {
                     sharing.read();
                 }
                 return;
             };
+
             if let Some(decided) = sharing.written(logged.id) {
                 self.finish(decided, Some(position));
                 continue;
             }
+
             let followed = match decode_entry(logged.entry) {
                 Ok(entry) => self.follow_entry(entry, position),
                 Err(_) => false,
             };
             if !followed {
-                // Perhaps it follows from what the log says, and not from what is here.
+                // The entry does not apply to the local copy, but may apply when the log is
+                // replayed from its beginning.
                 if let Some(sharing) = self.sharing.as_mut().filter(|sharing| !sharing.is_busy()) {
                     sharing.read_whole();
                 }
@@ -171,11 +187,13 @@ impl Loop {
     fn follow_entry(&mut self, entry: LogEntry, position: LogPosition) -> bool {
         let mut after = self.state.clone();
         let Ok(forgotten) = after.follow(&entry) else { return false };
+
         let (before, ledger) = (self.state.commits.ledger(), after.commits.ledger());
         let turn = Turn::of_entry(entry, before, ledger, forgotten);
         if let Err(error) = self.store(&after, &turn, Some(position)) {
             self.break_off(&error);
         }
+
         self.state = after;
         if self.adopt(turn, Some(position)) {
             self.shared.records.published.announce();
@@ -183,8 +201,8 @@ impl Loop {
         true
     }
 
-    /// No entry of the log leads on from the copy here: goes on from all that the log has, and adds to
-    /// it what only the copy has.
+    /// Switches to a log that does not continue the local copy. Changes that only the copy has are
+    /// first appended to the log.
     fn join(&mut self, whole: Whole) {
         match LogReading::of(whole, &self.shared.cluster) {
             Ok(reading) => self.join_reading(reading),
@@ -200,6 +218,7 @@ impl Loop {
         if copy.is_contained_in(&reading.state.commits) {
             return self.go_on_from(reading);
         }
+
         let held = match self.store.filed() {
             Ok(held) => held,
             Err(error) => return drop(self.break_off(&error)),
@@ -238,64 +257,76 @@ impl Loop {
             Ok(Proposed::Overtaken(Newer::Elsewhere)) => return self.catch_up(Newer::Elsewhere),
             Err(error) => return self.fail(Vec::new(), &error),
         };
+
         if let Err(why) = went_on {
             self.lose_track(unfollowable(&why));
         }
     }
 
-    /// The log has everything that is here.
+    /// Replaces the local copy with the replayed log, which must contain everything that the copy
+    /// has.
     fn go_on_from(&mut self, reading: LogReading) {
         let (position, mut state) = (reading.position, reading.state);
         state.commits = self.state.commits.go_on_from(state.commits);
+
         let groups = reading.groups.iter();
         let groups = groups.map(|group| group.turn.group(&group.before, &group.after));
         let (position, merged) = (Some(position), true);
         let last =
             Group { position, merged, ..Group::between(state.commits.ledger(), &state.commits) };
         let groups: Vec<Group<'_>> = groups.chain([last]).collect();
+
         let stored = self.store.check_log_position(&self.shared.cluster.keys);
         if let Err(error) = stored.and_then(|()| self.store.write_all(&groups)) {
             self.break_off(&error);
         }
+
         self.state = state;
         let (ledger, now) = (self.state.commits.ledger(), self.shared.clock.wall());
         if let Ok(changes) = RecentChanges::read(&self.store, ledger, now) {
             self.shared.records.changes.replace(changes);
         }
+
         let dismissed = reading.groups.into_iter().flat_map(|group| group.turn.dismissed).collect();
         let turn = Turn { is_merged: true, dismissed, ..Turn::default() };
         if self.adopt(turn, position) {
             self.shared.records.published.announce();
         }
+
         if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
             sharing.reached(position);
         }
         self.tell_trouble();
     }
 
-    /// Without a log, only a recovery begins a new one; everything else is decided here alone.
+    /// Completes a group while etcd has no log. A recovery begins a new log, and any other group is
+    /// only stored locally.
     pub(crate) fn finish_alone(&mut self, decided: Decided) {
         if !decided.turn.is_merged {
             return self.finish(decided, None);
         }
+
         let Decided { commands, replies, after, turn } = decided;
         if let Err(error) = self.write(&after, &turn, None) {
             let why = DriverError::Unknown(self.break_off(&error));
             return commands.into_iter().for_each(|command| command.fail(&why));
         }
+
         self.state = after;
         if self.adopt(turn, None) {
             self.shared.records.published.announce();
         }
+
         if let Some(sharing) = &mut self.sharing {
             sharing.begin(commands.into_iter().zip(replies).collect(), self.store.clone());
         }
     }
 
-    /// A recovery is complete once the log has what was recovered.
+    /// Handles the result of beginning a new log, which completes a recovery.
     fn begun(&mut self, outcome: Result<Option<LogPosition>, LogError>) {
         let Some(sharing) = &mut self.sharing else { return };
         let waiting: Vec<(Command, Reply)> = sharing.begun();
+
         match outcome {
             Ok(position) => {
                 if let Some(position) = position {
@@ -305,7 +336,9 @@ impl Loop {
                         self.break_off(&error);
                     }
                 }
-                // Where another orchestrator was faster, its log and the copy here are joined next.
+
+                // If another orchestrator began a log first, the local copy is merged into that log
+                // next.
                 waiting.into_iter().for_each(|(command, reply)| command.answer(reply));
                 self.tell_trouble();
             }
@@ -315,7 +348,8 @@ impl Loop {
         }
     }
 
-    /// The log cannot be followed, not even from its beginning. Nodes keep what they have.
+    /// Refuses writes because the log cannot be applied, not even from its beginning. Nodes keep
+    /// their rules.
     fn lose_track(&mut self, why: String) {
         let Some(sharing) = &mut self.sharing else { return };
         if sharing.lose_track(&why) {

@@ -1,7 +1,8 @@
-//! The whole shared log, read beside the copy of this orchestrator: where no entry leads on from that.
+//! Replays the whole shared log, for an orchestrator whose local copy no entry continues.
 //!
-//! So an orchestrator begins with an empty directory, and so it goes on after etcd was restored,
-//! emptied or moved. Invariant: the copy stays as it is until the log has everything that is in it.
+//! This happens when an orchestrator starts with an empty directory, and after etcd was restored,
+//! emptied or moved. Invariant: the copy stays unchanged until the log contains everything that the
+//! copy has.
 
 use std::collections::BTreeMap;
 
@@ -21,15 +22,15 @@ use crate::etcd::log::{LogPosition, Logged};
 use crate::identity::ClusterIdentity;
 use crate::store::history::is_same;
 
-/// What the log comes to.
+/// The result of replaying the shared log from its beginning.
 pub(crate) struct LogReading {
     pub(crate) position: LogPosition,
     pub(crate) state: State,
-    /// How it came there: the first one replaces everything in the copy on disk.
+    /// The replayed entries. Storing the first one replaces everything in the copy on disk.
     pub(crate) groups: Vec<Followed>,
 }
 
-/// One entry, and where it led.
+/// One replayed entry, with the state before and after it.
 pub(crate) struct Followed {
     pub(crate) before: Ledger,
     pub(crate) after: Commits,
@@ -52,10 +53,12 @@ impl LogReading {
             Commits::new(ledger, cluster.keys.key.public(), None).trusting(cluster.trust().clone()),
         );
         let mut reading = LogReading { position: whole.end, state, groups: Vec::new() };
+
         reading.follow(LogEntry::default())?;
         for group in &mut reading.groups {
             group.turn.is_base = true;
         }
+
         for entry in decode_entries(whole.base)? {
             reading.follow(entry)?;
         }
@@ -65,7 +68,7 @@ impl LogReading {
         Ok(reading)
     }
 
-    /// Goes on with entries that were added meanwhile, up to this position.
+    /// Applies the entries that were appended meanwhile, which lead to `end`.
     pub(crate) fn go_on(
         &mut self,
         entries: Vec<Logged>,
@@ -87,7 +90,8 @@ impl LogReading {
         Ok(())
     }
 
-    /// The entry that adds what only the copy has. `held` are the histories in it, by rule.
+    /// Builds the log entry with the changes that only the local copy has. `held` contains the
+    /// copy's rule histories, grouped by rule.
     pub(crate) fn entry_of(
         &self,
         copy: &Commits,
@@ -98,24 +102,28 @@ impl LogReading {
         let mut after = before.clone();
         let taken = after.merge_copy(copy, &cluster.keys.key, cluster.clock.wall())?;
         after.seal(&cluster.keys.key);
+
         let mut filed = self.lacking(copy.ledger(), held, after.ledger());
         filed.extend(taken.filed);
         let (answers, known) = (taken.answers, Some(after.known().clone()));
         Ok(LogEntry { filed, answers, known, ..LogEntry::between(before, &after) })
     }
 
-    /// Versions of the copy that the histories of the log lack: those after the last one that both have.
+    /// Returns the rule versions that the copy has and the log lacks. For each rule, these follow
+    /// the last version that both have.
     fn lacking(&self, copy: &Ledger, held: &[Filed], after: &Ledger) -> Vec<Filed> {
         let mut logged: BTreeMap<&RuleId, Vec<&Record>> = BTreeMap::new();
         for filed in self.groups.iter().flat_map(|group| &group.turn.filed) {
             logged.entry(&filed.record.id).or_default().push(&filed.record);
         }
+
         let mut lacking = Vec::new();
         for versions in held.chunk_by(|one, next| one.record.id == next.record.id) {
             let id = &versions[0].record.id;
             let known = logged.get(id).map_or(&[][..], Vec::as_slice);
             let is_known = |one: &Filed| known.iter().any(|known| is_same(known, &one.record));
             let common = versions.iter().rposition(is_known).map_or(0, |at| at + 1);
+
             let (own, next) = (copy.record(id), after.record(id));
             let stays = own.map(|record| &record.body) == next.map(|record| &record.body);
             for filed in &versions[common..] {
@@ -123,11 +131,12 @@ impl LogReading {
                 if !lost {
                     lacking.push(filed.clone());
                 } else if !own.is_some_and(|own| is_same(own, &filed.record)) {
-                    // Its last one is archived by the merge.
+                    // The copy's current version is left out, because the merge archives it.
                     lacking.push(Filed { kind: FiledKind::Orphaned, ..filed.clone() });
                 }
             }
         }
+
         lacking
     }
 }

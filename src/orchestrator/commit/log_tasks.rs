@@ -1,8 +1,8 @@
-//! Follows the shared log for the driver: new entries as they are added, and its state each second.
-//! Names this orchestrator in it, so that nodes and other orchestrators find it.
+//! Background tasks that watch the shared log for new entries, and poll its state each second. They
+//! also register this orchestrator in etcd, so that nodes and other orchestrators find it.
 //!
-//! Sends the driver what it reads. The driver decides what is news, so that nothing is lost where a
-//! watch lags or breaks off.
+//! The tasks send everything that they read to the driver. The driver decides what is new, so
+//! nothing is lost if a watch lags or breaks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::identity::ClusterIdentity;
 use crate::records::Records;
 use crate::shared::Shared;
 
-/// Runs until the orchestrator ends.
+/// Runs the tasks of the shared log until the orchestrator stops.
 pub(crate) async fn follow(shared: ErasedArc<Shared>, log: Arc<SharedLog>) {
     tokio::select! {
         () = watch(&shared.records, &log) => {}
@@ -31,7 +31,7 @@ pub(crate) async fn follow(shared: ErasedArc<Shared>, log: Arc<SharedLog>) {
     }
 }
 
-/// Reads how far the log goes, and whether it answers.
+/// Regularly sends the driver the state of the log, or the error of reading it.
 async fn poll(records: &Records, log: &SharedLog) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -44,7 +44,7 @@ async fn poll(records: &Records, log: &SharedLog) {
     }
 }
 
-/// Keeps this orchestrator among the members.
+/// Keeps this orchestrator registered as a member of the log.
 async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>) {
     let url = loop {
         match own_url(cluster, log).await {
@@ -54,6 +54,7 @@ async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>
         sleep(POLL_INTERVAL).await;
     };
     let url = others.own_url.get_or_init(|| url);
+
     loop {
         match log.join(url).await {
             Ok(lease) => {
@@ -68,7 +69,8 @@ async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>
     }
 }
 
-/// Ends the lease, so that nodes are not sent to an orchestrator that is gone.
+/// A guard that revokes the membership lease when dropped, so that nodes are not sent to an
+/// orchestrator that is gone.
 struct Leaving {
     log: Arc<SharedLog>,
     lease: i64,
@@ -81,7 +83,7 @@ impl Drop for Leaving {
     }
 }
 
-/// Where other machines reach the gRPC port.
+/// Returns the URL at which other machines reach the gRPC port.
 async fn own_url(cluster: &ClusterIdentity, log: &SharedLog) -> std::io::Result<String> {
     let listen = cluster.grpc_addr;
     Ok(match &cluster.advertised {
@@ -103,8 +105,10 @@ async fn watch(records: &Records, log: &SharedLog) {
     }
 }
 
-/// Watches from now on: older revisions may be compacted, and the driver reads what came before. `Ok`
-/// once there is no driver any more.
+/// Watches the log and sends new entries to the driver. Returns `Ok` once the driver is gone.
+///
+/// The watch starts at the current revision, because older revisions may be compacted. The driver
+/// reads earlier entries itself.
 async fn watch_anew(records: &Records, log: &SharedLog) -> Result<(), LogError> {
     let state = log.state().await?;
     let mut watch = log.watch(state.revision).await?;
@@ -115,9 +119,10 @@ async fn watch_anew(records: &Records, log: &SharedLog) -> Result<(), LogError> 
     Ok(())
 }
 
-/// Without compaction, etcd refuses all writes once its quota is used up.
+/// Warns once if etcd does not compact old revisions, because it refuses all writes once its quota
+/// is used up.
 async fn warn_of_old_revisions(log: &SharedLog) {
-    // The newest revision that was not compacted when it was looked for.
+    // This revision is probed to find out whether etcd has compacted since.
     let (mut ticks, mut old) = (interval(COMPACTION_DELAY), 1);
     loop {
         ticks.tick().await;
@@ -126,6 +131,7 @@ async fn warn_of_old_revisions(log: &SharedLog) {
         if revisions < REVISIONS {
             continue;
         }
+
         match log.has_revision(old).await {
             Ok(true) => {
                 tracing::warn!(
@@ -143,7 +149,7 @@ async fn warn_of_old_revisions(log: &SharedLog) {
 
 /// The pause before a watch that failed begins again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Fewer old revisions are no reason to warn.
+/// The number of uncompacted revisions from which a warning is logged.
 const REVISIONS: i64 = 10_000;
-/// By then etcd has compacted if it is set up as docs/operate/high-availability.md says.
+/// The time within which etcd compacts, if it is set up as in docs/operate/high-availability.md.
 const COMPACTION_DELAY: Duration = Duration::from_secs(900);

@@ -18,10 +18,10 @@ use crate::command::{Command, Reply};
 use crate::etcd::log::{LogError, LogPosition, Logged, News, SharedLog, State as LogState};
 use crate::store::Store;
 
-/// A group of commands that is decided and not stored.
+/// A group of commands that is decided, but not yet stored.
 pub(crate) struct Decided {
     pub(crate) commands: Vec<Command>,
-    /// One for each command.
+    /// One reply for each command.
     pub(crate) replies: Vec<Reply>,
     pub(crate) after: State,
     pub(crate) turn: Turn,
@@ -35,31 +35,32 @@ pub(crate) struct Sharing {
     runtime: Handle,
     commands: mpsc::Sender<Command>,
     attempt: Option<Attempt>,
-    /// Why it takes no entries now.
+    /// Why the log accepts no entries at present.
     pub(crate) trouble: Option<String>,
-    /// There is no log in etcd.
+    /// Whether etcd has no log.
     pub(crate) is_gone: bool,
-    /// Why it cannot be followed, and after how many readings of its state that is tried again.
+    /// Why the log cannot be applied, and how many polls of its state remain until the next
+    /// attempt.
     lost: Option<(String, u32)>,
-    /// An orchestrator takes part whose entries do not name the one before.
+    /// Whether a member of the log writes entries without the hash of the previous entry.
     unnamed: bool,
     is_newest: bool,
-    /// All entries were read at least once.
+    /// Whether the log has been read to its end at least once.
     pub(crate) is_complete: bool,
     /// The last entry that this orchestrator wrote.
     last_own: LogId,
-    /// Bytes of the entries since it last wrote a base.
+    /// The size of the entries seen since this orchestrator last wrote a base.
     bytes: usize,
 }
 
-/// What is under way.
+/// The request to the shared log that is in flight.
 enum Attempt {
     Write(LogId, Box<Decided>),
-    /// Of newer entries, or of all.
+    /// Reads the newer entries, or the whole log.
     Read,
-    /// What only the copy here has becomes an entry of the log that was read.
+    /// Appends the changes that only the local copy has to a replayed log.
     Join(LogId, Box<(LogReading, LogEntry)>),
-    /// A new log, and who waits for it.
+    /// Begins a new log. These commands wait for the result.
     Begin(Vec<(Command, Reply)>),
 }
 
@@ -89,17 +90,17 @@ impl Sharing {
         }
     }
 
-    /// Whether a request is under way.
     pub(crate) fn is_busy(&self) -> bool {
         self.attempt.is_some()
     }
 
-    /// Whether somebody waits for what is under way.
+    /// Whether commands wait for the request in flight.
     pub(crate) fn is_writing(&self) -> bool {
         matches!(self.attempt, Some(Attempt::Write(..) | Attempt::Begin(_)))
     }
 
-    /// Whether decisions are made on the newest state; only once after all entries were read.
+    /// Whether the local state is the newest. Returns `Yes` only once after each read that reached
+    /// the end of the log.
     pub(crate) fn newest(&mut self) -> Newest {
         match (std::mem::take(&mut self.is_newest), &self.trouble) {
             (true, _) => Newest::Yes,
@@ -108,23 +109,26 @@ impl Sharing {
         }
     }
 
-    /// How far the log goes, or why it does not answer: decides whether it takes entries, and reads
-    /// what a watch has not brought.
+    /// Handles a poll of the log's state. Updates whether the log accepts entries, and reads
+    /// entries that the watch has missed.
     pub(crate) fn heard(&mut self, state: &Result<LogState, LogError>) {
         let state = match state {
             Ok(state) => state,
             Err(error) => return self.trouble = Some(error.to_string()),
         };
+
         self.unnamed = state.members.iter().any(|member| !member.names_previous);
         let Some((end, _)) = state.end else { return self.lose_log() };
         self.is_gone = false;
         self.trouble = self.lost.as_ref().map(|(why, _)| why.clone());
+
         // An end that was read a moment ago may lack our last entry; further reads will show it.
         let is_end = self.position.is_end(&end) && self.position.hash.is_some();
         self.is_complete |= is_end;
         if is_end || self.is_busy() {
             return;
         }
+
         match &mut self.lost {
             None => self.read(),
             Some((_, 0)) => self.read_whole(),
@@ -132,13 +136,13 @@ impl Sharing {
         }
     }
 
-    /// There is no log.
+    /// Records that etcd has no log.
     pub(crate) fn lose_log(&mut self) {
         (self.is_gone, self.lost) = (true, None);
         self.trouble = Some(LogError::Gone.to_string());
     }
 
-    /// The log cannot be followed; whether that is news.
+    /// Records that the log cannot be applied. Returns whether the reason is new.
     pub(crate) fn lose_track(&mut self, why: &str) -> bool {
         let is_new = self.lost.as_ref().is_none_or(|(before, _)| before != why);
         self.lost = Some((why.to_owned(), RETRY));
@@ -146,7 +150,7 @@ impl Sharing {
         is_new
     }
 
-    /// All entries up to this position were read.
+    /// Records that all entries up to `end` were read.
     pub(crate) fn reached(&mut self, end: LogPosition) {
         (self.position, self.is_newest, self.is_complete) = (end, true, true);
         if self.lost.take().is_some() {
@@ -154,12 +158,13 @@ impl Sharing {
         }
     }
 
-    /// The position after an entry that a watch has brought, if it continues what is here.
+    /// Returns the position after an entry from the watch, if the entry continues the local
+    /// history.
     pub(crate) fn after(&self, next: &Logged) -> Option<LogPosition> {
         self.position.after(next, self.unnamed)
     }
 
-    /// Adds an entry, if nobody else has added one meanwhile.
+    /// Appends an entry, unless another orchestrator has appended one meanwhile.
     pub(crate) fn write(&mut self, decided: Decided, entry: &LogEntry) {
         let id = rand::random();
         self.last_own = id;
@@ -167,7 +172,7 @@ impl Sharing {
         self.propose(self.position, id, entry);
     }
 
-    /// Adds what only the copy here has to a log that was read.
+    /// Appends the changes that only the local copy has to a replayed log.
     pub(crate) fn join(&mut self, reading: LogReading, entry: LogEntry) {
         let id = rand::random();
         self.propose(reading.position, id, &entry);
@@ -198,7 +203,7 @@ impl Sharing {
         self.send(async move { News::Newer(log.newer(position).await) });
     }
 
-    /// Reads everything, because no entry leads on from the own position.
+    /// Reads the whole log, which is needed when no entry continues the local position.
     pub(crate) fn read_whole(&mut self) {
         self.attempt = Some(Attempt::Read);
         let log = self.log.clone();
@@ -208,12 +213,12 @@ impl Sharing {
     fn send(&self, request: impl Future<Output = News> + Send + 'static) {
         let commands = self.commands.clone();
         self.runtime.spawn(async move {
-            // Without a driver nobody waits.
+            // Sending fails only if the driver has stopped, and then the result is not needed.
             drop(commands.send(Command::Log(request.await)).await);
         });
     }
 
-    /// What waits for the entry with this id.
+    /// Takes the pending group whose entry has this id.
     pub(crate) fn written(&mut self, id: LogId) -> Option<Decided> {
         let own = |attempt: &mut Attempt| matches!(attempt, Attempt::Write(own, _) if *own == id);
         match self.attempt.take_if(own)? {
@@ -222,7 +227,7 @@ impl Sharing {
         }
     }
 
-    /// The log that was read, and the entry that was to join the copy with it.
+    /// Takes the replayed log and the entry of the pending `join` with this id.
     pub(crate) fn joined(&mut self, id: LogId) -> Option<(LogReading, LogEntry)> {
         let own = |attempt: &mut Attempt| matches!(attempt, Attempt::Join(own, _) if *own == id);
         match self.attempt.take_if(own)? {
@@ -231,7 +236,7 @@ impl Sharing {
         }
     }
 
-    /// Who waits for a new log.
+    /// Takes the commands that wait for a new log.
     pub(crate) fn begun(&mut self) -> Vec<(Command, Reply)> {
         match self.attempt.take() {
             Some(Attempt::Begin(waiting)) => waiting,
@@ -239,18 +244,20 @@ impl Sharing {
         }
     }
 
-    /// What was to be read has come, or could not be read.
+    /// Records that the pending read has ended, successfully or not.
     pub(crate) fn was_read(&mut self) {
         self.attempt = None;
     }
 
-    /// An entry was seen. From time to time its writer makes a new base.
+    /// Counts an entry towards the next base. When a base is due, the orchestrator that wrote the
+    /// entry writes it.
     pub(crate) fn count(&mut self, logged: &Logged, store: &Arc<Store>) {
         self.bytes += logged.entry.len();
         let is_due = logged.number.is_multiple_of(ENTRIES) || self.bytes > BYTES;
         if !is_due || logged.id != self.last_own {
             return;
         }
+
         self.bytes = 0;
         let (log, store) = (self.log.clone(), store.clone());
         self.runtime.spawn(async move {
@@ -268,7 +275,7 @@ async fn rebase(log: Arc<SharedLog>, store: Arc<Store>) -> Result<(), LogError> 
     }
 }
 
-/// Everything in a store as the base of a log.
+/// Encodes the whole store as the base of a log, and returns it with the store's log position.
 async fn read_store(store: Arc<Store>) -> Result<(Option<LogPosition>, Vec<u8>), LogError> {
     let failed = |error: &dyn std::fmt::Display| LogError::Store(error.to_string());
     let read = tokio::task::spawn_blocking(move || store.entries()).await;
@@ -279,9 +286,9 @@ async fn read_store(store: Arc<Store>) -> Result<(Option<LogPosition>, Vec<u8>),
 
 /// How often the state of the log is read.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Readings of its state between two attempts to follow a log that could not be followed.
+/// The number of polls between two attempts to replay a log that could not be applied.
 const RETRY: u32 = 30;
-/// Entries after which a new base is due.
+/// The number of entries after which a new base is due.
 const ENTRIES: u64 = 4_096;
-/// Bytes of entries after which it is due earlier.
+/// The total size of entries after which a new base is due, whatever their number.
 const BYTES: usize = 64 << 20;

@@ -1,22 +1,21 @@
-//! `etcd://HOST:PORT,HOST:PORT/PREFIX`: where the shared store is.
+//! Parses the address of the shared store, `etcd://HOST:PORT,HOST:PORT/PREFIX`.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Which etcd, and how to authenticate there.
+/// The address of an etcd cluster, and the credentials for it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EtcdOptions {
-    /// `HOST:PORT` of its members.
+    /// The `HOST:PORT` of each member.
     pub(crate) members: Vec<String>,
-    /// What all keys begin with; ends with a slash.
+    /// The prefix of all keys, which ends with a slash.
     pub(super) prefix: String,
-    /// Whether connections use TLS.
     pub(super) has_tls: bool,
-    /// Who signed the certificates of its members; none trusts the public CAs.
+    /// The CA that signed the members' certificates. `None` selects the public CAs.
     pub ca: Option<PathBuf>,
-    /// What this orchestrator presents.
+    /// The client certificate of this orchestrator.
     pub certificate: Option<PathBuf>,
-    /// Name and password.
+    /// The user name and the password.
     pub user: Option<(String, String)>,
 }
 
@@ -26,10 +25,10 @@ impl EtcdOptions {
         self.has_tls
     }
 
-    /// Reads an address.
+    /// Parses an address such as `etcd://HOST:PORT,HOST:PORT/PREFIX`.
     ///
     /// # Errors
-    /// Says what is wrong with it.
+    /// Returns a message that explains why the address is invalid.
     pub fn parse(text: &str) -> Result<EtcdOptions, String> {
         let wrong = |why: &str| format!("{text}: {why}, such as {EXAMPLE}");
         let (scheme, rest) =
@@ -39,6 +38,7 @@ impl EtcdOptions {
             "etcds" => true,
             _ => return Err(wrong("the scheme is etcd, or etcds with TLS")),
         };
+
         let (members, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if members.contains('@') {
             return Err(wrong("the user is given by --etcd-user"));
@@ -49,12 +49,14 @@ impl EtcdOptions {
         if members.is_empty() {
             return Err(wrong("it names at least one member"));
         }
+
         let prefix = prefix.trim_matches('/');
         if !prefix.chars().all(|c| c.is_ascii_graphic()) || prefix.contains(['?', '#']) {
             return Err(wrong("its path is the prefix of the keys"));
         }
         let prefix = if prefix.is_empty() { DEFAULT_PREFIX } else { prefix };
         let prefix = format!("/{prefix}/");
+
         Ok(EtcdOptions { members, prefix, has_tls, ca: None, certificate: None, user: None })
     }
 }
@@ -68,7 +70,7 @@ fn with_port(member: &str) -> Option<String> {
     (!authority.host().is_empty() && authority.port_u16().is_some()).then_some(member)
 }
 
-/// Without the password.
+/// Formats the address without the password.
 impl fmt::Display for EtcdOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.has_tls { "etcds" } else { "etcd" };

@@ -14,7 +14,7 @@ use tradewind_control::port::background;
 use tradewind_proto::etcd::AuthenticateRequest;
 use tradewind_proto::etcd::auth_client::AuthClient;
 
-/// A token; none where etcd has no users yet.
+/// An authentication token, or `None` if authentication is not in use.
 pub(super) type Token = Option<MetadataValue<Ascii>>;
 
 /// The user and the token of one orchestrator.
@@ -25,7 +25,7 @@ pub(super) struct Authentication {
 
 #[derive(Clone)]
 enum State {
-    /// There is no token; with the reason, if an attempt has failed.
+    /// There is no token. Holds the error if the last attempt has failed.
     Out(Option<Status>),
     UnderWay,
     In(Token),
@@ -36,9 +36,10 @@ impl Authentication {
         Authentication { user, state: watch::Sender::new(State::Out(None)) }
     }
 
-    /// The token for requests. `channel` leads to the member that is asked for a new one.
+    /// Returns the token for requests. If there is none yet, authenticates over `channel`.
     pub(super) async fn token(&self, channel: &Channel) -> Result<Token, Status> {
         let Some(user) = &self.user else { return Ok(None) };
+
         let mut changes = self.state.subscribe();
         self.state.send_if_modified(|state| {
             let is_out = matches!(state, State::Out(_));
@@ -48,6 +49,7 @@ impl Authentication {
             }
             is_out
         });
+
         loop {
             let state = changes.borrow_and_update().clone();
             match state {
@@ -65,16 +67,18 @@ impl Authentication {
         }
     }
 
-    /// Whether a refusal means that the token is no longer valid; the next request gets a new one.
+    /// Whether an error means that the token is no longer valid. If so, discards the token, so that
+    /// the next request authenticates again.
     pub(super) fn invalidates_token(&self, status: &Status, used: &Token) -> bool {
         let message = status.message();
         let is_over = status.code() == Code::Unauthenticated
             || message.contains("revision of auth store")
-            // Users were enabled since.
+            // Authentication was enabled in the meantime.
             || message.contains("user name is empty");
         if !is_over || self.user.is_none() {
             return false;
         }
+
         self.state.send_if_modified(|state| {
             let is_same = matches!(state, State::In(token) if token == used);
             if is_same {
@@ -91,20 +95,23 @@ async fn authenticate(channel: Channel, user: (String, String), state: watch::Se
     let request = AuthenticateRequest { name, password };
     let answer =
         timeout(AUTHENTICATION_TIMEOUT, AuthClient::new(channel).authenticate(request)).await;
+
     let result = match answer {
         Ok(Ok(answer)) => MetadataValue::try_from(answer.into_inner().token)
             .map(Some)
             .map_err(|_| Status::internal("etcd sent an unusable token")),
-        // `auth enable` comes later.
+        // The operator may run `auth enable` later.
         Ok(Err(status)) if status.message().contains("authentication is not enabled") => Ok(None),
         Ok(Err(status)) => Err(status),
         Err(_) => Err(Status::deadline_exceeded("etcd did not answer the authentication in time")),
     };
+
     state.send_replace(match result {
         Ok(token) => State::In(token),
         Err(status) => State::Out(Some(status)),
     });
 }
 
-/// With a high `--bcrypt-cost` a password takes seconds to check.
+/// The time limit of an authentication. With a high `--bcrypt-cost`, etcd takes seconds to check a
+/// password.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);

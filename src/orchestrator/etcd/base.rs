@@ -1,6 +1,7 @@
-//! The base of the log, which stands for all entries up to one, and large values in parts.
+//! The base of the log: a snapshot that replaces all entries up to a certain number.
 //!
-//! What an orchestrator reads that has no copy, or one from which no entry leads on.
+//! An orchestrator reads the base if it has no local copy, or if no entry continues its copy. This
+//! module also splits large values into parts.
 
 use bytes::Bytes;
 use tradewind_control::wire::log_proto::{Content, EntryHash, LogBase, LogId, LogValue};
@@ -13,18 +14,18 @@ use super::position::{LogPosition, Logged};
 
 /// Everything that a log holds.
 pub(crate) struct Whole {
-    /// Entries up to one of the log, as `LogEntries`; none where it has all since its beginning.
+    /// The base, encoded as `LogEntries`. It is empty if the log still has all its entries.
     pub(crate) base: Bytes,
-    /// Those that follow.
+    /// The entries after the base.
     pub(crate) entries: Vec<Bytes>,
     pub(crate) end: LogPosition,
 }
 
 impl SharedLog {
-    /// Everything that the log holds, for whom no entry leads on.
+    /// Reads the base and all entries after it.
     pub(crate) async fn whole(&self) -> Result<Whole, LogError> {
         let mut failed = lost("its entries do not follow each other");
-        // A newer base may remove what was to be read next.
+        // The read is retried, because a concurrent rebase may delete keys that were not read yet.
         for _ in 0..READINGS {
             match self.read_whole().await {
                 Ok(Some(whole)) => return Ok(whole),
@@ -38,6 +39,7 @@ impl SharedLog {
 
     async fn read_whole(&self) -> Result<Option<Whole>, LogError> {
         let (end, _) = self.state().await?.end.ok_or(LogError::Gone)?;
+
         let (mut position, mut base) = (LogPosition::start(end.log), Bytes::new());
         if let Some((held, _)) = self.held_base().await? {
             position.number = held.number;
@@ -47,6 +49,7 @@ impl SharedLog {
             };
             base = self.read_value("base-part", held.number, held.entries).await?;
         }
+
         let mut entries = Vec::new();
         loop {
             let answer = self.run(self.reads_after(position), LONG_TIMEOUT).await?;
@@ -63,13 +66,16 @@ impl SharedLog {
         }
     }
 
-    /// The hash of an entry of the first release, which names none, and the revision that added it. A
-    /// log that was begun with a base has no first entry: the base stands for it.
+    /// Computes the hash of an entry, which the first release did not store. Also returns the etcd
+    /// revision that added the entry.
+    ///
+    /// In a log that began with a base, the base takes the place of the first entry.
     pub(super) async fn hash_of(&self, number: u64) -> Result<Option<(EntryHash, i64)>, LogError> {
         if let Some(found) = self.read(&entry_key(number)).await? {
             let Logged { id, previous, entry, revision, .. } = self.read_entry(found).await?;
             return Ok(Some((EntryHash::of(previous, &id, &entry), revision)));
         }
+
         let held = self.held_base().await?.filter(|(base, _)| base.number == number);
         let Some((base, revision)) = held else { return Ok(None) };
         let id = base.entries.id;
@@ -83,8 +89,10 @@ impl SharedLog {
         found.map(|found| Ok((LogBase::decode(found.value)?, found.mod_revision))).transpose()
     }
 
-    /// Replaces the base by everything up to a position, and removes the entries before the last one: an
-    /// orchestrator that is a little behind still finds those after it.
+    /// Replaces the base with a snapshot at `position`.
+    ///
+    /// Only the entries before the previous base are removed, so that an orchestrator that lags
+    /// slightly still finds the entries that it needs.
     pub(crate) async fn rebase(
         &self,
         position: LogPosition,
@@ -94,13 +102,15 @@ impl SharedLog {
         if held.as_ref().is_some_and(|(base, _)| base.number >= position.number) {
             return Ok(());
         }
-        // The copy may be of another history than a log that was restored.
+        // If etcd was restored, the local copy may have a different history than the log.
         if matches!(self.newer(position).await?, Newer::Elsewhere) {
             return Ok(());
         }
+
         let (last, revision) = held.map_or((0, 0), |(base, revision)| (base.number, revision));
         let (number, hash) = (position.number, position.hash);
         let entries = self.value("base-part", number, entries).await?;
+
         let request = TxnRequest {
             compare: vec![
                 self.keys.unchanged(BASE, revision),
@@ -112,14 +122,14 @@ impl SharedLog {
                 self.keys.delete_before("log-part/", last),
                 self.keys.delete_before("base-part/", number),
             ],
-            // Parts that nobody needs are removed by the next base.
+            // After a failure, the next rebase removes the unused parts.
             failure: Vec::new(),
         };
         self.client.transact(request, LONG_TIMEOUT).await?;
         Ok(())
     }
 
-    /// A value, which is written in parts first if it is large.
+    /// Wraps bytes in a `LogValue`. A large value is first written to etcd in parts.
     pub(super) async fn value(
         &self,
         kind: &str,
@@ -161,6 +171,7 @@ impl SharedLog {
             Content::Inline(bytes) => return Ok(bytes),
             Content::Parts(parts) => parts,
         };
+
         let mut joined = Vec::new();
         for part in 0..parts {
             let key = format!("{}{part:08}", parts_key(kind, number, value.id));
@@ -171,5 +182,5 @@ impl SharedLog {
     }
 }
 
-/// How often the whole log is read anew, when some of it was removed meanwhile.
+/// How often reading the whole log is tried, if keys are removed during the read.
 const READINGS: usize = 5;

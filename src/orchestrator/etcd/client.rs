@@ -1,7 +1,7 @@
-//! Requests to a cluster of etcd: goes on with the next member when one fails or refuses.
+//! A client for an etcd cluster, which tries the next member when one fails or refuses.
 //!
-//! Every request may reach etcd twice. Callers send only what a repeat does not change, or compare
-//! revisions so that they notice. Invariant: an error says whether the request may have been done.
+//! Every request may reach etcd twice, so callers send idempotent requests or compare revisions.
+//! Invariant: an error shows whether the request may have taken effect.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,7 +34,6 @@ use super::address::EtcdOptions;
 use super::authentication::{Authentication, Token};
 use crate::connecting::{Connected, dial};
 
-/// A cluster of etcd.
 pub(super) struct Client {
     members: Vec<(String, Channel)>,
     /// The member that answered last.
@@ -42,7 +41,7 @@ pub(super) struct Client {
     authentication: Authentication,
 }
 
-/// Why etcd did not do as asked.
+/// Why a request to etcd has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EtcdError {
     /// No member could be reached, or none has a majority. Nothing was done.
@@ -56,14 +55,14 @@ pub(crate) enum EtcdError {
     Refused(String),
 }
 
-/// What one attempt at a member came to.
+/// How a request to one member has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// It refuses: another one may not. Nothing was done.
+    /// The member refused the request, but another member may accept it. Nothing was done.
     Refused,
     /// Nothing was done, and the same member may answer later.
     NotDone,
-    /// Nobody knows.
+    /// The request may or may not have taken effect.
     Lost,
 }
 
@@ -74,6 +73,7 @@ impl Client {
             .has_tls
             .then(|| ClientFiles::new(options.ca.as_slice(), options.certificate.as_deref()));
         let tls = tls.transpose().map_err(|error| refused(&error))?.map(Arc::new);
+
         let members = options.members.iter().map(|member| {
             let endpoint = Endpoint::from_shared(format!("http://{member}"))?;
             let endpoint = endpoint
@@ -85,6 +85,7 @@ impl Client {
             Ok((member.clone(), endpoint.connect_with_connector_lazy(connector)))
         });
         let members: Result<_, tonic::transport::Error> = members.collect();
+
         Ok(Client {
             members: members.map_err(|error| refused(&error))?,
             current: AtomicUsize::new(rand::random_range(0..options.members.len())),
@@ -105,7 +106,7 @@ impl Client {
         .await
     }
 
-    /// A lease for so many seconds.
+    /// Creates a lease with this time to live, and returns its id.
     pub(super) async fn grant(&self, seconds: i64) -> Result<i64, EtcdError> {
         let granted = self.call(BACKGROUND_TIMEOUT, |channel, token| async move {
             let request = LeaseGrantRequest { ttl: seconds, id: 0 };
@@ -134,7 +135,7 @@ impl Client {
         revoked.await.map(drop)
     }
 
-    /// Everything that happens to the keys of a range from a revision on.
+    /// Streams all changes to a range of keys, beginning at `start_revision`.
     pub(super) async fn watch(
         &self,
         key: Vec<u8>,
@@ -146,8 +147,9 @@ impl Client {
         let create = WatchRequest {
             request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
         };
+
         self.call(BACKGROUND_TIMEOUT, |channel, token| {
-            // The stream of requests stays open: its end would be the end of the watch.
+            // The request stream stays open, because closing it would end the watch.
             let requests = tokio_stream::StreamExt::chain(
                 tokio_stream::once(create.clone()),
                 tokio_stream::pending(),
@@ -161,7 +163,7 @@ impl Client {
         .await
     }
 
-    /// The own address on the way to this cluster: to a member on another machine, if there is one.
+    /// Returns the local IP address of the route to etcd. A member on another machine is preferred.
     pub(super) async fn own_address(&self) -> io::Result<IpAddr> {
         let mut own = Err(io::ErrorKind::NetworkUnreachable.into());
         for (member, _) in &self.members {
@@ -192,7 +194,7 @@ impl Client {
             let request = with_metadata(range.clone(), token);
             async move {
                 match KvClient::new(channel).range(request).await {
-                    // Compacted, or not there yet.
+                    // The revision is compacted, or does not exist yet.
                     Err(status) if status.code() == Code::OutOfRange => {
                         Ok(tonic::Response::new(false))
                     }
@@ -212,20 +214,23 @@ impl Client {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let until = Instant::now() + within;
-        // What each member said last.
+        // The last failure of each member is kept for the error message.
         let mut failures: Vec<Option<(Outcome, String)>> = vec![None; self.members.len()];
         let mut is_lost = false;
+
         loop {
             let index = self.current.load(Relaxed) % self.members.len();
             let (outcome, why) = match self.attempt(index, until, &send).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
+
             is_lost |= outcome == Outcome::Lost;
             failures[index] = Some((outcome, format!("{}: {why}", self.members[index].0)));
             let next = (index + 1) % self.members.len();
             // Another request may have gone on to the next member already.
             let _ = self.current.compare_exchange(index, next, Relaxed, Relaxed);
+
             let refuses = |one: &Option<(Outcome, String)>| {
                 one.as_ref().is_some_and(|(outcome, _)| *outcome == Outcome::Refused)
             };
@@ -241,6 +246,7 @@ impl Client {
                     (false, false) => EtcdError::Unreachable(why),
                 });
             }
+
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -259,11 +265,13 @@ impl Client {
         let token = timeout_at(until, self.authentication.token(channel)).await;
         let token =
             token.map_err(|_| (Outcome::NotDone, "authentication takes too long".to_owned()))?;
-        // No request was sent yet.
+
+        // The request itself was not sent yet, so it cannot have taken effect.
         let token = token.map_err(|status| match outcome_of(&status) {
             Outcome::Lost => (Outcome::NotDone, explained(&status)),
             outcome => (outcome, explained(&status)),
         })?;
+
         let deadline = until.min(Instant::now() + ATTEMPT_TIMEOUT);
         match timeout_at(deadline, send(channel.clone(), token.clone())).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
@@ -280,7 +288,8 @@ fn large(client: KvClient<Channel>) -> KvClient<Channel> {
     client.max_decoding_message_size(MESSAGE).max_encoding_message_size(MESSAGE)
 }
 
-/// With `hasleader`, a member without a majority says so at once.
+/// Adds the token to a request, and `hasleader`, which makes a member without a majority fail at
+/// once.
 fn with_metadata<T>(message: T, token: Token) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
@@ -290,11 +299,11 @@ fn with_metadata<T>(message: T, token: Token) -> Request<T> {
     request
 }
 
-/// What became of a request that ended so.
+/// Classifies the error of a request to one member.
 fn outcome_of(status: &Status) -> Outcome {
     let (code, message) = (status.code(), status.message());
     if std::error::Error::source(status).is_none() {
-        // An answer of the member.
+        // A status without a source comes from the member, not from the transport.
         let is_early = ["no leader", "too many requests"].iter().any(|why| message.contains(why));
         return match code {
             _ if is_early => Outcome::NotDone,
@@ -303,6 +312,7 @@ fn outcome_of(status: &Status) -> Outcome {
             _ => Outcome::Refused,
         };
     }
+
     match was_not_sent(status) {
         true if explained(status).contains(BAD_CERTIFICATE) => Outcome::Refused,
         true => Outcome::NotDone,
@@ -318,6 +328,7 @@ fn explained(status: &Status) -> String {
         text = cause.to_string();
         source = cause.source();
     }
+
     match text.as_str() {
         text if text.contains(BAD_CERTIFICATE) => {
             format!("{text}: name the CA of its certificate with --etcd-ca")
@@ -341,26 +352,29 @@ fn explained(status: &Status) -> String {
 async fn connect(tls: Option<Arc<ClientFiles>>, uri: Uri) -> Connected {
     let (host, stream) = dial(&uri).await?;
     let Some(tls) = tls else { return Ok(TokioIo::new(Box::new(stream))) };
-    // A renewed certificate counts from the next connection on.
+
+    // The files are reloaded, so that each new connection uses a renewed certificate.
     if let Err(error) = tls.reload() {
         tracing::warn!(%error, "the certificate files for etcd cannot be used; the last stay");
     }
+
     let name = ServerName::try_from(host).map_err(io::Error::other)?;
     let stream = TlsConnector::from(tls.current().any.clone()).connect(name, stream).await?;
     Ok(TokioIo::new(Box::new(stream)))
 }
 
-/// What rustls says of a certificate that it does not accept.
+/// The error text of rustls for a certificate that it rejects.
 const BAD_CERTIFICATE: &str = "invalid peer certificate";
-/// How long one member may take.
+/// The time limit of a request to one member.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_200);
-/// How long all members together may take, for requests that nobody waits for.
+/// The time limit of a background request, across all members.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Finds out that a member is gone without a word.
+/// The interval of HTTP/2 pings, which detect a member that has vanished without closing the
+/// connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Several entries of the log together.
+/// The size limit of a gRPC message, which must hold several entries of the log.
 const MESSAGE: usize = 64 << 20;
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! The shared log: entries with rising numbers, of which each has one writer and names the one before.
+//! The shared log: numbered entries, each with one writer and the hash of the previous entry.
 //!
-//! An entry is added by one transaction that compares the end of the log, so that of two writers
-//! one receives what the other wrote. `proto/tradewind/v1/log.proto` describes the keys. A
-//! transaction may reach etcd twice: what its failure branch does must be harmless after its
+//! An entry is appended by one transaction that checks the end of the log. If two writers race, the
+//! loser receives the winner's entry. `proto/tradewind/v1/log.proto` describes the keys.
+//!
+//! A transaction may reach etcd twice, so its failure branch must be harmless after its own
 //! success.
 
 use std::time::Duration;
@@ -27,48 +28,49 @@ pub(crate) struct SharedLog {
     pub(super) keys: Prefix,
 }
 
-/// What became of an entry.
+/// The result of an attempt to append an entry.
 #[derive(Debug)]
 pub(crate) enum Proposed {
-    /// It is the next one.
+    /// The entry was appended at this position.
     Added(LogPosition),
-    /// Others were added before it.
+    /// The entry was not appended, because the log has changed.
     Overtaken(Newer),
 }
 
-/// What came after a position.
+/// The result of reading the entries after a position.
 #[derive(Debug)]
 pub(crate) enum Newer {
-    /// These entries, and perhaps more; where there are none, the position is this one.
+    /// The next batch of entries, and the position after it. An empty batch means that the end of
+    /// the log is reached.
     Entries(Vec<Logged>, LogPosition),
-    /// No entry leads on from there: the next ones were removed for a newer base, or the log has
-    /// another history.
+    /// No entry continues the position. Either a rebase has removed the next entries, or the log
+    /// has a different history.
     Elsewhere,
 }
 
-/// What a log holds.
+/// The end and the members of the log at one moment.
 pub(crate) struct State {
-    /// None where there is no log.
+    /// The last position of the log, and the cluster key stored with it. `None` if there is no log.
     pub(crate) end: Option<(LogPosition, PublicKey)>,
     /// The running orchestrators.
     pub(crate) members: Vec<LogMember>,
-    /// The revision of etcd at which this was so.
+    /// The etcd revision at which this state was read.
     pub(crate) revision: i64,
 }
 
-/// What the driver receives about the log.
+/// An event of the shared log, which the driver receives.
 pub(crate) enum News {
-    /// New entries, perhaps known already.
+    /// Entries from the watch, which the driver may already have.
     Entries(Vec<Logged>),
-    /// What became of the entry with this id.
+    /// The result of appending the entry with this id.
     Proposed(LogId, Result<Proposed, LogError>),
-    /// What came after the driver's position.
+    /// The result of reading the entries after the driver's position.
     Newer(Result<Newer, LogError>),
-    /// Everything that it holds.
+    /// The result of reading the whole log.
     Whole(Result<Whole, LogError>),
-    /// Whether a new log was begun; `None` where there was one.
+    /// The result of beginning a new log. `None` means that a log already existed.
     Begun(Result<Option<LogPosition>, LogError>),
-    /// How far the log goes.
+    /// The result of polling the log's end and members.
     State(Result<State, LogError>),
 }
 
@@ -77,10 +79,10 @@ pub(crate) enum News {
 pub(crate) enum LogError {
     #[error("{0}")]
     Etcd(#[from] EtcdError),
-    /// A newer release wrote it. Nothing was changed.
+    /// A newer release wrote the log. Nothing was changed.
     #[error("a newer release wrote the log in etcd: start that one")]
     Newer,
-    /// There is none. Nothing was changed.
+    /// etcd has no log. Nothing was changed.
     #[error(
         "the log of the rules is not in etcd any more: put a backup of etcd back, or run `tradewind \
          orchestrator recover`, which begins a new log with the rules that are here"
@@ -89,7 +91,7 @@ pub(crate) enum LogError {
     /// The copy on disk cannot be read. Nothing was changed.
     #[error("the copy of the rules cannot be read: {0}")]
     Store(String),
-    /// What is stored does not add up. Nothing was changed.
+    /// The data in etcd is inconsistent. Nothing was changed.
     #[error(
         "the log in etcd is damaged ({0}): put a backup of etcd back, or delete all keys under the \
          prefix of --store and run `tradewind orchestrator recover`, which begins a new log with the \
@@ -103,7 +105,7 @@ impl SharedLog {
         Ok(SharedLog { client: Client::new(options)?, keys: Prefix(options.prefix.clone()) })
     }
 
-    /// Its end, and who takes part.
+    /// Reads the end of the log and its members.
     pub(crate) async fn state(&self) -> Result<State, LogError> {
         let reads = vec![self.keys.get(HEAD), self.keys.get(LAST), self.members()];
         let answer = self.run(reads, QUICKLY).await?;
@@ -112,21 +114,23 @@ impl SharedLog {
         Ok(State { end: read_end(&mut found)?, members: read_members(&mut found), revision })
     }
 
-    /// Begins a log where there is none; `None` if there is one.
+    /// Begins a new log, and returns its position. Returns `None` if a log already exists.
     pub(crate) async fn begin(
         &self,
         key: PublicKey,
         base: Option<Vec<u8>>,
     ) -> Result<Option<LogPosition>, LogError> {
         let mut position = LogPosition::start(rand::random());
-        // What another log left would be taken for a part of this one.
+        // Keys left over from an earlier log would be mistaken for entries of the new one.
         let mut writes = vec![self.keys.delete(LOG), self.keys.delete("log-part/")];
         if let Some(base) = base {
-            // Whoever has nothing must not take itself for complete where there is a base.
+            // The base has number 1, so that an orchestrator with an empty copy does not consider
+            // itself up to date.
             position.number = 1;
             let base = Bytes::from(base);
             let entries = self.value("base-part", position.number, base.clone()).await?;
             position.hash = Some(EntryHash::of(None, &entries.id, &base));
+
             let own = parts_key("base-part", position.number, entries.id);
             writes.extend(self.keys.delete_others("base-part/", &own));
             let base = LogBase { number: position.number, entries, hash: position.hash };
@@ -135,6 +139,7 @@ impl SharedLog {
             writes.extend([self.keys.delete_key(BASE), self.keys.delete("base-part/")]);
         }
         writes.extend(self.end_of_log(&position, key));
+
         let compare = vec![self.keys.unchanged(HEAD, 0)];
         let failure = vec![self.keys.get(HEAD), self.keys.get(LAST)];
         let request = TxnRequest { compare, success: writes, failure };
@@ -146,31 +151,34 @@ impl SharedLog {
                 ..position
             }));
         }
-        // The first attempt may have been done, and its answer lost.
+
+        // A first attempt may have succeeded although its response was lost.
         let end = read_end(&mut Found::of(answer))?;
         Ok(end.map(|(end, _)| end).filter(|end| end.log == position.log))
     }
 
-    /// Ends the log, if this is still its last entry. The entries stay until another log begins.
+    /// Ends the log, if `last` is still its last position. The entries stay until another log
+    /// begins.
     pub(crate) async fn end(&self, last: LogPosition) -> Result<bool, LogError> {
         let Newer::Entries(entries, end) = self.newer(last).await? else { return Ok(false) };
         if !entries.is_empty() {
             return Ok(false);
         }
+
         let request = TxnRequest {
             compare: vec![self.keys.unchanged(HEAD, end.revision)],
             success: vec![self.keys.delete_key(HEAD), self.keys.delete_key(LAST)],
             failure: vec![self.keys.get(HEAD)],
         };
         let answer = self.client.transact(request, LONG_TIMEOUT).await?;
-        // A first attempt may have been done, and its answer lost.
+        // A first attempt may have succeeded although its response was lost.
         Ok(answer.succeeded || Found::of(answer).next_one().is_none())
     }
 
     /// Adds an entry after `last`, if that is still the end.
     ///
     /// # Errors
-    /// Where `may_be_done` says so it may have been added, or may still be.
+    /// If `may_be_done` is true for the error, the entry may have been added, or may still be.
     pub(crate) async fn propose(
         &self,
         last: LogPosition,
@@ -180,6 +188,7 @@ impl SharedLog {
         let number = last.number + 1;
         let hash = Some(EntryHash::of(last.hash, &id, &entry));
         let position = LogPosition { number, hash, is_named: true, ..last };
+
         let is_large = entry.len() > INLINE;
         let content = match is_large {
             true => self.write_parts("log-part", number, id, &entry).await?,
@@ -188,30 +197,35 @@ impl SharedLog {
         let value = LogValue { id, content, previous: last.hash };
         let mut writes = vec![self.keys.put(&entry_key(number), value.encode())];
         writes.extend(self.end_of_log(&position, key));
+
         let mut compare = vec![self.keys.unchanged(HEAD, last.revision)];
-        // A restored etcd may come to the same revision with other entries.
+        // The hash is compared too, because a restored etcd may reach the same revision with other
+        // entries.
         compare.extend(last.is_named.then(|| self.keys.has_value(LAST, last.last())));
         let request = TxnRequest { compare, success: writes, failure: self.reads_after(last) };
         let answer = self.client.transact(request, WRITE).await?;
         if answer.succeeded {
             return Ok(Proposed::Added(LogPosition { revision: revision_of(&answer), ..position }));
         }
+
         let newer = self.read_newer(last, answer, false).await?;
-        // The first attempt was done, and its answer was lost.
+        // A first attempt may have succeeded although its response was lost.
         if let Newer::Entries(entries, _) = &newer
             && let Some(own) = entries.first().filter(|first| first.id == id)
         {
             return Ok(Proposed::Added(LogPosition { revision: own.revision, ..position }));
         }
+
         if is_large {
-            // If this fails, the next base removes them.
+            // If this fails, the next rebase removes the unused parts.
             let parts = parts_key("log-part", number, id);
             drop(self.run(vec![self.keys.delete(&parts)], QUICKLY).await);
         }
         Ok(Proposed::Overtaken(newer))
     }
 
-    /// The entries after a position; all of them once it answers with none.
+    /// Reads the next batch of entries after a position. An empty batch means that there are no
+    /// more.
     pub(crate) async fn newer(&self, last: LogPosition) -> Result<Newer, LogError> {
         let last = match last.hash {
             Some(_) => last,
@@ -220,11 +234,13 @@ impl SharedLog {
                 None => return Ok(Newer::Elsewhere),
             },
         };
+
         let answer = self.run(self.reads_after(last), WRITE).await?;
         self.read_newer(last, answer, false).await
     }
 
-    /// The end of a copy that the first release made, with its hash, if the log still shows it.
+    /// Adds the missing hash to a position that the first release stored. Returns `None` if the log
+    /// no longer has that entry.
     async fn find(&self, last: LogPosition) -> Result<Option<LogPosition>, LogError> {
         let found = self.hash_of(last.number).await?;
         let found = found.filter(|(_, revision)| *revision == last.revision);
@@ -236,9 +252,10 @@ impl SharedLog {
         vec![self.keys.get(HEAD), self.keys.get(LAST), self.members(), entries]
     }
 
-    /// What `reads_after` found. Entries that do not name the one before are believed where
-    /// `is_whole` says that there is nothing to compare with, or while an orchestrator of the first
-    /// release takes part.
+    /// Parses the response to the operations of `reads_after`.
+    ///
+    /// An entry without the hash of its predecessor is accepted only when the whole log is read
+    /// (`is_whole`), or while an orchestrator of the first release is a member.
     pub(super) async fn read_newer(
         &self,
         last: LogPosition,
@@ -249,6 +266,7 @@ impl SharedLog {
         let (end, _) = read_end(&mut found)?.ok_or(LogError::Gone)?;
         let members = read_members(&mut found);
         let unnamed = is_whole || members.iter().any(|member| !member.names_previous);
+
         if end.log != last.log {
             return Ok(Newer::Elsewhere);
         }
@@ -258,6 +276,7 @@ impl SharedLog {
             let end = LogPosition { hash: last.hash.or(end.hash), ..end };
             return Ok(if is_end { Newer::Entries(Vec::new(), end) } else { Newer::Elsewhere });
         }
+
         let (mut entries, mut position) = (Vec::new(), last);
         for found in found.next() {
             let logged = self.read_entry(found).await?;
@@ -272,13 +291,14 @@ impl SharedLog {
         let number = std::str::from_utf8(&found.key).ok().and_then(|key| key.rsplit('/').next());
         let number = number.and_then(|number| number.parse().ok());
         let number = number.ok_or_else(|| lost("the number of an entry"))?;
+
         let value = LogValue::decode(found.value)?;
         let (id, previous, revision) = (value.id, value.previous, found.mod_revision);
         let entry = self.read_value("log-part", number, value).await?;
         Ok(Logged { number, revision, id, previous, entry })
     }
 
-    /// Without a condition.
+    /// Runs operations in one unconditional transaction.
     pub(super) async fn run(
         &self,
         operations: Vec<RequestOp>,
@@ -296,7 +316,7 @@ impl SharedLog {
         self.keys.range(MEMBERS, MEMBERS, MEMBERS_LIMIT)
     }
 
-    /// Both keys that say where the log ends.
+    /// Returns the writes of the keys `head` and `last`, which record where the log ends.
     fn end_of_log(&self, position: &LogPosition, key: PublicKey) -> [RequestOp; 2] {
         let head = LogHead { log: position.log, number: position.number, key };
         [self.keys.put(HEAD, head.encode()), self.keys.put(LAST, position.last())]
@@ -307,6 +327,7 @@ impl SharedLog {
 fn read_end(found: &mut Found) -> Result<Option<(LogPosition, PublicKey)>, LogError> {
     let (head, last) = (found.next_one(), found.next_one());
     let Some(found) = head else { return Ok(None) };
+
     let LogHead { log, number, key } = LogHead::decode(&found.value)?;
     let position = LogPosition { number, revision: found.mod_revision, ..LogPosition::start(log) };
     Ok(Some((position.named_by(&last.map_or_else(Bytes::new, |last| last.value)), key)))
@@ -335,7 +356,7 @@ pub(super) fn lost(what: &str) -> LogError {
 
 #[cfg(test)]
 impl SharedLog {
-    /// As an operator does with `etcdctl del --prefix`; everything without a folder.
+    /// Deletes a folder of keys, like `etcdctl del --prefix`. An empty `folder` deletes everything.
     pub(crate) async fn remove(&self, folder: &str) {
         self.run(vec![self.keys.delete(folder)], LONG_TIMEOUT).await.unwrap();
     }
@@ -347,7 +368,7 @@ impl LogError {
         matches!(self, LogError::Etcd(EtcdError::Unanswered(_)))
     }
 
-    /// Whether it may pass by itself.
+    /// Whether the error may be temporary.
     pub(crate) fn is_passing(&self) -> bool {
         matches!(self, LogError::Etcd(EtcdError::Unanswered(_) | EtcdError::Unreachable(_)))
     }
@@ -372,14 +393,13 @@ const LAST: &str = "last";
 pub(super) const BASE: &str = "base";
 pub(super) const LOG: &str = "log/";
 pub(super) const MEMBERS: &str = "orchestrators/";
-/// The largest value: etcd takes requests of up to 1.5 MiB.
+/// The size limit of one value, because etcd accepts requests of up to 1.5 MiB.
 pub(super) const INLINE: usize = 1 << 20;
-/// Entries that are read at once.
 const ENTRIES: i64 = 32;
 const MEMBERS_LIMIT: i64 = 64;
 /// How long a write waits for a majority: an election takes one to two seconds.
 const WRITE: Duration = Duration::from_millis(4_500);
-/// For requests that are repeated soon.
+/// The timeout of requests that are repeated soon anyway.
 const QUICKLY: Duration = Duration::from_millis(2_500);
 /// The timeout of requests on which a start or a large write depends.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(10);

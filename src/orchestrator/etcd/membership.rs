@@ -10,14 +10,15 @@ use super::log::{LOG, LONG_TIMEOUT, LogError, Logged, MEMBERS, SharedLog};
 use super::operations::after;
 
 impl SharedLog {
-    /// Entries that are added after a revision of etcd, as they are added.
+    /// Watches for entries that are appended after this etcd revision.
     pub(crate) async fn watch(&self, revision: i64) -> Result<Watch<'_>, LogError> {
         let (key, end) = (self.keys.key(LOG), after(self.keys.key(LOG)));
         let events = self.client.watch(key, end, revision + 1).await?;
         Ok(Watch { log: self, events })
     }
 
-    /// Makes this orchestrator known to the others for as long as the lease is kept.
+    /// Registers this orchestrator as a member. Returns the lease that keeps the registration
+    /// alive.
     pub(crate) async fn join(&self, url: &str) -> Result<i64, LogError> {
         let lease = self.client.grant(LEASE).await?;
         let member = LogMember { url: url.to_owned(), names_previous: true };
@@ -31,13 +32,13 @@ impl SharedLog {
         Ok(self.client.keep(lease).await? && self.read(&member_key(lease)).await?.is_some())
     }
 
-    /// Ends it.
+    /// Ends the membership by revoking its lease.
     pub(crate) async fn leave(&self, lease: i64) {
-        // It expires by itself.
+        // A failure is harmless, because the lease expires.
         drop(self.client.revoke(lease).await);
     }
 
-    /// The own address of a connection to etcd: others reach this machine there.
+    /// Returns the local IP address of the route to etcd, at which others can reach this machine.
     pub(crate) async fn own_address(&self) -> std::io::Result<std::net::IpAddr> {
         self.client.own_address().await
     }
@@ -48,7 +49,7 @@ impl SharedLog {
     }
 }
 
-/// New entries of a log.
+/// A stream of the entries that are appended to the log.
 pub(crate) struct Watch<'a> {
     log: &'a SharedLog,
     events: Streaming<WatchResponse>,
@@ -63,6 +64,7 @@ impl Watch<'_> {
         if answer.canceled {
             return Err(unreachable(&answer.cancel_reason));
         }
+
         let mut entries = Vec::new();
         for event in answer.events {
             let is_new = event.r#type() == EventType::Put;
@@ -78,5 +80,6 @@ fn member_key(lease: i64) -> String {
     format!("{MEMBERS}{lease:016x}")
 }
 
-/// Seconds after which an orchestrator that is gone is not named to nodes any more.
+/// The lifetime of a membership lease in seconds. After it, nodes are no longer referred to an
+/// orchestrator that is gone.
 const LEASE: i64 = 5;

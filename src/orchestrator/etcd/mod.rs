@@ -1,9 +1,13 @@
 //! The store that several orchestrators share: a log in etcd.
 //!
-//! `client` sends requests to a cluster of etcd, `authentication` gets its token. `log` keeps
-//! entries in it: `position` says what follows what, `base` stands for entries that were removed,
-//! `membership` names those who take part, `operations` are the parts of transactions. `address`
-//! reads what an operator says about it. What entries mean is not known here.
+//! - `address` parses the address of the store.
+//! - `client` sends requests to etcd, with the token from `authentication`.
+//! - `log` appends and reads entries, in transactions built from `operations`.
+//! - `position` checks that an entry continues a history.
+//! - `base` keeps the snapshot that replaces old entries.
+//! - `membership` registers the running orchestrators.
+//!
+//! This module does not interpret the entries.
 
 pub mod address;
 mod authentication;

@@ -1,4 +1,4 @@
-//! The parts of transactions: what is read, written, removed and compared under the prefix.
+//! Builds the reads, writes, deletions and conditions of etcd transactions.
 
 use bytes::Bytes;
 use tradewind_proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -8,7 +8,7 @@ use tradewind_proto::etcd::{
     Compare, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, TxnResponse,
 };
 
-/// All keys of one log begin so; it ends with a slash.
+/// The prefix of all keys of one log, which ends with a slash.
 pub(super) struct Prefix(pub(super) String);
 
 impl Prefix {
@@ -20,7 +20,7 @@ impl Prefix {
         self.put_for(key, value, 0)
     }
 
-    /// Until a lease ends.
+    /// Writes a key that etcd deletes when the lease ends.
     pub(super) fn put_for(&self, key: &str, value: impl Into<Bytes>, lease: i64) -> RequestOp {
         let put = PutRequest { key: self.key(key).into(), value: value.into(), lease };
         RequestOp { request: Some(Request::RequestPut(put)) }
@@ -31,7 +31,7 @@ impl Prefix {
         RequestOp { request: Some(Request::RequestRange(range)) }
     }
 
-    /// Some of the keys from one on, up to the last one of a folder.
+    /// Reads up to `limit` keys, from the key `from` to the end of `folder`.
     pub(super) fn range(&self, from: &str, folder: &str, limit: i64) -> RequestOp {
         let (key, range_end) = (self.key(from).into(), after(self.key(folder)).into());
         let range = RangeRequest { key, range_end, limit, ..RangeRequest::default() };
@@ -42,23 +42,24 @@ impl Prefix {
         delete(self.key(key), Vec::new())
     }
 
-    /// Everything in a folder.
+    /// Deletes all keys in a folder.
     pub(super) fn delete(&self, folder: &str) -> RequestOp {
         delete(self.key(folder), after(self.key(folder)))
     }
 
-    /// Everything in a folder with a lower number.
+    /// Deletes the keys in a folder whose number is below `number`.
     pub(super) fn delete_before(&self, folder: &str, number: u64) -> RequestOp {
         delete(self.key(folder), self.key(&format!("{folder}{number:020}")))
     }
 
-    /// Everything in a folder except for this folder in it.
+    /// Deletes all keys in a folder, except the subfolder `kept`.
     pub(super) fn delete_others(&self, folder: &str, kept: &str) -> [RequestOp; 2] {
         let (begin, end) = (self.key(folder), after(self.key(folder)));
         [delete(begin, self.key(kept)), delete(after(self.key(kept)), end)]
     }
 
-    /// That a key was last changed at this revision; 0 where there is none.
+    /// The condition that a key was last changed at this revision. Revision 0 means that the key
+    /// does not exist.
     pub(super) fn unchanged(&self, key: &str, revision: i64) -> Compare {
         self.compare(key, CompareTarget::Mod, TargetUnion::ModRevision(revision))
     }
@@ -77,7 +78,7 @@ impl Prefix {
     }
 }
 
-/// What each read of a transaction found, in their order.
+/// The results of the reads of a transaction, in order.
 pub(super) struct Found(std::vec::IntoIter<Vec<KeyValue>>);
 
 impl Found {
@@ -104,7 +105,7 @@ fn delete(key: Vec<u8>, range_end: Vec<u8>) -> RequestOp {
     RequestOp { request: Some(Request::RequestDeleteRange(delete)) }
 }
 
-/// The end of the range of all keys that begin so; they end with a slash.
+/// Returns the exclusive end of the range of keys with this prefix, which must end with a slash.
 pub(super) fn after(mut prefix: Vec<u8>) -> Vec<u8> {
     if let Some(last) = prefix.last_mut() {
         *last += 1;

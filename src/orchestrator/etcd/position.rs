@@ -1,34 +1,35 @@
-//! Positions in the shared log, and whether an entry continues what leads to a position.
+//! Positions in the shared log, and the check that an entry continues a position.
 //!
-//! Numbers are not enough: after etcd was restored or emptied, equal ones may mean different
-//! histories. Invariant: whoever is at equal positions has taken the same entries.
+//! A position includes a hash, because after etcd was restored or emptied the same number may
+//! belong to a different history. Invariant: orchestrators at equal positions have applied the same
+//! entries.
 
 use bytes::Bytes;
 use tradewind_control::wire::log_proto::{EntryHash, LogId};
 
-/// A position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogPosition {
     pub(crate) log: LogId,
     /// The number of the last entry that is known.
     pub(crate) number: u64,
-    /// The revision of etcd that added it.
+    /// The etcd revision that added the last entry.
     pub(crate) revision: i64,
-    /// None in a copy that the first release made, until the entry was read again.
+    /// The hash of the last entry. In a copy written by the first release, it is `None` until that
+    /// entry is read again.
     pub(crate) hash: Option<EntryHash>,
-    /// Whether the key `last` has this hash: the first release does not write it.
+    /// Whether the etcd key `last` holds `hash`. The first release does not write that key.
     pub(crate) is_named: bool,
 }
 
-/// An entry as it was read.
+/// An entry that was read from the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Logged {
     pub(crate) number: u64,
-    /// The revision of etcd that added it.
+    /// The etcd revision that added the entry.
     pub(crate) revision: i64,
-    /// Chosen by its writer.
+    /// A random id, by which the writer recognises its own entry.
     pub(crate) id: LogId,
-    /// The entry before it; none where the first release wrote it.
+    /// The hash of the previous entry. `None` if the first release wrote this entry.
     pub(crate) previous: Option<EntryHash>,
     pub(crate) entry: Bytes,
 }
@@ -40,19 +41,20 @@ impl LogPosition {
         LogPosition { log, number: 0, revision: 0, hash, is_named: false }
     }
 
-    /// Where an orchestrator is that knows of no log.
+    /// The position of an orchestrator that knows no log.
     pub(crate) fn nowhere() -> LogPosition {
         LogPosition::start(LogId::default())
     }
 
-    /// The position after an entry, if that continues this one. One that names no entry before it may do
-    /// so where `unnamed` ones are expected.
+    /// Returns the position after `next`, if that entry continues this position. If a hash is
+    /// missing for the comparison, the entry is accepted only with `unnamed`.
     pub(crate) fn after(&self, next: &Logged, unnamed: bool) -> Option<LogPosition> {
         let continues = match (next.previous, self.hash) {
             (Some(previous), Some(hash)) => previous == hash,
             _ => unnamed,
         };
         let fits = continues && next.number == self.number + 1;
+
         let hash = || EntryHash::of(next.previous, &next.id, &next.entry);
         fits.then(|| LogPosition {
             log: self.log,
@@ -63,7 +65,7 @@ impl LogPosition {
         })
     }
 
-    /// Whether this is the end of a log as it was read from etcd.
+    /// Whether this position matches `end`, the end of the log that was read from etcd.
     pub(crate) fn is_end(&self, end: &LogPosition) -> bool {
         let is_same = match (self.hash, end.hash) {
             (Some(own), Some(last)) => own == last,
@@ -89,12 +91,14 @@ impl LogPosition {
         }
     }
 
-    /// For the copy on disk, as the first release reads it.
+    /// Encodes the position for the copy on disk, without its hash, so that the first release can
+    /// read it.
     pub(crate) fn encode(&self) -> Vec<u8> {
         [&self.log[..], &self.number.to_le_bytes(), &self.revision.to_le_bytes()].concat()
     }
 
-    /// The rest, apart from it: `last`, and whether the key says so.
+    /// Encodes what `encode` leaves out: the value of the key `last`, which includes the hash, and
+    /// `is_named`.
     pub(crate) fn encode_name(&self) -> Vec<u8> {
         match self.hash {
             Some(_) => [&self.last()[..], &[u8::from(self.is_named)]].concat(),
@@ -102,7 +106,8 @@ impl LogPosition {
         }
     }
 
-    /// A name of another position is one that the first release has left.
+    /// Decodes the outputs of `encode` and `encode_name`. A `name` that belongs to another position
+    /// is ignored, because the first release does not update it.
     pub(crate) fn decode(bytes: &[u8], name: Option<&[u8]>) -> Option<LogPosition> {
         let (log, rest) = bytes.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
@@ -115,6 +120,7 @@ impl LogPosition {
         if number == 0 {
             return Some(position);
         }
+
         let (is_named, last) = name.and_then(|name| name.split_last()).unwrap_or((&0, &[]));
         let named = position.named_by(last);
         Some(LogPosition { is_named: named.is_named && *is_named == 1, ..named })

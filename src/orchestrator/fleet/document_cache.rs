@@ -1,4 +1,4 @@
-//! What is kept from one document of the fleet to the next: its text, and the rules that it lists.
+//! Caches the text of the fleet document, and the decoded rules that it lists.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,34 +16,36 @@ use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::wire::document::decode_rule_data;
 
-/// How long a document serves the dashboard at least.
+/// The minimum time for which dashboards are served the same document.
 const MIN_LIFETIME: Duration = Duration::from_millis(450);
-/// A document is kept this many times as long as it took to make: the dashboard of a very large
-/// fleet takes a twentieth of a core, and is renewed less often.
+/// A document is cached for this multiple of the time that it took to build. The dashboard of a
+/// very large fleet thus uses a twentieth of a core, and is refreshed less often.
 const LIFETIME_FACTOR: u32 = 20;
-/// The same for the outline, which nobody looks at while the orchestrator runs.
+/// The outline is cached for this multiple of the time that it took to build. It may be older than
+/// a document, because nodes show it only when they have lost the orchestrator.
 const OUTLINE_LIFETIME_FACTOR: u32 = 500;
 
-/// The last document, and what the next one is made with.
 #[derive(Default)]
 pub(crate) struct DocumentCache {
-    /// Few have not expired, because each one lasts in proportion to the time that it took.
+    /// The latest document for each selection. The map stays small, because each lifetime is
+    /// proportional to the build time.
     last: Mutex<BTreeMap<Selection, Document>>,
-    /// The listed rules: decoding them anew each second would cost more than the rest.
+    /// The decoded rules that the document lists. Decoding them each second would cost more than
+    /// the rest of the document.
     rules: Mutex<Rules>,
-    /// With the time at which it expires.
+    /// The latest outline, with its expiry time.
     outline: Mutex<Option<(Moment, Arc<Outline>)>>,
 }
 
 struct Document {
     text: Bytes,
-    /// When its facts were read.
+    /// When the document's data was read.
     made_at: Moment,
-    /// Until when it serves the dashboard.
+    /// Until when dashboards are served this document.
     expires_at: Moment,
 }
 
-/// Who reads a document, which decides how old it may be.
+/// The kind of client that reads a document, which decides how old the document may be.
 #[derive(Clone, Copy)]
 pub(crate) enum Reader {
     /// Dashboards read again every second, and any number of them may be open.
@@ -65,6 +67,7 @@ impl DocumentCache {
         let asked_at = clock.now();
         let mut last = self.last.locked();
         let now = clock.now();
+
         let usable = last.get(selection).filter(|last| match reader {
             Reader::Dashboard => now < last.expires_at,
             Reader::Command => asked_at < last.made_at,
@@ -72,6 +75,7 @@ impl DocumentCache {
         if let Some(last) = usable {
             return last.text.clone();
         }
+
         let text = Bytes::from(make(now).to_string());
         let expires_at = now + MIN_LIFETIME.max(clock.now().since(now) * LIFETIME_FACTOR);
         last.retain(|_, document| now < document.expires_at);
@@ -79,7 +83,7 @@ impl DocumentCache {
         text
     }
 
-    /// The last outline, or a new one from `make` if that has expired.
+    /// Returns the cached outline, or a new one from `make` if the cached one has expired.
     pub(crate) fn outline(
         &self,
         clock: Clock,
@@ -88,6 +92,7 @@ impl DocumentCache {
         let mut last = self.outline.locked();
         let now = clock.now();
         last.take_if(|(expires_at, _)| *expires_at <= now);
+
         let (_, outline) = last.get_or_insert_with(|| {
             let outline = Arc::new(make(now));
             (now + outline::INTERVAL.min(clock.now().since(now) * OUTLINE_LIFETIME_FACTOR), outline)
@@ -100,7 +105,7 @@ impl DocumentCache {
     }
 }
 
-/// Decodes these rules. Those that have not changed are taken from `before`.
+/// Decodes the chosen rules. Unchanged rules are reused from `before`.
 pub(super) fn decode_rules<'a>(
     ledger: &Ledger,
     chosen: impl IntoIterator<Item = &'a RuleId>,

@@ -1,6 +1,7 @@
-//! Which ledgers are being fetched from followers: each head from one of them.
+//! Ensures that the ledger with a given head is fetched from only one follower.
 //!
-//! Decides nothing about heads. Invariant: a claim ends with its stream, and others are notified.
+//! This module does not decide which heads are needed. Invariant: a claim ends with its stream, and
+//! the other streams are then notified.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -14,7 +15,8 @@ use tradewind_model::lock::Locked;
 /// Which ledgers are being fetched from followers.
 #[derive(Default)]
 pub(crate) struct Fetches {
-    // By head: the stream that it is fetched over; none once it has come.
+    // Maps each head to the stream that fetches its ledger, or to `None` once the ledger has
+    // arrived.
     claimed: Mutex<BTreeMap<(Position, Fingerprint), Option<StreamId>>>,
     freed: watch::Sender<()>,
 }
@@ -24,7 +26,8 @@ impl Fetches {
         self.claimed.locked()
     }
 
-    /// Whether this stream is to fetch the ledger with this head.
+    /// Claims the fetch of the ledger with this head for a stream. Returns `false` if it is already
+    /// claimed.
     pub(crate) fn claim(&self, head: &Head, stream: StreamId) -> bool {
         let mut claimed = self.claimed();
         let key = (head.position(), head.fingerprint);
@@ -35,31 +38,33 @@ impl Fetches {
         true
     }
 
-    /// The ledger has come: nobody else needs to fetch it until `clear`.
+    /// Records that a ledger has arrived, so that no stream fetches it again until `clear`.
     pub(crate) fn arrived(&self, head: &Head) {
         self.claimed().insert((head.position(), head.fingerprint), None);
         self.freed.send_replace(());
     }
 
-    /// A stream ended: what it had not fetched yet is free.
+    /// Releases the unfinished claims of a stream that has ended.
     pub(crate) fn release(&self, stream: StreamId) {
         let mut claimed = self.claimed();
         let before = claimed.len();
         claimed.retain(|_, by| *by != Some(stream));
         let freed = claimed.len() < before;
         drop(claimed);
+
         if freed {
             self.freed.send_replace(());
         }
     }
 
-    /// What came was merged or given up: whatever is still lacking may be fetched again.
+    /// Forgets the ledgers that have arrived, once they are merged or abandoned. Any that are still
+    /// needed can then be fetched again.
     pub(crate) fn clear(&self) {
         self.claimed().retain(|_, by| by.is_some());
         self.freed.send_replace(());
     }
 
-    /// Whether no ledger is under way.
+    /// Whether no ledger is being fetched.
     pub(crate) fn is_idle(&self) -> bool {
         self.claimed().values().all(Option::is_none)
     }

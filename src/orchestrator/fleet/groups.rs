@@ -1,7 +1,7 @@
 //! Forgets the nodes of groups that have left; `engine::groups` decides which.
 //!
-//! They are forgotten as an operator would do it, so the store and the other orchestrators follow.
-//! The ledger does not change.
+//! This uses the same command as an operator does, so the store and the other orchestrators forget
+//! the nodes too. The ledger does not change.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::state::FleetState;
 use crate::command::{Command, DriverError};
 use crate::records::Records;
 
-/// How often lost nodes are looked for. A goodbye does not wait for it.
+/// How often to check for lost nodes. A node that says goodbye triggers a check at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets departed nodes until the orchestrator ends.
@@ -33,9 +33,10 @@ pub(crate) async fn run(
             match forget_all(&records, nodes).await {
                 Ok(0) => {}
                 Ok(nodes) => tracing::info!(nodes, "forgot nodes of groups that have left"),
-                // `check` says why the store takes no writes.
+                // `tradewind check` already reports why the store accepts no writes.
                 Err(error) => tracing::debug!(%error, "nodes that have left are not forgotten yet"),
             }
+
             // A timeout is the usual case.
             let _ = tokio::time::timeout(POLL_INTERVAL, fleet.departures.notified()).await;
         };
@@ -46,12 +47,13 @@ pub(crate) async fn run(
     }
 }
 
-/// Forgets those of these nodes that are not connected, and returns how many that were.
+/// Forgets the given nodes unless they are connected. Returns how many were forgotten.
 pub(crate) async fn forget_all(
     records: &Records,
     nodes: Vec<NodeId>,
 ) -> Result<usize, DriverError> {
-    // All are sent before the first is awaited, so that the driver stores them together.
+    // All commands are sent before the first reply is awaited, so that the driver stores them
+    // together.
     let mut answers = Vec::with_capacity(nodes.len());
     for node in nodes {
         let (reply, answer) = oneshot::channel();
@@ -59,6 +61,7 @@ pub(crate) async fn forget_all(
         sent.map_err(|_| DriverError::Stopped)?;
         answers.push(answer);
     }
+
     let mut forgotten = 0;
     for answer in answers {
         let forgetting = answer.await.map_err(|_| DriverError::Stopped)??;

@@ -58,12 +58,13 @@ impl Heartbeats {
         let _ = self.to_others.send(Arc::new(heartbeat));
     }
 
-    /// The heartbeats that are passed on from now on.
+    /// Subscribes to the heartbeats that are passed on to other orchestrators.
     pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<SyncReport>> {
         self.to_others.subscribe()
     }
 
-    /// The sources that fail or are silent, and the warnings of the others.
+    /// Returns findings for sources that fail or are silent, and the warnings of the remaining
+    /// sources.
     pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
         let statuses = self.statuses(ledger);
         let mut problems = source_problems(&statuses, self.clock.now());
@@ -87,11 +88,12 @@ impl Heartbeats {
                 registered.insert(prefix.to_owned(), self.clock.moment_at(*written));
             }
         }
+
         let sources = self.sources.locked();
         sources.statuses(&registered, |prefix| read_markers(ledger, prefix), self.clock.now())
     }
 }
 
-/// Heartbeats that wait for a slow orchestrator. It misses older ones, which is harmless, because a
+/// How many heartbeats are queued for a slow orchestrator. Losing older ones is harmless, because a
 /// source sends six within its timeout.
 const MAX_QUEUED_HEARTBEATS: usize = 1_024;

@@ -10,7 +10,7 @@ use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::exchange::FromNode;
 
-/// A message of a node on a stream; none when the stream has ended.
+/// A message of a node on a stream. `None` means that the stream has ended.
 pub(crate) type NodeMessage = (NodeId, StreamId, Option<FromNode>);
 
 /// The channel from the sessions of nodes to the streams of other orchestrators.
@@ -43,5 +43,5 @@ impl NodeReports {
     }
 }
 
-/// Messages that wait for a slow orchestrator: a second of 8,000 nodes.
+/// How many messages are queued for a slow orchestrator. 8,000 nodes send this many in a second.
 const MAX_QUEUED_MESSAGES: usize = 16_384;

@@ -1,6 +1,7 @@
-//! Orders to single nodes over their streams, such as to leave service.
+//! Sends orders to individual nodes over their streams, such as the order to leave service.
 //!
-//! Knows which streams are open, not what is said. Invariant: an entry ends with its stream.
+//! This module tracks the open streams, and does not interpret the orders. Invariant: an entry is
+//! removed when its stream ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -12,24 +13,22 @@ use tradewind_model::lock::Locked;
 
 type Frames = mpsc::Sender<Vec<Bytes>>;
 
-/// The open streams.
+/// The open streams over which nodes can receive orders.
 #[derive(Default)]
 pub(crate) struct Orders {
     streams: Mutex<BTreeMap<StreamId, Frames>>,
 }
 
 impl Orders {
-    /// A stream takes orders from now on.
     pub(crate) fn open(&self, stream: StreamId, frames: Frames) {
         self.streams().insert(stream, frames);
     }
 
-    /// A stream has ended.
     pub(crate) fn close(&self, stream: StreamId) {
         self.streams().remove(&stream);
     }
 
-    /// Sends messages over a stream; whether it was open.
+    /// Sends messages over a stream. Returns whether the stream was open.
     pub(crate) async fn send(&self, stream: StreamId, frames: Vec<Bytes>) -> bool {
         let open = self.streams().get(&stream).cloned();
         match open {

@@ -22,19 +22,20 @@ pub(crate) struct Others {
     pub(crate) members: watch::Sender<Vec<String>>,
     /// The URL of this orchestrator, once it is known.
     pub(crate) own_url: OnceLock<String>,
-    /// Drawn at the start: an orchestrator recognises itself.
+    /// A random id of this process, by which an orchestrator recognises a connection to itself.
     pub(crate) process: u64,
     /// The token of the cluster.
     pub(crate) token: Option<String>,
     /// The tick of the last beacon.
     pub(crate) tick: AtomicU64,
-    /// The highest tick that was heard of: beacons of another orchestrator may have been ahead.
+    /// The highest tick received from other orchestrators, whose beacons may be ahead of ours.
     seen: AtomicU64,
     colleagues: Mutex<Colleagues>,
 }
 
 impl Others {
-    /// The `authorization` for calls within the fleet. With a certificate they need none.
+    /// The `authorization` header for calls within the fleet. `None` if a certificate authenticates
+    /// the calls.
     pub(crate) fn bearer(&self, cluster: &ClusterIdentity) -> Option<String> {
         self.token.as_ref().filter(|_| cluster.tls.is_none()).map(|token| format!("Bearer {token}"))
     }
@@ -57,8 +58,8 @@ impl Others {
         self.colleagues.locked()
     }
 
-    /// Another orchestrator has sent a beacon with this tick: the next ones here are above it. Counts
-    /// only so far ahead as clocks may differ.
+    /// Records the beacon tick of another orchestrator, so that our next ticks are higher. A tick
+    /// that is further ahead than clock skew explains is ignored.
     pub(crate) fn heard_tick(&self, tick: u64, now: WallTime) {
         if tick <= now.0 + SKEW {
             self.seen.fetch_max(tick, Relaxed);
@@ -73,7 +74,8 @@ impl Others {
     }
 }
 
-/// Milliseconds by which the clocks of orchestrators may differ, with the ticks that one reserves.
+/// How many milliseconds the tick of another orchestrator may be ahead. This covers clock skew and
+/// reserved ticks.
 const SKEW: u64 = 600_000;
 
 #[cfg(test)]

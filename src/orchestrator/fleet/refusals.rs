@@ -1,6 +1,6 @@
 //! Nodes that were refused lately, for the log and for `tradewind check`.
 //!
-//! A refused node tries again every few seconds: it is logged at most once a minute.
+//! A refused node tries again every few seconds, so its refusal is logged at most once a minute.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use tradewind_model::moment::Moment;
 #[derive(Default)]
 pub(crate) struct Refusals {
     nodes: Mutex<BTreeMap<NodeId, Refusal>>,
-    /// Those that were also drained, and when that last happened.
+    /// The refused nodes that were also drained, and when each was last drained.
     drained: Mutex<BTreeMap<NodeId, Moment>>,
 }
 
@@ -30,23 +30,25 @@ struct Refusal {
 }
 
 impl Refusals {
-    /// Remembers a refusal, and logs it if it is news.
+    /// Records a refusal, and logs it unless the same refusal was logged recently.
     pub(crate) fn note(&self, node: &NodeId, why: impl Into<Cow<'static, str>>, now: Moment) {
         let why = why.into();
         let mut nodes = self.nodes.locked();
         nodes.retain(|_, refusal| now.since(refusal.at) < RETENTION);
+
         let held = nodes.get(node).filter(|held| held.why == why);
         let logged = held.map(|held| held.logged).filter(|at| now.since(*at) < RETENTION);
         if logged.is_none() {
             tracing::warn!(%node, %why, "refused a node");
         }
+
         if nodes.len() < MAX_NODES {
             let logged = logged.unwrap_or(now);
             nodes.insert(node.clone(), Refusal { why, at: now, logged });
         }
     }
 
-    /// The node was admitted: the reason of its last refusal is gone.
+    /// Forgets the last refusal of a node that has been admitted.
     pub(crate) fn forget(&self, node: &NodeId) {
         self.nodes.locked().remove(node);
     }

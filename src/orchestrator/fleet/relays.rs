@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::relays::AnnouncedRelays;
 
-/// The relays of the fleet, as they were last seen to change.
+/// Publishes the current relays of the fleet to the streams of nodes.
 pub(crate) struct FleetRelays(watch::Sender<Arc<AnnouncedRelays>>);
 
 impl Default for FleetRelays {
@@ -17,7 +17,7 @@ impl Default for FleetRelays {
 }
 
 impl FleetRelays {
-    /// The relays now, and each change from now on.
+    /// Subscribes to the relays. If there are any, the receiver sees them as its first change.
     pub(crate) fn listen(&self) -> watch::Receiver<Arc<AnnouncedRelays>> {
         let mut listening = self.0.subscribe();
         if **listening.borrow() != AnnouncedRelays::default() {
@@ -27,7 +27,7 @@ impl FleetRelays {
     }
 }
 
-/// Looks for changes until the orchestrator ends; `announced` are the relays at the moment.
+/// Polls `announced` for the current relays and publishes changes, until the orchestrator stops.
 pub(crate) async fn run(
     known_relays: Arc<FleetRelays>,
     announced: impl Fn() -> AnnouncedRelays,
@@ -38,6 +38,7 @@ pub(crate) async fn run(
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stopping.cancelled() => return,
         }
+
         let relays = announced();
         known_relays.0.send_if_modified(|known| {
             let is_news = **known != relays;

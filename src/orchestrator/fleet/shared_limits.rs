@@ -1,4 +1,4 @@
-//! Sends every node what the others have used of rate limits that the fleet shares.
+//! Sends each node how much of the fleet-wide rate limits the other nodes have used.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,12 +16,12 @@ use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::rule::rate_limit::{OthersUsage, UsageReport};
 use tradewind_platform::telemetry::clock::Clock;
 
-/// The reports of the last moment, and where their sums go.
+/// Collects the usage reports of nodes, and broadcasts their sums.
 pub(crate) struct SharedLimits {
     collected: Mutex<Collected>,
     changed: Notify,
     sums: broadcast::Sender<Arc<TimedSums>>,
-    /// Admitted requests that did not fit into the messages to nodes.
+    /// The number of admitted requests whose usage did not fit into the messages to nodes.
     pub(crate) dropped: AtomicU64,
 }
 
@@ -50,7 +50,7 @@ impl Default for SharedLimits {
 }
 
 impl SharedLimits {
-    /// Takes reports of nodes, some of which may have come before.
+    /// Adds usage reports of nodes. Duplicates are ignored.
     pub(crate) fn heard(&self, reports: Vec<UsageReport>, now: Moment) {
         let mut collected = self.collected();
         for mut report in reports {
@@ -69,7 +69,7 @@ impl SharedLimits {
         collected.delays.forget(node);
     }
 
-    /// The sums from now on, about ten a second while there are any.
+    /// Subscribes to the sums, which are sent about ten times a second while there is usage.
     pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<TimedSums>> {
         self.sums.subscribe()
     }
@@ -86,6 +86,7 @@ pub(crate) async fn run(limits: Arc<SharedLimits>, clock: Clock, stopping: Cance
             () = limits.changed.notified() => {}
             () = stopping.cancelled() => return,
         }
+
         tokio::time::sleep(SUM_INTERVAL).await;
         let mut sums = std::mem::take(&mut limits.collected().sums);
         limits.dropped.fetch_add(sums.keep_heaviest(), Relaxed);
@@ -96,7 +97,8 @@ pub(crate) async fn run(limits: Arc<SharedLimits>, clock: Clock, stopping: Cance
     }
 }
 
-/// The message with these sums for one node, if anything.
+/// Builds the message for one node with the usage of all other nodes. Returns `None` if they have
+/// used nothing.
 pub(crate) fn for_node(timed: &TimedSums, node: &NodeId, nodes: usize) -> Option<FromOrchestrator> {
     let usage = timed.sums.without(node);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -106,5 +108,5 @@ pub(crate) fn for_node(timed: &TimedSums, node: &NodeId, nodes: usize) -> Option
 
 /// The time over which reports are summed up.
 const SUM_INTERVAL: Duration = Duration::from_millis(100);
-/// Sums that wait for a slow node; then it misses some.
+/// How many sums are queued for a slow node before it misses some.
 const WAITING: usize = 32;

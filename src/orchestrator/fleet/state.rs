@@ -53,7 +53,7 @@ pub(crate) struct FleetState {
     pub(crate) shared_limits: Arc<SharedLimits>,
     pub(crate) relays: Arc<FleetRelays>,
     pub(crate) document: DocumentCache,
-    /// Notified when the stream of a node of a group has ended, which may have to be forgotten.
+    /// Notified when a node of a group disconnects, because the node may have to be forgotten.
     pub(crate) departures: Notify,
     pub(crate) beacon_interval: Duration,
     pub(crate) clock: Clock,
@@ -94,12 +94,14 @@ impl FleetState {
         self.clocks.locked()
     }
 
-    /// A snapshot of the traffic. This waits for the queued summaries, so call it only where blocking is allowed.
+    /// Returns a snapshot of the traffic. This waits for the queued summaries, so call it only
+    /// where blocking is allowed.
     pub(crate) fn traffic(&self) -> Arc<FleetTraffic> {
         self.intake.snapshot()
     }
 
-    /// Divides the budget of summaries among the connected nodes. Their streams pass on a change.
+    /// Divides the budget for traffic summaries among the connected nodes. If it changes, the
+    /// streams send it to their nodes.
     pub(crate) fn update_summary_budget(&self) -> SummaryBudget {
         let budget = SummaryBudget::among(self.followers().connected());
         self.summary_budget.send_if_modified(|sent| std::mem::replace(sent, budget) != budget);
@@ -118,12 +120,13 @@ impl FleetState {
         forgetting
     }
 
-    /// What the state of a node is judged by now, while the ledger is at `head`.
+    /// Returns the facts from which the states of nodes are derived, given that the ledger is at
+    /// `head`.
     pub(crate) fn observe(&self, followers: &Followers, head: Position) -> Observation {
         Observation::of(followers, head, self.beacon_interval, self.clock.now())
     }
 
-    /// Takes a summary of traffic, which a node may have sent to another orchestrator.
+    /// Records a traffic summary that a node has streamed to this or another orchestrator.
     pub(crate) fn take_summary(&self, node: &NodeId, region: &str, report: TrafficReport) {
         let now = self.clock.now();
         let made = report.summary.made;
@@ -136,10 +139,11 @@ impl FleetState {
         }
     }
 
-    /// Takes a summary that a neighbour of this node has passed on.
+    /// Records a traffic summary that a neighbour of the node has passed on.
     pub(crate) fn take_passed_on(&self, node: &NodeId, signed: &SignedSummary) {
         let known = self.followers().get(node).map(|it| (it.hello.key, it.hello.region.clone()));
         let Some((key, region)) = known else { return };
+
         let is_admitted =
             self.summary_order.locked().admits_passed_on(node, &key, signed, self.clock.wall());
         if is_admitted && let Ok(report) = traffic_proto::decode(&signed.encoded) {
@@ -164,13 +168,14 @@ impl FleetState {
         let first = live.take(MAX_LISTED).map(|record| &record.id);
         let mut chosen = traffic.rules(now);
         chosen.extend(first);
+
         *kept = decode_rules(ledger, chosen, &kept);
         let rules = kept.clone();
         drop(kept);
         join(rules, pools)
     }
 
-    /// These rules with the targets of their pools.
+    /// Decodes the chosen rules, and adds the targets of their pools.
     pub(crate) fn chosen_rules(
         &self,
         chosen: Vec<&RuleId>,
@@ -181,7 +186,8 @@ impl FleetState {
         join(rules, pools)
     }
 
-    /// The connected nodes that know rollouts and are meant by one of these selectors.
+    /// The connected nodes that support rollouts and match one of these selectors. An empty list
+    /// matches every node.
     pub(crate) fn members(&self, selectors: &[NodeSelector]) -> Vec<Member> {
         let connected: Vec<(NodeId, String)> = {
             let followers = self.followers();
@@ -192,6 +198,7 @@ impl FleetState {
             let meant = connected.filter(|one| is_meant(&one.hello.region, &one.hello.labels));
             meant.map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
         };
+
         let traffic = self.traffic();
         let member = |(node, region): (NodeId, String)| {
             let requests = traffic.rollouts.requests(&node)?;
@@ -206,7 +213,7 @@ pub(crate) fn relay_regions(followers: &Followers) -> RelayRegions<'_> {
     RelayRegions { followers, closest }
 }
 
-/// Gives rules the targets of their pools.
+/// Adds the targets of their pools to the rules.
 fn join(mut rules: Rules, pools: &Pools) -> Rules {
     for (_, rule) in rules.values_mut() {
         if let Some(joined) = pools.join(rule, "") {

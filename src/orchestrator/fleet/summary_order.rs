@@ -7,13 +7,14 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::report_details::SignedSummary;
 
-/// A neighbour could repeat an older summary after a restart of this process. Clocks may differ by less.
+/// The maximum age of a summary that a neighbour passes on. It stops replays after a restart of
+/// this process, and must exceed the clock skew.
 const MAX_AGE_MS: u64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct SummaryOrder(BTreeMap<NodeId, Latest>);
 
-/// When the node made its last summaries that came by each way.
+/// When a node made its latest streamed summary, and its latest summary that a neighbour passed on.
 #[derive(Default)]
 struct Latest {
     streamed: u64,
@@ -21,7 +22,8 @@ struct Latest {
 }
 
 impl SummaryOrder {
-    /// A stream that was stalled delivers what neighbours have brought meanwhile.
+    /// Whether a summary from the node's stream is new. After a stall, a stream delivers summaries
+    /// that neighbours have already passed on.
     pub(super) fn admits_streamed(&mut self, node: &NodeId, made: WallTime) -> bool {
         let latest = self.0.entry(node.clone()).or_default();
         // A time before the last one on the stream means that the node's clock was set back.
@@ -44,6 +46,7 @@ impl SummaryOrder {
         let is_admitted = made > latest.streamed.max(latest.passed_on)
             && made.abs_diff(now.0) < MAX_AGE_MS
             && summary.is_of(node, key);
+
         if is_admitted {
             latest.passed_on = made;
         }

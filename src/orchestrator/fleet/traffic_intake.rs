@@ -1,8 +1,8 @@
-//! The thread that owns the fleet's traffic.
+//! The thread that owns the fleet's traffic statistics.
 //!
-//! Streams only queue their summaries, so telemetry holds up no write, delta or health check. A summary
-//! counts for the time of its arrival, however long it has waited. Readers get snapshots, so they hold up
-//! neither the summaries nor each other.
+//! Streams only queue their summaries, so telemetry delays no write, delta or health check. A
+//! summary is recorded with its time of arrival, however long it was queued. Readers get snapshots,
+//! so they block neither the summaries nor each other.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,9 +17,11 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::ports::NamedPort;
 
-/// Further summaries are dropped. The largest fleet sends this many in a few seconds.
+/// The number of places in the queue, beyond which summaries are dropped. The largest fleet sends
+/// this many in a few seconds.
 const MAX_QUEUED: usize = 8_192;
-/// A summary counts once more for so many rules, which keeps the queue below about 150 MB.
+/// A summary takes one more place in the queue per this many rules, which keeps the queue below
+/// about 150 MB.
 const RULES_PER_PLACE: usize = 32;
 
 /// The fleet's traffic and its queue. The thread ends when this is dropped.
@@ -48,7 +50,7 @@ struct Arrival {
     ports: Vec<NamedPort>,
     report: TrafficReport,
     at: Moment,
-    /// The number of all summaries that were dropped before this one came.
+    /// The total number of dropped summaries at the time when this summary arrived.
     dropped_before: u64,
 }
 
@@ -76,6 +78,7 @@ impl TrafficIntake {
             self.state.dropped.fetch_add(1, Relaxed);
             return;
         }
+
         let dropped_before = self.dropped();
         let arrival = Arrival {
             node: node.clone(),
@@ -88,7 +91,8 @@ impl TrafficIntake {
         self.send(Update::Summary(Box::new(arrival)));
     }
 
-    /// Forgets a node after its queued summaries, also if the queue is full.
+    /// Forgets a node once its queued summaries are processed. This works even if the queue is
+    /// full.
     pub(super) fn forget(&self, node: &NodeId) {
         self.send(Update::Forget(node.clone()));
     }
@@ -100,31 +104,33 @@ impl TrafficIntake {
         }
     }
 
-    /// Changes the traffic after the queued summaries.
+    /// Applies a change to the traffic once the queued summaries are processed.
     pub(crate) fn change(&self, change: impl FnOnce(&mut FleetTraffic) + Send + 'static) {
         self.send(Update::Change(Box::new(change)));
     }
 
-    /// The traffic after the queued summaries. Rows that change while it is kept take their memory twice.
+    /// Waits for the queued summaries, and returns a snapshot of the traffic. Rows that change
+    /// while the snapshot is held are in memory twice.
     pub(super) fn snapshot(&self) -> Arc<FleetTraffic> {
         let (reply, snapshot) = mpsc::sync_channel(1);
         self.send(Update::Snapshot(reply));
         snapshot.recv().unwrap_or_default()
     }
 
-    /// The nodes that report problems with relays. Writes read this copy, so that they wait for no summaries.
+    /// The nodes that report problems with relays. Writes of rules read this copy, so that they
+    /// need not wait for queued summaries.
     pub(crate) fn relay_reports(&self) -> MutexGuard<'_, FleetTraffic> {
         self.state.relay_reports.locked()
     }
 
-    /// The number of summaries that have found the queue full.
+    /// The number of summaries that were dropped because the queue was full.
     pub(crate) fn dropped(&self) -> u64 {
         self.state.dropped.load(Relaxed)
     }
 }
 
 impl Update {
-    /// The room that it takes in the queue.
+    /// The number of places that this update takes in the queue.
     fn places(&self) -> usize {
         let Update::Summary(arrival) = self else { return 1 };
         let TrafficReport { summary, outcomes } = &arrival.report;
@@ -136,7 +142,8 @@ impl Update {
 impl State {
     fn run(&self, updates: &mpsc::Receiver<Update>) {
         let mut traffic = Arc::<FleetTraffic>::default();
-        // The drops that lie before the summaries which were added, and before the last snapshot.
+        // `passed_drops` counts the drops before the latest processed summary, and `known_drops` is
+        // its value at the last snapshot.
         let mut passed_drops = 0;
         let mut known_drops = 0;
 
@@ -153,7 +160,8 @@ impl State {
                 }
                 Update::Change(change) => change(Arc::make_mut(&mut traffic)),
                 Update::Snapshot(reply) => {
-                    // The gap lies behind the last snapshot, or further back in the queue.
+                    // Drops that the last snapshot did not cover leave a gap in the figures, either
+                    // already or later in the queue.
                     if self.dropped.load(Relaxed) > known_drops {
                         Arc::make_mut(&mut traffic).forget_usual_visitors();
                     }
@@ -168,7 +176,8 @@ impl State {
         let Arrival { node, region, ports, report, at, .. } = arrival;
         let add =
             || traffic.add_summary(node, region, &report.summary, report.outcomes.as_ref(), *at);
-        // A panic has been printed, and must not end the telemetry of all nodes.
+        // The panic hook has already printed a panic, which must not end the telemetry of all
+        // nodes.
         drop(catch_unwind(AssertUnwindSafe(add)));
         traffic.set_ports(node, ports);
         traffic.copy_relay_report(node, &mut self.relay_reports.locked());

@@ -1,7 +1,8 @@
-//! Carries every rollout on: looks several times a second, and writes the next stage.
+//! Evaluates every rollout several times a second, and writes its next stage when that is due.
 //!
-//! Writes like any client, on condition that nothing has changed since it looked. So several
-//! orchestrators may do this for the same ledger, and a write by a person always wins.
+//! The controller writes like any client, on the condition that the rules have not changed since
+//! the evaluation. Several orchestrators can therefore run it on the same ledger, and a person's
+//! write always wins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::indexes::staged_rules::{Group, Staged};
 use crate::records::Records;
 use crate::store::history::OWN_AUTHOR;
 
-/// Runs until the orchestrator ends.
+/// Advances, pauses and reverts rollouts until the orchestrator stops.
 pub(crate) async fn carry_on(
     records: ErasedArc<Records>,
     fleet: ErasedArc<FleetState>,
@@ -38,28 +39,33 @@ pub(crate) async fn carry_on(
 ) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Rollouts that could not be written, and until when they rest.
+    // After a failed write, a rollout is skipped until the time in this map.
     let mut resting: BTreeMap<String, Moment> = BTreeMap::new();
+
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = stopping.cancelled() => return,
         }
+
         let now = records.clock.now();
         resting.retain(|_, until| now < *until);
         let under_way = under_way(&records, &fleet, now).await;
         records.rollouts.set_documents(documents(&under_way));
+
         for Status { group, decision, lockout, .. } in under_way {
             let id = &group.rollout().id;
             if resting.contains_key(id) {
                 continue;
             }
+
             let pause = lockout.filter(|_| !group.rollout().paused).map(|why| pause(&group, &why));
             let Some(write) = pause.or_else(|| next_write(&group, decision)) else { continue };
+
             let message = write.note.message().to_owned();
             match records.write(write).await {
                 Ok(_) => tracing::info!("{message}"),
-                // Somebody else was first.
+                // A person or another orchestrator has changed the rules first.
                 Err(error) if is_overtaken(&error) => {}
                 Err(error) => {
                     tracing::warn!(rollout = %id, %error, "cannot write the next stage");
@@ -70,7 +76,7 @@ pub(crate) async fn carry_on(
     }
 }
 
-/// What is known of a rollout, and of the nodes of each of its rules.
+/// Gathers the situation of a rollout, and the traffic figures per node for each of its rules.
 pub(crate) fn situation(
     fleet: &FleetState,
     group: &Group,
@@ -80,15 +86,17 @@ pub(crate) fn situation(
         group.0.iter().flat_map(|staged| staged.nodes.clone()).collect();
     let members = fleet.members(&selectors);
     let rollout = group.rollout();
+
     let regions: BTreeMap<NodeId, String> = {
         let followers = fleet.followers();
         followers.iter().map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
     };
-    // A node that uses another version than it should says nothing about this stage.
+    // Figures of a node that uses the wrong version for this stage are ignored.
     let region = |node: &NodeId, uses_new: bool| {
         let region = regions.get(node)?;
         (rollout.includes(node, region) == uses_new).then_some(region.as_str())
     };
+
     let (rules, nodes) = {
         let traffic = fleet.traffic();
         let figures = |one: &Arc<Staged>| {
@@ -97,13 +105,15 @@ pub(crate) fn situation(
         };
         group.0.iter().map(figures).unzip()
     };
+
     let began = group.0.iter().map(|staged| staged.since).max().unwrap_or(now);
     let age = Duration::from_millis(fleet.clock.wall().0.saturating_sub(rollout.began.0));
     let rejected = rejected(fleet, group, &members);
     (Situation { elapsed: now.since(began), age, rules, members, rejected }, nodes)
 }
 
-/// New versions that their nodes could not activate.
+/// Returns the first new rule version that a node in the rollout could not activate, with the node
+/// and the reason.
 fn rejected(
     fleet: &FleetState,
     group: &Group,
@@ -114,6 +124,7 @@ fn rejected(
     let included = members.iter().filter(|one| rollout.includes(&one.node, &one.region));
     let reports =
         included.filter_map(|one| followers.get(&one.node)?.report.as_ref().zip(Some(one)));
+
     let rejected = reports.flat_map(|(report, member)| {
         let of_group = report.rejected.iter().filter(|rejected| {
             let held = |one: &Arc<Staged>| one.id == rejected.id && one.version == rejected.version;
@@ -124,7 +135,7 @@ fn rejected(
     rejected.take(1).collect()
 }
 
-/// The write that a decision leads to.
+/// Returns the write that carries out a decision, or `None` if the rollout waits.
 fn next_write(group: &Group, decision: Decision) -> Option<Write> {
     let Rollout { id, author, message, .. } = group.rollout();
     let why = if message.is_empty() { String::new() } else { format!(": {message}") };
@@ -160,19 +171,19 @@ fn advanced(rollout: &Rollout, step: &Step) -> Rollout {
     Rollout { begun, scope, ..rollout.clone() }
 }
 
-/// The rule with its rollout changed.
+/// Encodes a staged rule with `change` applied to its rollout.
 pub(crate) fn with_rollout(staged: &Staged, change: impl Fn(&Rollout) -> Rollout) -> Body {
     let StagedData { old, rollout } = &staged.data;
     Body::Live(encode(&StagedData { old: old.clone(), rollout: change(rollout) }))
 }
 
-/// What the rule was before.
+/// The body that the rule had before the rollout.
 pub(crate) fn old_body(staged: &Staged) -> Body {
     staged.data.old.clone().map_or(Body::Retired, Body::Live)
 }
 
-/// A write of all rules of a rollout, on condition that none has changed. Its id is the same at every
-/// orchestrator that comes to the same decision.
+/// Builds a write of all rules of a rollout, on the condition that none has changed. Orchestrators
+/// that reach the same decision derive the same write id.
 pub(crate) fn write(group: &Group, note: CommitNote, body: impl Fn(&Staged) -> Body) -> Write {
     let intents: Vec<Intent> = group
         .0
@@ -184,14 +195,17 @@ pub(crate) fn write(group: &Group, note: CommitNote, body: impl Fn(&Staged) -> B
             version: None,
         })
         .collect();
+
     let mut hasher = blake3::Hasher::new();
     for (intent, staged) in intents.iter().zip(&group.0) {
         hasher.update(format!("{} {}\n", staged.id, staged.version.get()).as_bytes());
         hasher.update(intent.body.data().map_or(&[], |data| data));
     }
     let write_id = WriteId::parse(&format!("rollout-{}", &hasher.finalize().to_hex()[..32]));
-    // The formats of nodes were checked when the rollout began. One that has joined since must not keep
-    // the protection from all others, nor prevent a revert.
+
+    // The write is forced, because the formats that nodes support were checked when the rollout
+    // began. An older node that has joined since must not block new protection at the other nodes,
+    // nor a revert.
     let note = note.forced(true);
     Write { write_id, intents, note, ..Write::default() }
 }
@@ -209,5 +223,5 @@ fn is_overtaken(error: &DriverError) -> bool {
 
 /// How often the rollouts are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause of a rollout after a write that was refused, as behind a fence.
+/// How long a rollout waits after a refused write, for example while the orchestrator is fenced.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

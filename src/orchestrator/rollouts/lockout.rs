@@ -1,4 +1,5 @@
-//! Whether a rollout waits for a person, because its own protection refuses nearly everybody.
+//! Detects a rollout whose new protection refuses nearly all requests, so that it is paused until a
+//! person decides.
 
 use tradewind_engine::rollout::decision::lockout;
 use tradewind_engine::rollout::figures::NodeFigures;
@@ -10,7 +11,8 @@ use crate::indexes::staged_rules::{Group, Staged};
 use crate::records::Records;
 use crate::store::history::OWN_AUTHOR;
 
-/// Why it waits or has to. A person who has resumed it is not asked again.
+/// Returns why a rollout is or must be paused for a lockout. Once a person has resumed the rollout,
+/// it is not paused again.
 pub(super) fn reason(
     records: &Records,
     group: &Group,
@@ -21,11 +23,13 @@ pub(super) fn reason(
     {
         return Some(why);
     }
+
     let mut rules = group.0.iter().zip(nodes);
     let why = rules.find_map(|(staged, nodes)| {
         let why = lockout(nodes).filter(|_| changes_protection(staged))?;
         Some(format!("rollout {} paused: {}: {why}", group.rollout().id, staged.id))
     })?;
+
     pause_message(records, group, usize::MAX).is_none().then_some(why)
 }
 
@@ -35,7 +39,8 @@ fn changes_protection(staged: &Staged) -> bool {
     new != old && new.is_some_and(|new| !new.protections.is_empty() || new.has_limits)
 }
 
-/// The message with which an orchestrator has paused it within this many versions.
+/// Returns the message with which an orchestrator has paused the rollout. Searches only the newest
+/// `versions` entries of the history.
 fn pause_message(records: &Records, group: &Group, versions: usize) -> Option<String> {
     let history = records.store.history(&group.0[0].id).ok()?;
     history.into_iter().take(versions).find_map(|entry| {

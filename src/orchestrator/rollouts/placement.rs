@@ -1,9 +1,11 @@
 //! Where each rule of a write takes effect: everywhere, in its running rollout, or in a new one.
 //!
-//! Invariant: a change that requires a change in a rollout (`engine/protection/order.rs`) is in that
-//! same rollout, so every node has both or neither. Rules join a rollout for this, whatever their
-//! prefix. `ready` rules and drains are the exception: they have no traffic figures by which a stage
-//! could pass, and serve nothing that needs protection. The same holds for pools, whose targets must
+//! Invariant: if a change depends on a change in a rollout (`engine/protection/order.rs`), it is in
+//! the same rollout, so every node has both or neither. A rule joins a rollout for this reason even
+//! if its prefix is not rolled out in stages.
+//!
+//! `ready` rules and drains are exempt, because they have no traffic figures by which a stage could
+//! pass, and serve nothing that needs protection. Pools are exempt, because their targets must
 //! reach all nodes at once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +30,7 @@ use crate::indexes::staged_rules::Group;
 pub(super) enum Placement {
     /// At all nodes at once.
     Everywhere,
-    /// It stays in the rollout with this name.
+    /// In the running rollout with this name.
     Running(String),
     /// In the rollout that the write begins.
     New,
@@ -47,7 +49,7 @@ pub(super) struct Placed {
 /// Why the rules of a write cannot be placed. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unplaceable {
-    /// A deletion has no stages.
+    /// A deletion depends on a staged change, but deletions cannot be rolled out in stages.
     #[error(
         "the deletion of {deleted} would remove its protection at all nodes, while the change of \
          {staged} for the same hosts is rolled out in stages: delete it after the rollout, or apply \
@@ -62,8 +64,8 @@ pub(crate) enum Unplaceable {
     TooManyPrerequisites,
 }
 
-/// Places the intents of a write, in their order. Rules that have to move from a running rollout to the
-/// new one follow them.
+/// Decides the placement of each intent of a write, keeping their order. Rules that must move from
+/// a running rollout to the new one are appended.
 pub(super) fn place_rules(
     ledger: &Ledger,
     running: &[Group],
@@ -72,6 +74,8 @@ pub(super) fn place_rules(
 ) -> Result<Vec<Placed>, Unplaceable> {
     let asked = intents.iter().map(|one| Placed::new(ledger, one.clone(), is_chosen(&one.id)));
     let mut rules: Vec<Placed> = asked.collect();
+
+    // The other rules of the rollouts that this write touches may have to move too.
     let written: BTreeSet<&RuleId> = intents.iter().map(|intent| &intent.id).collect();
     let is_touched = |group: &&Group| group.0.iter().any(|one| written.contains(&one.id));
     let members = running.iter().filter(is_touched).flat_map(|group| &group.0);
@@ -84,6 +88,7 @@ pub(super) fn place_rules(
         };
         rules.push(Placed::new(ledger, intent, true));
     }
+
     if rules.iter().any(|rule| rule.placement != Placement::Everywhere) {
         keep_together(&mut rules)?;
     }
@@ -91,17 +96,20 @@ pub(super) fn place_rules(
     Ok(rules)
 }
 
-/// Moves rules into rollouts until the invariant holds. It ends because no rule moves back.
+/// Moves rules into rollouts until each rule is in the same rollout as the changes that it depends
+/// on. The loop terminates because no rule moves back.
 fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
     let changed = rules.iter().enumerate().filter(|(_, rule)| rule.is_changed());
     let (positions, changed): (Vec<usize>, Vec<&Placed>) = changed.unzip();
     if !changed.iter().any(|rule| rule.protects()) {
         return Ok(());
     }
+
     let changes: Vec<RuleChange> = changed.iter().map(|rule| rule.change()).collect();
     let first = prerequisites(&changes, &[]).ok_or(Unplaceable::TooManyPrerequisites)?;
     let position: BTreeMap<&RuleId, usize> =
         changes.iter().map(|change| &change.id).zip(positions.iter().copied()).collect();
+
     let mut has_moved = true;
     while std::mem::take(&mut has_moved) {
         for (at, first) in positions.iter().zip(&first) {
@@ -113,17 +121,20 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
     Ok(())
 }
 
-/// Puts a rule into the rollout of one that it requires; returns whether a rule was moved.
+/// Puts the rule `at` into the same rollout as the rule `required`. Returns whether a rule was
+/// moved.
 fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
     let (rule, placement) = (&rules[at], rules[required].placement.clone());
     if placement == Placement::Everywhere || placement == rule.placement || rule.never_has_stages()
     {
         return Ok(false);
     }
+
     if rule.intent.body.is_retired() {
         let (deleted, staged) = (rule.intent.id.clone(), rules[required].intent.id.clone());
         return Err(Unplaceable::Deletion { deleted, staged });
     }
+
     if rule.placement == Placement::Everywhere
         && rule.unchanged_rollout().as_ref() == Some(&placement)
     {
@@ -141,13 +152,14 @@ fn is_unstaged(id: &RuleId, data: &Bytes) -> bool {
 }
 
 impl Placed {
-    /// The rule where its writer and the settings want it.
+    /// Places a rule as its writer and the settings ask, without regard to other rules.
     fn new(ledger: &Ledger, intent: Intent, is_chosen: bool) -> Placed {
         let held = ledger.record(&intent.id).and_then(|record| record.body.data());
         let (old, running) = match held.and_then(|data| decode(data).ok().flatten()) {
             Some(staged) => (staged.old, Some(staged.rollout)),
             None => (held.cloned(), None),
         };
+
         let mut rule = Placed { intent, old, running, placement: Placement::Everywhere };
         let has_stages = |data: &Bytes| !is_unstaged(&rule.intent.id, data);
         if is_chosen && rule.is_changed() && rule.intent.body.data().is_some_and(has_stages) {
@@ -156,7 +168,7 @@ impl Placed {
         rule
     }
 
-    /// Its running rollout, if that has the version that is written.
+    /// Returns the rule's running rollout, if that already rolls out the version being written.
     fn unchanged_rollout(&self) -> Option<Placement> {
         let running = self.running.as_ref()?;
         (self.intent.body.data() == Some(&running.next))
@@ -168,7 +180,7 @@ impl Placed {
         is_deleted || self.old.as_ref() != self.intent.body.data()
     }
 
-    /// Whether it is a `ready` rule, a drain or a pool, and replaces no other kind of rule.
+    /// Whether the rule is a `ready` rule, a drain or a pool, both before and after the write.
     fn never_has_stages(&self) -> bool {
         let mut versions = self.before().into_iter().chain(self.intent.body.data());
         versions.all(|data| is_unstaged(&self.intent.id, data))
@@ -179,7 +191,8 @@ impl Placed {
         versions.any(|data| StoredRules.protects(data))
     }
 
-    /// The version that it replaces. A deleted rule that is new in a rollout has only that one.
+    /// The version that the write replaces. If the write deletes a rule that exists only in a
+    /// rollout, this is the rollout's version.
     fn before(&self) -> Option<&Bytes> {
         let running = self.running.as_ref().filter(|_| self.intent.body.is_retired());
         self.old.as_ref().or(running.map(|rollout| &rollout.next))

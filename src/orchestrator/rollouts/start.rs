@@ -1,4 +1,5 @@
-//! The first stage: turns a write of rules into one that keeps their old versions beside the new.
+//! Begins a rollout, by changing a write so that each rule keeps its old version beside the new
+//! one.
 
 use std::time::Duration;
 
@@ -21,9 +22,9 @@ use crate::records::Records;
 /// How rules are to be rolled out.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
-    /// Only those of which the settings say so.
+    /// Whether to roll out only the rules whose prefix has stages in the settings.
     pub(crate) by_prefix: bool,
-    /// Empty for those of the settings.
+    /// The stages of the rollout. If empty, the stages from the settings are used.
     pub(crate) stages: Vec<Stage>,
     pub(crate) stage_time: Duration,
     pub(crate) unclear: Unclear,
@@ -50,7 +51,8 @@ pub(crate) enum NotStaged {
     Unplaceable(#[from] Unplaceable),
 }
 
-/// The write with the rules in their first stage, as the ledger stands now.
+/// Changes a write so that its rules begin the first stage of a rollout, based on the current
+/// ledger.
 pub(crate) fn plan(
     records: &Records,
     fleet: &FleetState,
@@ -62,16 +64,19 @@ pub(crate) fn plan(
     let is_chosen = |id: &RuleId| !request.by_prefix || stages_for(settings, id).is_some();
     let running = records.rollouts.groups(ledger, records.clock.now());
     let mut rules = place_rules(ledger, &running, &write.intents, is_chosen)?;
+
     let new: Vec<&Placed> = rules.iter().filter(|rule| rule.placement == Placement::New).collect();
     if new.len() > limits::ROLLOUT_RULES {
         return Err(NotStaged::TooManyRules(new.len()));
     }
+
     let started: Vec<RuleId> = new.iter().map(|rule| rule.intent.id.clone()).collect();
     let first = started.iter().find(|id| is_chosen(id)).and_then(|id| stages_for(settings, id));
     let stages = match &request.stages[..] {
         [] => first.map_or_else(Stage::usual, <[Stage]>::to_vec),
         stages => stages.to_vec(),
     };
+
     let mut rollout = Rollout {
         id: name(write),
         next: bytes::Bytes::new(),
@@ -85,6 +90,7 @@ pub(crate) fn plan(
         author: write.note.author().to_owned(),
         message: write.note.message().to_owned(),
     };
+
     if !new.is_empty()
         && let Some(step) = next(&rollout, &fleet.members(&selectors(&new)))
     {
@@ -93,8 +99,10 @@ pub(crate) fn plan(
     for rule in &mut rules {
         stage(ledger, rule, &rollout)?;
     }
+
     let write = Write {
-        // A repeat finds the rollout under way, and changes nothing.
+        // A write that begins a rollout needs no id, because a repeat finds the rollout under way
+        // and changes nothing.
         write_id: write.write_id.clone().filter(|_| started.is_empty()),
         intents: rules.into_iter().map(|rule| rule.intent).collect(),
         renamed: write.renamed.clone(),
@@ -105,7 +113,8 @@ pub(crate) fn plan(
     Ok(Plan { write, started: (!started.is_empty()).then_some((rollout.id, started)) })
 }
 
-/// Gives a rule the body for its place: in a new rollout, the old version beside the new one.
+/// Sets the body of a rule according to its placement. In a new rollout, the body holds both the
+/// old and the new version.
 fn stage(ledger: &Ledger, rule: &mut Placed, rollout: &Rollout) -> Result<(), NotStaged> {
     let Placed { intent, old, placement, .. } = rule;
     let live = ledger.record(&intent.id).filter(|record| !record.body.is_retired());
@@ -117,8 +126,10 @@ fn stage(ledger: &Ledger, rule: &mut Placed, rollout: &Rollout) -> Result<(), No
             if data.len() > limits::RULE_BYTES {
                 return Err(NotStaged::RuleTooLarge(intent.id.clone()));
             }
+
             intent.body = Body::Live(data);
-            // The old version must be the one that is beside the new one.
+            // The write must fail if the rule changes meanwhile, because the body embeds its old
+            // version.
             let current = live.map_or(0, |record| record.version.get());
             intent.expected = intent.expected.or(Some(current));
         }
@@ -127,13 +138,13 @@ fn stage(ledger: &Ledger, rule: &mut Placed, rollout: &Rollout) -> Result<(), No
     Ok(())
 }
 
-/// The nodes that the old or the new versions of these rules are for.
+/// The node selectors of the old and the new versions of these rules.
 fn selectors(rules: &[&Placed]) -> Vec<NodeSelector> {
     let both = rules.iter().flat_map(|rule| rule.intent.body.data().into_iter().chain(&rule.old));
     both.filter_map(|data| Some(decode_rule_data(data).ok()?.nodes)).collect()
 }
 
-/// Short enough to be typed.
+/// Generates a name for a rollout that is short enough to type.
 fn name(write: &Write) -> String {
     let random = rand::random::<u64>().to_string();
     let seed = write.write_id.as_ref().map_or(random.as_str(), |id| id.as_str());

@@ -15,11 +15,11 @@ use crate::records::Records;
 pub(crate) struct Status {
     pub(crate) group: Group,
     pub(crate) situation: Situation,
-    /// What is to become of it now.
+    /// The next action for the rollout.
     pub(super) decision: Decision,
-    /// Why it needs the decision of a person.
+    /// Why the rollout needs the decision of a person.
     pub(super) lockout: Option<String>,
-    /// Connected nodes that use the new version.
+    /// The number of connected nodes that use the new version.
     pub(crate) included: usize,
 }
 
@@ -28,12 +28,12 @@ impl Status {
         if self.group.rollout().paused { "paused" } else { "running" }
     }
 
-    /// Whether it waits because too little is known.
+    /// Whether the rollout waits because the evidence is inconclusive.
     pub(crate) fn is_unclear(&self) -> bool {
         matches!(self.decision, Decision::Unclear(_))
     }
 
-    /// What it waits for.
+    /// Describes what the rollout waits for, or what happens next.
     pub(crate) fn detail(&self) -> String {
         match &self.decision {
             Decision::Wait(what) | Decision::Unclear(what) => what.clone(),
@@ -44,7 +44,6 @@ impl Status {
     }
 }
 
-/// All rollouts under way.
 pub(crate) async fn under_way(
     records: &ErasedArc<Records>,
     fleet: &ErasedArc<FleetState>,
@@ -67,6 +66,7 @@ fn status_of(group: Group, records: &Records, fleet: &FleetState, now: Moment) -
     let (situation, nodes) = situation(fleet, &group, now);
     let rollout = group.rollout();
     let mut decision = decide(rollout, &situation, &nodes);
+
     let lockout = lockout::reason(records, &group, &nodes);
     if let Some(why) = &lockout {
         let id = &rollout.id;
@@ -74,6 +74,7 @@ fn status_of(group: Group, records: &Records, fleet: &FleetState, now: Moment) -
             "{why}; `tradewind rollout resume {id}` if that is intended, or else `tradewind rollout abort {id}`"
         ));
     }
+
     let members = situation.members.iter();
     let included = members.filter(|one| rollout.includes(&one.node, &one.region)).count();
     Status { group, situation, decision, lockout, included }
@@ -103,6 +104,5 @@ pub(super) fn documents(under_way: &[Status]) -> Vec<RolloutEntry> {
     under_way.iter().take(ROLLOUTS).map(shown).collect()
 }
 
-/// Rollouts, and rules of one, that the document names.
 const ROLLOUTS: usize = 50;
 const RULES: usize = 20;

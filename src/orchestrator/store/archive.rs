@@ -1,8 +1,9 @@
-//! The tables of merges in the store: versions that lost, and heads whose content is known.
+//! The store's tables for merges: rule versions that lost a merge, and heads whose content the
+//! ledger includes.
 //!
-//! Both came after the first release: a store without them is complete. What is archived stays
-//! until an operator restores or discards it; only beyond `MAX_VERSIONS` the oldest merges make
-//! room.
+//! Both tables are optional, because the first release did not have them. An archived version stays
+//! until an operator restores or discards it, or until it is evicted because the archive exceeds
+//! `MAX_VERSIONS`.
 
 use redb::{
     AccessGuard, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
@@ -19,14 +20,15 @@ use tradewind_platform::storage::format::open_table;
 use super::error::StoreError;
 use super::{Store, damaged};
 
-/// An archived version, and what names it among those of its rule.
+/// An archived version, with its number among the archived versions of its rule.
 pub(crate) struct Archived {
     pub(crate) number: u64,
     pub(crate) filed: Filed,
 }
 
 impl Store {
-    /// Archived versions after a rule and number, by rule; and how many there are in all.
+    /// Returns a page of archived versions, sorted by rule and number, and the total number of
+    /// versions.
     pub(crate) fn archived(
         &self,
         after: (&str, u64),
@@ -38,7 +40,8 @@ impl Store {
         Ok((lines.map(read_line).collect::<Result<_, _>>()?, table.len()?))
     }
 
-    /// What `rule discard` takes: one archived version, or all of them and the loser of an open conflict.
+    /// Returns the versions that `rule discard` removes: the archived version with this `number`,
+    /// or else all archived versions and the loser of an open conflict.
     pub(crate) fn discardable(
         &self,
         rule: &RuleId,
@@ -60,13 +63,12 @@ impl Store {
     }
 }
 
-/// All archived versions.
 pub(crate) fn read_all(read: &ReadTransaction) -> Result<Vec<Filed>, StoreError> {
     let Some(table) = open_table(read, ARCHIVE)? else { return Ok(Vec::new()) };
     table.iter()?.map(|line| Ok(read_line(line)?.filed)).collect()
 }
 
-/// Takes these versions out.
+/// Removes these versions from the archive.
 pub(crate) fn discard(
     transaction: &WriteTransaction,
     discarded: &[Filed],
@@ -74,6 +76,7 @@ pub(crate) fn discard(
     if discarded.is_empty() {
         return Ok(());
     }
+
     let mut table = transaction.open_table(ARCHIVE)?;
     for Filed { record, node, .. } in discarded {
         let (id, encoded) = (record.id.as_str(), coding::encode_record(record));
@@ -83,12 +86,11 @@ pub(crate) fn discard(
     Ok(())
 }
 
-/// Takes all versions out.
 pub(crate) fn clear(transaction: &WriteTransaction) -> Result<(), redb::Error> {
     transaction.open_table(ARCHIVE)?.retain(|_, _| false).map_err(Into::into)
 }
 
-/// Adds versions that lost. One that is there already is not added again.
+/// Archives the versions that lost a merge, skipping duplicates.
 pub(crate) fn write_archived(
     transaction: &WriteTransaction,
     filed: &[Filed],
@@ -103,18 +105,20 @@ pub(crate) fn write_archived(
             next = key.value().1 + 1;
             known |= value.value().1 == record.as_slice();
         }
+
         if !known {
             let node = filed.node.as_ref().map_or("", NodeId::as_str);
             table.insert((id, next), (node, record.as_slice()))?;
         }
     }
+
     while table.len()? > MAX_VERSIONS {
         table.pop_first()?;
     }
     Ok(())
 }
 
-/// Writes the heads that are known: all of them, or only the ledger's.
+/// Stores the ledger's head as known. With `all`, rewrites the whole table of known heads.
 pub(crate) fn write_known(
     transaction: &WriteTransaction,
     commits: &Commits,
@@ -129,6 +133,7 @@ pub(crate) fn write_known(
             table.insert(key, line == Line::Own)?;
         }
     }
+
     let head = commits.ledger().head();
     table.insert((head.epoch.0, head.revision.0, &head.fingerprint.0), true)?;
     while table.len()? > known.len() as u64 {
@@ -137,10 +142,11 @@ pub(crate) fn write_known(
     Ok(())
 }
 
-/// The heads that were known; none in a store of the first release.
+/// Reads the known heads. A store of the first release has none.
 pub(crate) fn read_known(transaction: &ReadTransaction) -> Result<KnownHeads, StoreError> {
     let mut known = KnownHeads::default();
     let Some(table) = open_table(transaction, HEADS)? else { return Ok(known) };
+
     for line in table.iter()? {
         let (key, own) = line?;
         let (epoch, revision, fingerprint) = key.value();
@@ -150,7 +156,6 @@ pub(crate) fn read_known(transaction: &ReadTransaction) -> Result<KnownHeads, St
     Ok(known)
 }
 
-/// A line of the archive.
 type ArchivedLine<'a> = Result<
     (AccessGuard<'a, (&'static str, u64)>, AccessGuard<'a, (&'static str, &'static [u8])>),
     StorageError,
@@ -165,10 +170,11 @@ fn read_line(line: ArchivedLine<'_>) -> Result<Archived, StoreError> {
     Ok(Archived { number: key.value().1, filed })
 }
 
-/// By rule and number: the node that sent it, record.
+/// Maps a rule id and a number to the node that sent the archived version, and its record.
 const ARCHIVE: TableDefinition<'_, (&str, u64), (&str, &[u8])> = TableDefinition::new("archive");
-/// By epoch, revision and fingerprint: whether the ledger was there itself.
+/// Maps a known head (epoch, revision, fingerprint) to whether it is from the ledger's own history,
+/// rather than merged.
 const HEADS: TableDefinition<'_, (u64, u64, &[u8; 32]), bool> = TableDefinition::new("heads");
 
-/// Archived versions: several merges of a large ledger.
+/// The capacity of the archive, which is enough for several merges of a large ledger.
 const MAX_VERSIONS: u64 = 100_000;

@@ -1,8 +1,9 @@
 //! Copies the store, also while another process writes to it.
 //!
-//! Between two commits the file is a whole database, as after a crash. A lock on the data directory
-//! holds commits back during the copy. Earlier releases and some file systems do not take part in it,
-//! so a copy counts only if the header of the file, which every commit changes, has stayed the same.
+//! Between two commits the file is a consistent database, as after a crash. A lock on the data
+//! directory holds commits back during the copy. Earlier releases and some file systems ignore that
+//! lock, so a copy is valid only if the file's header, which every commit changes, has stayed the
+//! same.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek};
@@ -20,8 +21,10 @@ use super::file::open_database;
 use super::key_file::ClusterKeys;
 use super::{FORMAT, Reader, STORE};
 
-/// Keeps backups from beginning until the result is dropped, and waits a while for one that runs.
-/// One that has been waited for in vain is remembered in `hangs`, and delays no further commit.
+/// Blocks new backups until the returned lock is dropped.
+///
+/// Waits up to `MAX_COMMIT_DELAY` for a running backup. After that, `hangs` is set, so that the
+/// same backup delays no further commit.
 pub(super) fn exclude(directory: &Path, hangs: &AtomicBool) -> Option<File> {
     let (lock, begun) = (File::open(directory).ok()?, Instant::now());
     while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)) {
@@ -30,6 +33,7 @@ pub(super) fn exclude(directory: &Path, hangs: &AtomicBool) -> Option<File> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     hangs.store(false, Relaxed);
     Some(lock)
 }
@@ -45,6 +49,7 @@ pub(crate) fn write(
     if to.symlink_metadata().is_ok() {
         return Err(StoreError::io("create", to)(io::ErrorKind::AlreadyExists.into()));
     }
+
     let draft = to.with_extension(format!("{:08x}.partial", rand::random::<u32>()));
     let target = private_file::create_new(&draft).map_err(StoreError::io("create", to))?;
     copy(directory, source, target)
@@ -58,21 +63,24 @@ fn copy(directory: &Path, mut source: File, mut target: File) -> io::Result<()> 
     for _ in 0..ATTEMPTS {
         target.set_len(0)?;
         target.rewind()?;
+
         let lock = File::open(directory).and_then(|lock| lock.lock().map(|()| lock));
         let before = header(&mut source)?;
         io::copy(&mut source, &mut target)?;
         let is_whole = header(&mut source)? == before;
         drop(lock);
+
         if is_whole {
             return target.sync_all();
         }
     }
+
     Err(io::Error::other(
         "the store changed during every copy; name a faster disk, or stop the orchestrator first",
     ))
 }
 
-/// Leaves the file at its beginning.
+/// Reads the header of the file, and rewinds the file.
 fn header(file: &mut File) -> io::Result<Vec<u8>> {
     let mut header = Vec::new();
     file.rewind()?;
@@ -81,19 +89,20 @@ fn header(file: &mut File) -> io::Result<Vec<u8>> {
     Ok(header)
 }
 
-/// Checks the pages of the copy, and its rules against their signature if the keys are at hand.
+/// Checks the pages of the copy, and the signature of its rules if the keys are available.
 fn verify(copy: &Path, keys: Option<&ClusterKeys>, original: &Path) -> Result<(), StoreError> {
     let newer = |format: NewerFormat| StoreError::Newer(original.to_owned(), format.to_string());
     format::check_file(copy, FORMAT).map_err(newer)?;
     let database = open_database(copy)?;
     let transaction = database.begin_read()?;
     format::check(&transaction, FORMAT).map_err(newer)?;
+
     Reader { transaction, keys: keys.map(|keys| (keys.key.public(), keys.trust())) }
         .held()
         .map(drop)
 }
 
-/// The first page of the file names its last two commits.
+/// The size of the file's first page, which identifies its last two commits.
 const HEADER_BYTES: u64 = 4_096;
 const ATTEMPTS: usize = 5;
 /// A backup that hangs delays one commit by this time.

@@ -1,7 +1,7 @@
-//! The rules that were edited on both sides of a partition, until somebody writes them again.
+//! Tracks the rules that were edited on both sides of a partition, until they are written again.
 //!
-//! The table only names them: the version that lost is in the history. Earlier releases do not update
-//! the table, so each entry is checked against the history when it is read.
+//! The table holds only rule ids, because the losing version is in the rule's history. Earlier
+//! releases do not update the table, so each entry is checked against the history when it is read.
 
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use tradewind_engine::commits::filed::{Filed, FiledKind};
@@ -15,14 +15,14 @@ use tradewind_rules::wire::pools::is_pool;
 use super::error::StoreError;
 use super::{Group, Store};
 
-/// Two edits of one rule.
+/// Two concurrent edits of one rule.
 pub(crate) struct Conflict {
     in_force: Filed,
     pub(crate) lost: Filed,
 }
 
 impl Store {
-    /// The first open conflicts, by rule.
+    /// Returns up to `most` open conflicts, sorted by rule id.
     pub(crate) fn conflicts(&self, most: usize) -> Result<Vec<Conflict>, StoreError> {
         let read = self.database()?.begin_read()?;
         let Some(table) = open_table(&read, CONFLICTS)? else { return Ok(Vec::new()) };
@@ -30,13 +30,13 @@ impl Store {
         ids.filter_map(|id| self.conflict_of(&id).transpose()).take(most).collect()
     }
 
-    /// The open conflict of a rule.
     pub(crate) fn conflict_of(&self, id: &RuleId) -> Result<Option<Conflict>, StoreError> {
         let read = self.database()?.begin_read()?;
         let Some(table) = open_table(&read, CONFLICTS)? else { return Ok(None) };
         if table.get(id.as_str())?.is_none() {
             return Ok(None);
         }
+
         let history = self.history(id)?;
         let versions = history.iter().map(|entry| &entry.filed);
         let Some(in_force) = versions.clone().find(|it| it.was_in_force()) else { return Ok(None) };
@@ -47,9 +47,10 @@ impl Store {
 }
 
 impl Conflict {
-    /// Names both versions, and the commands that choose one.
+    /// Returns a finding that names both versions, and the commands for choosing between them.
     pub(crate) fn problem(&self) -> Finding {
         let (id, in_force, lost) = (&self.lost.record.id, name(&self.in_force), name(&self.lost));
+
         let text = format!(
             "rule {id} was edited on both sides of a partition: {in_force} is in force, and {lost} \
              is not; `tradewind rule discard {id}` accepts that"
@@ -62,7 +63,7 @@ impl Conflict {
     }
 }
 
-/// Such as `v3 from node sin1`.
+/// Describes a version, such as `v3 from node sin1`.
 fn name(Filed { record, node, .. }: &Filed) -> String {
     let written_at =
         node.as_ref().map_or("the orchestrator".to_owned(), |node| format!("node {node}"));
@@ -70,23 +71,26 @@ fn name(Filed { record, node, .. }: &Filed) -> String {
     format!("{kind}v{} from {written_at}", record.version.get())
 }
 
-/// A further edit at a node does not: its author may still be cut off.
+/// Whether this version resolves a conflict. Another edit at a node does not, because its author
+/// may still be cut off.
 fn ends_conflict(filed: &Filed) -> bool {
     matches!(filed.kind, FiledKind::Written | FiledKind::Retired)
 }
 
-/// Notes the conflicts that a group begins and ends.
+/// Records the conflicts that a group of commits opens and resolves.
 pub(super) fn write(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), redb::Error> {
     let mut table = transaction.open_table(CONFLICTS)?;
     for filed in group.filed {
         let id = filed.record.id.as_str();
-        // The source of a pool writes its current targets again by itself.
+        // Conflicts of pools are skipped, because a pool's source rewrites its current targets
+        // anyway.
         if filed.needs_decision() && !filed.record.body.data().is_some_and(|it| is_pool(it)) {
             table.insert(id, ())?;
         } else if ends_conflict(filed) {
             table.remove(id)?;
         }
     }
+
     for accepted in group.discarded.iter().filter(|it| it.kind == FiledKind::Conflict) {
         table.remove(accepted.record.id.as_str())?;
     }

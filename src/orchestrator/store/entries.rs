@@ -1,4 +1,5 @@
-//! The whole store as entries of the shared log: what an orchestrator without a copy begins with.
+//! Exports the whole store as entries of the shared log, from which an orchestrator without a copy
+//! starts.
 
 use redb::ReadableTable;
 use tradewind_control::wire::log_proto::encode_entry;
@@ -21,15 +22,17 @@ impl Store {
             read_filed(kind, node, record)
         });
         let mut filed = lines.collect::<Result<Vec<Filed>, StoreError>>()?;
+
         filed.extend(archive::read_all(&reader.transaction)?);
         Ok(filed)
     }
 
-    /// Everything that it holds as encoded entries, in their order, and its position in the log. The
-    /// first one replaces the ledger, the others bring the histories.
+    /// Returns the store's position in the log, and its whole content as encoded log entries. The
+    /// first entry replaces the ledger, and the rest carry the histories of the rules.
     pub(crate) fn entries(&self) -> Result<(Option<LogPosition>, Vec<Vec<u8>>), StoreError> {
         let reader = self.reader()?;
         let held = reader.held()?;
+
         let ledger = held.commits.ledger();
         let pinned = held.commits.pinned().map(|(node, key)| (node.clone(), *key));
         let first = LogEntry {
@@ -41,6 +44,7 @@ impl Store {
             ..LogEntry::default()
         };
         let mut entries = vec![encode_entry(&first)];
+
         let mut filed: Vec<Filed> = Vec::new();
         let mut add = |filed: &mut Vec<Filed>, least: usize| {
             if filed.len() > least {
@@ -48,6 +52,7 @@ impl Store {
                 entries.push(encode_entry(&LogEntry { filed, ..LogEntry::default() }));
             }
         };
+
         let table = reader.transaction.open_table(HISTORY)?;
         for line in table.iter()? {
             let (_, value) = line?;
@@ -55,11 +60,12 @@ impl Store {
             filed.push(read_filed(kind, node, record)?);
             add(&mut filed, VERSIONS);
         }
+
         filed.extend(archive::read_all(&reader.transaction)?);
         add(&mut filed, 0);
         Ok((held.position, entries))
     }
 }
 
-/// Versions in one entry.
+/// The number of rule versions beyond which a new log entry is begun.
 const VERSIONS: usize = 1_000;

@@ -1,4 +1,4 @@
-//! Why the store could not be opened or written.
+//! The errors of the store.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,32 +6,32 @@ use std::path::{Path, PathBuf};
 /// Why the store could not be opened or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk refused.
+    /// A file operation has failed.
     #[error("cannot {attempt} {}: {reason}", .path.display())]
     Io {
-        /// What was attempted.
+        /// The attempted operation, as a verb.
         attempt: &'static str,
-        /// With what.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         reason: io::Error,
     },
     /// Another process has this directory open.
     #[error("another orchestrator runs on {}", .0.display())]
     Locked(PathBuf),
-    /// A newer release wrote it: says in which format. Nothing was changed.
+    /// A newer release wrote the store, in the format that the text describes. Nothing was changed.
     #[error("{path} was {1}; start that release or restore a backup", path = .0.display())]
     Newer(PathBuf, String),
-    /// What is stored does not add up. Nothing was changed.
+    /// The stored data is inconsistent. Nothing was changed.
     #[error(
         "the store is damaged: {0}; move store.redb away, keep cluster.key, start again and run \
          `tradewind orchestrator recover`, or replace store.redb with a backup"
     )]
     Damaged(String),
-    /// There is a store but not the key that signs for it.
+    /// The store exists, but its cluster key is missing.
     #[error("there is a store, but {} is missing; put a copy of it back", .0.display())]
     KeyLost(PathBuf),
-    /// There is a shared log but not the key that signs for it.
+    /// The shared log exists, but its cluster key is missing.
     #[error(
         "the store in etcd is of a fleet whose key is not here: copy cluster.key of another \
          orchestrator to {}, and authority.key if there is one",
@@ -47,8 +47,8 @@ pub enum StoreError {
     /// The file is not a cluster key.
     #[error("{} is not a cluster key", .0.display())]
     BadKey(PathBuf),
-    /// Its file was deleted or replaced while the orchestrator ran; nothing was touched. Says what
-    /// became of the key.
+    /// The store's file was deleted or replaced while the orchestrator ran; nothing was touched.
+    /// The text states whether the cluster key is still on disk.
     #[error(
         "{path} was deleted or replaced while the orchestrator ran; {1}; start it again and run \
          `tradewind orchestrator recover`",
@@ -58,7 +58,7 @@ pub enum StoreError {
     /// The orchestrator is going down; nothing was touched.
     #[error("the store is closed")]
     Closed,
-    /// The database refused; what it holds of the last group is not known.
+    /// The database has failed. The last group may or may not be stored.
     #[error("the store failed: {0}")]
     Database(Box<redb::Error>),
 }

@@ -12,10 +12,10 @@ use tradewind_platform::storage::creation::open_or_create;
 
 use super::error::StoreError;
 
-/// An open database.
 pub(super) struct StoreFile {
     pub(super) database: Arc<Database>,
-    /// For a copy in memory: the locked file, which keeps other processes out.
+    /// The locked file on disk, if `database` is a copy in memory. The lock keeps other processes
+    /// out.
     original: Option<File>,
 }
 
@@ -35,6 +35,7 @@ impl StoreFile {
     fn in_memory(path: &Path) -> Result<StoreFile, StoreError> {
         let original = File::open(path).map_err(StoreError::io("open", path))?;
         original.try_lock().map_err(|_| StoreError::Locked(path.to_owned()))?;
+
         let database = open_with(path, |builder| {
             let (content, memory) = (fs::read(path)?, InMemoryBackend::new());
             memory.set_len(content.len() as u64)?;
@@ -44,7 +45,7 @@ impl StoreFile {
         Ok(StoreFile { database: Arc::new(database), original: Some(original) })
     }
 
-    /// The database, unless a write to it would not reach the file at `path`.
+    /// Returns the database for writing. Fails if it is only a copy in memory.
     pub(super) fn writable(&self, path: &Path) -> Result<Arc<Database>, StoreError> {
         match self.original {
             Some(_) => Err(StoreError::io("write", path)(ErrorKind::StorageFull.into())),
@@ -63,6 +64,7 @@ fn open_with(
 ) -> Result<Database, StoreError> {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
+
     // The database library panics at some kinds of damage.
     let opened = catch_unwind(AssertUnwindSafe(|| open(&builder)));
     let opened = opened.map_err(|_| StoreError::Damaged("its structure is invalid".to_owned()))?;
@@ -78,7 +80,7 @@ fn open_with(
     })
 }
 
-/// Reads come from memory; the cache only helps commits.
+/// The size of the database's cache. It only helps commits, because rules are read from memory.
 const CACHE_BYTES: usize = 32 << 20;
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! The table of the versions that each rule had, with who wrote them and why.
 //!
-//! The newest `limits::HISTORY` of a rule stay. Versions that lost in a merge are in `archive`, and
-//! are shown first. Invariant: every version that was in force is among them. A merge takes over a
-//! whole ledger without filing each of its rules: such a version is shown from the ledger, and
-//! filed when another one replaces it.
+//! The table keeps the newest `limits::HISTORY` versions of each rule. Versions that lost in a
+//! merge are in `archive`, and are listed first.
+//!
+//! Invariant: the history skips no version that was in force. A merge takes over a whole ledger
+//! without recording each rule here. Such a version is read from the ledger, and is recorded when a
+//! newer version replaces it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -43,6 +45,7 @@ impl Store {
         let transaction = self.database()?.begin_read()?;
         let records = transaction.open_table(RECORDS)?;
         let held = records.get(id.as_str())?.map(|record| record.value().to_vec());
+
         let table = transaction.open_table(HISTORY)?;
         let lines = table.range((id.as_str(), 0)..=(id.as_str(), u64::MAX))?.rev();
         let filed = lines.map(|line| {
@@ -52,6 +55,8 @@ impl Store {
             Ok(HistoryEntry { cursor, filed: read_filed(kind, node, record)? })
         });
         let mut filed = filed.collect::<Result<Vec<HistoryEntry>, StoreError>>()?;
+
+        // A current version that came with a merge is only in the ledger.
         let held = held.map(|record| decode_record(&record)).transpose();
         let held = held.map_err(damaged("a rule"))?;
         let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_in_force());
@@ -61,6 +66,7 @@ impl Store {
             let cursor = HistoryCursor { is_archived: false, number };
             filed.insert(0, HistoryEntry { cursor, filed: taken_over(held) });
         }
+
         let archived = self.archived_of(id)?.into_iter().rev().map(|archived| {
             let cursor = HistoryCursor { is_archived: true, number: archived.number };
             Ok(HistoryEntry { cursor, filed: archived.filed })
@@ -69,8 +75,10 @@ impl Store {
     }
 }
 
-/// Adds versions to the histories of their rules; before them those that a group replaces, where that
-/// was not done before. `replaced` are the ledger before it, and what it changes.
+/// Adds versions to the histories of their rules.
+///
+/// `replaced` holds the previous ledger and the records that have changed since. A replaced version
+/// that is missing from its history is added first.
 pub(crate) fn write(
     transaction: &WriteTransaction,
     replaced: Option<(&Ledger, &[Arc<Record>])>,
@@ -88,25 +96,27 @@ pub(crate) fn write(
             }
         }
     }
+
     for filed in filed.iter().filter(|filed| filed.kind != FiledKind::Archived) {
         Filing::of(&filed.record.id, &table, &mut histories)?.add(filed, &mut table)?;
     }
     Ok(())
 }
 
-/// The history of a rule, as far as its next version needs to know it.
+/// The facts about a rule's history that are needed to append a version.
 struct Filing {
-    /// Of its versions, oldest first.
+    /// The numbers of the stored versions, oldest first.
     numbers: VecDeque<u64>,
     next: u64,
-    /// Of its last version, if that was in one.
+    /// The id of the rollout, if the last version is a stage that the next stage may overwrite.
     rollout: Option<String>,
-    /// The last one that was in force.
+    /// The last version that was in force.
     in_force: Option<Record>,
 }
 
 impl Filing {
-    /// Reads it, once for each group.
+    /// Returns the state of a rule's history from `known`, and reads it from the table on first
+    /// use.
     fn of<'a>(
         id: &RuleId,
         table: &Table<'_, (&'static str, u64), (u8, &'static str, &'static [u8])>,
@@ -127,10 +137,12 @@ impl Filing {
                     let in_force = filed.filter(Filed::was_in_force);
                     read.in_force = read.in_force.or(in_force.map(|filed| filed.record));
                 }
+
                 read.numbers.push_front(key.value().1);
             }
             known.insert(id.clone(), read);
         }
+
         Ok(known.get_mut(id).expect("it was inserted if it was missing"))
     }
 
@@ -141,18 +153,22 @@ impl Filing {
     ) -> Result<(), redb::Error> {
         let (id, rollout) = (filed.record.id.as_str(), rollout_in(filed));
         if rollout.is_some() && rollout == self.rollout {
-            // The stages of a rollout would leave no room for what was there before.
+            // Each stage overwrites the previous one, so that a rollout does not push older
+            // versions out of the history.
             let former = self.numbers.pop_back();
             former.map(|former| table.remove((id, former)).map(drop)).transpose()?;
         }
+
         let node = filed.node.as_ref().map_or("", |node| node.as_str());
         let record = encode_noted(&filed.record, &filed.note);
         table.insert((id, self.next), (filed.kind as u8, node, record.as_slice()))?;
+
         self.numbers.push_back(self.next);
         (self.next, self.rollout) = (self.next + 1, replaceable_stage(filed));
         if filed.was_in_force() {
             self.in_force = Some(filed.record.clone());
         }
+
         if self.numbers.len() > limits::HISTORY {
             let oldest = self.numbers.pop_front();
             oldest.map(|oldest| table.remove((id, oldest)).map(drop)).transpose()?;
@@ -166,8 +182,8 @@ fn rollout_in(filed: &Filed) -> Option<String> {
     Some(rollout_of(filed.record.body.data()?)?.id)
 }
 
-/// The same, unless an orchestrator has paused it there. That version stays, and shows that a person has
-/// been asked.
+/// Returns the rollout of a version, if the next stage may overwrite that version in the history. A
+/// pause by an orchestrator is kept, as proof that a person was asked.
 fn replaceable_stage(filed: &Filed) -> Option<String> {
     rollout_in(filed).filter(|_| filed.note.author() != OWN_AUTHOR)
 }
@@ -175,22 +191,24 @@ fn replaceable_stage(filed: &Filed) -> Option<String> {
 /// The author of the commits that pause and revert rollouts.
 pub(crate) const OWN_AUTHOR: &str = "tradewind";
 
-/// Whether the version in force is in the history; `newest` is the last one there that was in force.
+/// Whether the history already has the version `held`. `newest` is the last version in the history
+/// that was in force.
 fn is_filed(held: &Record, newest: Option<&Record>) -> bool {
     newest.is_some_and(|newest| is_same(newest, held))
 }
 
-/// A version that came with the ledger of a node.
+/// Builds the history entry for a version that was merged from the ledger of a node.
 fn taken_over(record: Record) -> Filed {
     Filed { record, kind: FiledKind::Merged, node: None, note: CommitNote::default() }
 }
 
-/// Whether two records of a rule are one version: a merge may give it another revision.
+/// Whether two records of a rule are the same version. Revisions are not compared, because a merge
+/// may change them.
 pub(crate) fn is_same(one: &Record, other: &Record) -> bool {
     one.version == other.version && one.body == other.body
 }
 
-/// One line of the table.
+/// Decodes one row of the history table.
 pub(crate) fn read_filed(kind: u8, node: &str, record: &[u8]) -> Result<Filed, StoreError> {
     let known = FiledKind::ALL.get(usize::from(kind)).copied();
     let (record, note) = decode_noted(record).map_err(damaged("a rule's history"))?;
@@ -202,7 +220,7 @@ pub(crate) fn read_filed(kind: u8, node: &str, record: &[u8]) -> Result<Filed, S
     })
 }
 
-/// As it stands in page tokens.
+/// Formats the cursor for a page token.
 impl fmt::Display for HistoryCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", if self.is_archived { ARCHIVED } else { "" }, self.number)
@@ -219,7 +237,8 @@ impl FromStr for HistoryCursor {
     }
 }
 
-/// By rule and number: kind, the node that wrote the override, record with its note.
+/// Maps a rule id and a number to the version's kind, the node that wrote it as an override, and
+/// its record with the commit note.
 pub(crate) const HISTORY: TableDefinition<'_, (&str, u64), (u8, &str, &[u8])> =
     TableDefinition::new("history");
 const ARCHIVED: &str = "archived-";

@@ -1,8 +1,9 @@
-//! The cluster key's file: made apart from the store, and replaced by a rotation only.
+//! The file of the cluster key, which is separate from the store and changes only with a rotation.
 //!
-//! After a rotation it also has the links that lead from the first key of the cluster to this one.
-//! Invariant: a key that lies under its final name has had a store beside it. A first start that
-//! is cut short leaves the key under its first name, and the next start goes on from there.
+//! After a rotation, the file also has the links from the cluster's first key to the current key.
+//!
+//! Invariant: a key gets its final file name only once its store exists. An interrupted first start
+//! leaves the key under a temporary name, and the next start continues from there.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -25,14 +26,14 @@ use tradewind_platform::identity::sealing::SealingKey;
 
 use super::error::StoreError;
 
-/// The cluster key, and how it follows from the first one.
+/// The current cluster key, and the rotations that led to it.
 #[derive(Clone)]
 pub(crate) struct ClusterKeys {
     pub(crate) key: PrivateKey,
     /// The rotations, oldest first.
     pub(crate) links: Vec<KeyLink>,
-    /// The former key's word for the CA that came with this one: nodes that do not know of the
-    /// rotation accept it.
+    /// The former key's signature on the CA that was created with the current key. It lets nodes
+    /// that do not know of the rotation accept that CA.
     pub(crate) vouched: Option<Signature>,
     /// The key that sealed the ACME account before each rotation, by the serial number of its link. It
     /// lets the fleet keep its account, and reveals nothing about the former cluster key.
@@ -44,13 +45,13 @@ impl ClusterKeys {
         ClusterKeys { key, links: Vec::new(), vouched: None, former_account_keys: BTreeMap::new() }
     }
 
-    /// The cluster, whose name is that of its first key.
+    /// The id of the cluster, which is derived from its first key.
     pub(crate) fn cluster(&self) -> ClusterId {
         let first = self.links.first().map_or_else(|| self.key.public(), |link| link.old);
         first.cluster()
     }
 
-    /// Trusts the first key, and all that followed.
+    /// Returns the trust in the first cluster key and all its successors.
     pub(crate) fn trust(&self) -> Trust {
         let first = self.links.first().map_or_else(|| self.key.public(), |link| link.old);
         let mut trust = Trust::configured(vec![first]);
@@ -61,7 +62,7 @@ impl ClusterKeys {
     }
 }
 
-/// Where the key is and how far the first start came.
+/// The final path of the key file, and the temporary path that it has during the first start.
 pub(crate) struct KeyFile {
     path: PathBuf,
     new_path: PathBuf,
@@ -72,18 +73,19 @@ impl KeyFile {
         KeyFile { path: directory.join(NAME), new_path: directory.join(NEW_NAME) }
     }
 
-    /// The key of a start before this one.
+    /// Reads the key under its final name, which exists once a first start has completed.
     pub(crate) fn settled(&self) -> Result<Option<ClusterKeys>, StoreError> {
         read(&self.path)
     }
 
-    /// The key of a first start that is under way; made if there is none.
+    /// Returns the key for a first start. Creates it under its temporary name if there is none.
     pub(crate) fn begun(&self) -> Result<ClusterKeys, StoreError> {
         if let Some(key) = read(&self.new_path)? {
             return Ok(key);
         }
+
         let key = ClusterKeys::first(new_key(&self.path)?);
-        // Under a third name first: a torn file must not look like a key.
+        // A draft is written and renamed, so that a partly written file is never taken for a key.
         let draft = self.new_path.with_extension("draft");
         write(&draft, &key).map_err(StoreError::io("write", &draft))?;
         fs::rename(&draft, &self.new_path).map_err(StoreError::io("rename", &draft))?;
@@ -96,22 +98,23 @@ impl KeyFile {
         read(&self.new_path)
     }
 
-    /// The store is there: the key takes its final name.
+    /// Renames the key to its final name. Call this once the store exists.
     pub(crate) fn settle(&self) -> Result<(), StoreError> {
         self.sync_directory()?;
         fs::rename(&self.new_path, &self.path).map_err(StoreError::io("rename", &self.new_path))?;
         self.sync_directory()
     }
 
-    /// Writes the key of a running orchestrator again where its file is gone.
+    /// Rewrites the key file of a running orchestrator, if the file is gone.
     pub(crate) fn restore(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
         if self.settled()?.is_some() { Ok(()) } else { self.replace(keys) }
     }
 
-    /// Writes these keys in place of what is there.
+    /// Replaces the key file atomically.
     pub(crate) fn replace(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
         let directory = self.path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(directory).map_err(StoreError::io("make", directory))?;
+
         let draft = self.new_path.with_extension("draft");
         write(&draft, keys).map_err(StoreError::io("write", &draft))?;
         fs::rename(&draft, &self.path).map_err(StoreError::io("rename", &draft))?;
@@ -146,15 +149,17 @@ fn read(path: &Path) -> Result<Option<ClusterKeys>, StoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(StoreError::io("read", path)(error)),
     };
+
     let keys = text.strip_prefix(HEADER).and_then(parse);
     keys.map(Some).ok_or_else(|| StoreError::BadKey(path.to_owned()))
 }
 
-/// The seed of the key, then `link HEX` for each rotation and `vouched HEX`.
+/// Parses a key file: the seed of the key, then `link HEX` for each rotation, and `vouched HEX`.
 fn parse(text: &str) -> Option<ClusterKeys> {
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let seed = parse_hex(lines.next()?)?.try_into().ok()?;
     let mut keys = ClusterKeys::first(PrivateKey::from_seed(seed));
+
     for line in lines {
         let (word, value) = line.split_once(' ')?;
         let value = parse_hex(value)?;
@@ -169,7 +174,8 @@ fn parse(text: &str) -> Option<ClusterKeys> {
             _ => return None,
         }
     }
-    // A key that its links do not lead to is from another file.
+
+    // If the links do not lead to the key, the two come from different files.
     (keys.trust().newest() == Some(keys.key.public())).then_some(keys)
 }
 
@@ -178,14 +184,17 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(HEADER.as_bytes())?;
     writeln!(file, "{}", hex(&keys.key.seed()))?;
+
     for link in &keys.links {
         let mut bytes = encode_key_link(link);
-        // Earlier releases refuse a file with other lines, but ignore other fields of a link.
+        // The account key is stored inside the link, because earlier releases refuse unknown lines
+        // but ignore unknown fields.
         if let Some(key) = keys.former_account_keys.get(&link.serial) {
             bytes.extend(encode_former_account_key(&key.bytes()));
         }
         writeln!(file, "link {}", hex(&bytes))?;
     }
+
     if let Some(vouched) = &keys.vouched {
         writeln!(file, "vouched {}", hex(&vouched.0))?;
     }
@@ -196,6 +205,7 @@ fn parse_hex(text: &str) -> Option<Vec<u8>> {
     if !text.len().is_multiple_of(2) || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
+
     let digits = text.as_bytes().chunks_exact(2).map(|digits| std::str::from_utf8(digits).ok());
     digits.map(|digits| u8::from_str_radix(digits?, 16).ok()).collect()
 }

@@ -1,7 +1,7 @@
-//! The tables of nodes in the store: who said hello, who has ended normally since, and which relays
-//! were forgotten.
+//! The store's tables of nodes: the hellos of known nodes, the nodes that have shut down normally,
+//! and the forgotten relays.
 //!
-//! Only the first table exists in all releases: a store without the others is complete.
+//! The last two tables are optional, because not all releases have them.
 
 use std::collections::BTreeSet;
 
@@ -17,24 +17,23 @@ use tradewind_platform::storage::format::open_table;
 use super::damaged;
 use super::error::StoreError;
 
-/// What is to be remembered of a node.
+/// A change to the stored data of a node.
 #[derive(Clone)]
 pub(crate) enum NodeChange {
-    /// It said hello, and something of it is new.
+    /// The node has connected, and its hello has new data.
     Hello(Box<Hello>),
-    /// It ended normally.
+    /// The node has shut down normally.
     ShutDown(NodeId),
-    /// An operator removed it.
+    /// The node was removed from the fleet.
     Forgotten(NodeId),
 }
 
-/// The nodes of a store.
 #[derive(Default)]
 pub(crate) struct StoredNodes {
     pub(crate) hellos: Vec<Hello>,
-    /// Those that had ended normally.
+    /// The nodes that have shut down normally.
     pub(crate) shut_down: BTreeSet<NodeId>,
-    /// The latest last.
+    /// The relays that were removed from the fleet, oldest first.
     pub(crate) forgotten_relays: Vec<NodeId>,
 }
 
@@ -46,6 +45,7 @@ pub(crate) fn write_nodes(
     let mut nodes = transaction.open_table(NODES)?;
     let mut shut_down = transaction.open_table(SHUT_DOWN)?;
     let mut forgotten_relays = transaction.open_table(FORGOTTEN_RELAYS)?;
+
     for change in changes {
         match change {
             NodeChange::Hello(hello) => {
@@ -66,6 +66,7 @@ pub(crate) fn write_nodes(
             }
         }
     }
+
     while nodes.len()? > limits::FOLLOWERS as u64 {
         nodes.pop_first()?;
     }
@@ -78,7 +79,6 @@ pub(crate) fn write_nodes(
     Ok(())
 }
 
-/// Reads all nodes.
 pub(crate) fn read_nodes(transaction: &ReadTransaction) -> Result<StoredNodes, StoreError> {
     let mut stored = StoredNodes::default();
     let table = transaction.open_table(NODES)?;
@@ -86,12 +86,14 @@ pub(crate) fn read_nodes(transaction: &ReadTransaction) -> Result<StoredNodes, S
         let (_, hello) = line?;
         stored.hellos.push(decode_hello(hello.value()).map_err(damaged("a node"))?);
     }
+
     if let Some(table) = open_table(transaction, FORGOTTEN_RELAYS)? {
         for line in table.iter()? {
             let (_, node) = line?;
             stored.forgotten_relays.extend(NodeId::parse(node.value()));
         }
     }
+
     let Some(table) = open_table(transaction, SHUT_DOWN)? else { return Ok(stored) };
     for line in table.iter()? {
         let (node, _) = line?;
@@ -102,5 +104,5 @@ pub(crate) fn read_nodes(transaction: &ReadTransaction) -> Result<StoredNodes, S
 
 const NODES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("nodes");
 const SHUT_DOWN: TableDefinition<'_, &str, ()> = TableDefinition::new("shut_down");
-/// Names by a rising number.
+/// Maps a sequence number to the name of a forgotten relay.
 const FORGOTTEN_RELAYS: TableDefinition<'_, u64, &str> = TableDefinition::new("forgotten_relays");

@@ -1,7 +1,8 @@
-//! The commits: who changed which rules, and why.
+//! The list of commits: who changed which rules, and why.
 //!
-//! Those of the last hour are in memory. Earlier ones, and all after a start, are put together from the
-//! histories of the rules, so a commit lacks the rules whose versions are no longer stored.
+//! The commits of the last hour are kept in memory. Older commits, and all commits after a start,
+//! are reconstructed from the histories of the rules. Such a commit lacks the rules whose versions
+//! are no longer stored.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,13 +23,13 @@ use super::Store;
 use super::error::StoreError;
 use super::history::HistoryEntry;
 
-/// One commit.
+/// The summary of one commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecentChange {
     pub(crate) position: Position,
     pub(crate) at: WallTime,
     pub(crate) note: CommitNote,
-    /// The first of them, by id.
+    /// The changed rules, sorted by id and limited to `RECENT_COMMIT_RULES`.
     pub(crate) rules: Vec<ChangedRule>,
     pub(crate) rules_total: usize,
 }
@@ -37,23 +38,24 @@ pub(crate) struct RecentChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ChangedRule {
     pub(crate) id: RuleId,
-    /// Its version before; 0 if there was none.
+    /// The rule's version before the commit, or 0 if it did not exist.
     pub(crate) from: u64,
-    /// Its version now; none if it was retired.
+    /// The rule's version after the commit, or `None` if it was retired.
     pub(crate) to: Option<u64>,
 }
 
 /// The newest commits.
 #[derive(Debug, Default)]
 pub(crate) struct RecentChanges {
-    // Oldest first. Invariant: at most RECENT_COMMITS.
+    // The commits are ordered oldest first. Invariant: there are at most `RECENT_COMMITS`.
     changes: Mutex<VecDeque<Arc<RecentChange>>>,
-    /// Held while commits are read from the store, which may take a core for a while.
+    /// Allows only one read of commits from the store at a time, because a read may occupy a core
+    /// for a while.
     pub(crate) reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl RecentChange {
-    /// What a commit changed; nothing if both ledgers have the same rules.
+    /// Summarises the commit between two ledgers. Returns `None` if both have the same rules.
     pub(crate) fn between(
         before: &Ledger,
         after: &Ledger,
@@ -67,6 +69,7 @@ impl RecentChange {
         let old = |id: &RuleId| before.record(id).and_then(|record| live_version(record));
         changed.retain(|record| old(&record.id) != live_version(record));
         let at = changed.iter().map(|record| record.changed).max()?;
+
         changed.sort_by(|one, other| one.id.cmp(&other.id));
         let rules = changed.iter().take(limits::RECENT_COMMIT_RULES).map(|record| ChangedRule {
             id: record.id.clone(),
@@ -79,11 +82,12 @@ impl RecentChange {
 }
 
 impl RecentChange {
-    /// What another orchestrator changed, commit by commit.
+    /// Summarises each commit in another orchestrator's log entry.
     pub(crate) fn filed(before: &Ledger, after: &Ledger, filed: &[Filed]) -> Vec<RecentChange> {
         let in_force = |filed: &&Filed| filed.was_in_force();
         let mut versions: BTreeMap<&RuleId, Option<u64>> = BTreeMap::new();
         let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
+
         for Filed { record, note, .. } in filed.iter().filter(in_force) {
             let to = live_version(record);
             let held = || before.record(&record.id).and_then(|record| live_version(record));
@@ -91,6 +95,7 @@ impl RecentChange {
             if from == to {
                 continue;
             }
+
             let from = from.unwrap_or(0);
             let position = Position { revision: record.revision, ..after.position() };
             let change = changes.entry(record.revision).or_insert_with(|| RecentChange {
@@ -105,6 +110,7 @@ impl RecentChange {
                 change.rules.push(ChangedRule { id: record.id.clone(), from, to });
             }
         }
+
         changes.into_values().collect()
     }
 }
@@ -117,7 +123,8 @@ pub(crate) struct Period {
 }
 
 impl Store {
-    /// The newest `RECENT_COMMITS` of a period, newest first. Reads the histories of at most so many rules.
+    /// Returns the newest `RECENT_COMMITS` commits of a period, newest first. Reads the histories
+    /// of at most `max_rules` rules.
     pub(crate) fn changes(
         &self,
         ledger: &Ledger,
@@ -129,17 +136,20 @@ impl Store {
             .filter(|record| record.changed >= since && record.id.kind() == RecordKind::Rule)
             .collect();
         rules.sort_by_key(|record| Reverse(record.revision));
+
         let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
         for record in rules.iter().take(max_rules) {
             let is_full = changes.len() == limits::RECENT_COMMITS;
             if is_full && changes.keys().next() > Some(&record.revision) {
                 break;
             }
+
             for (Filed { record: version, note, .. }, from) in in_force(&self.history(&record.id)?)
             {
                 if version.changed < since || before.is_some_and(|end| version.revision >= end) {
                     continue;
                 }
+
                 let change = changes.entry(version.revision).or_insert_with(|| RecentChange {
                     position: Position { revision: version.revision, ..ledger.position() },
                     at: version.changed,
@@ -147,27 +157,33 @@ impl Store {
                     rules: Vec::new(),
                     rules_total: 0,
                 });
+
                 let (id, to) = (version.id.clone(), live_version(version));
                 let index = change.rules.partition_point(|other| other.id < id);
                 change.rules.insert(index, ChangedRule { id, from, to });
                 change.rules.truncate(limits::RECENT_COMMIT_RULES);
                 change.rules_total += 1;
+
                 if changes.len() > limits::RECENT_COMMITS {
                     changes.pop_first();
                 }
             }
         }
+
+        // Rules whose histories were not read still count towards the total of their last commit.
         for (revision, change) in &mut changes {
             let newer = rules.partition_point(|record| record.revision > *revision);
             let total = rules.partition_point(|record| record.revision >= *revision) - newer;
             change.rules_total = change.rules_total.max(total);
         }
+
         Ok(changes.into_values().rev().collect())
     }
 }
 
 impl RecentChanges {
-    /// Those of a store that was opened. A large commit does not delay the start.
+    /// Reads the commits of the last hour from the store. The number of rules read is limited, so
+    /// that a large commit does not delay the start.
     pub(crate) fn read(
         store: &Store,
         ledger: &Ledger,
@@ -179,13 +195,13 @@ impl RecentChanges {
         Ok(RecentChanges { changes: Mutex::new(changes.collect()), ..RecentChanges::default() })
     }
 
-    /// Those of a store that was written anew.
+    /// Replaces all commits, after the store was rewritten.
     pub(crate) fn replace(&self, with: RecentChanges) {
         let with = with.changes.into_inner().unwrap_or_else(PoisonError::into_inner);
         *self.changes.locked() = with;
     }
 
-    /// Adds commits; the oldest make room.
+    /// Adds commits, and drops the oldest beyond the limit.
     pub(crate) fn add(&self, changes: Vec<RecentChange>) {
         let mut held = self.changes.locked();
         held.extend(changes.into_iter().map(Arc::new));
@@ -201,14 +217,15 @@ impl RecentChanges {
     }
 }
 
-/// The versions that were in force, newest first, each with the live version before it; 0 for none.
+/// Returns the versions that were in force, newest first. Each comes with the version number of its
+/// predecessor, or 0 if the rule did not exist.
 fn in_force(history: &[HistoryEntry]) -> Vec<(&Filed, u64)> {
     let all: Vec<&Filed> =
         history.iter().map(|it| &it.filed).filter(|it| it.was_in_force()).collect();
     let before = |at: usize, record: &Record| match all.get(at + 1) {
         Some(earlier) => live_version(&earlier.record).unwrap_or(0),
         None if record.created == record.changed => 0,
-        // That version is no longer stored.
+        // The predecessor is no longer stored.
         None => record.version.get() - 1,
     };
     all.iter().enumerate().map(|(at, filed)| (*filed, before(at, &filed.record))).collect()
@@ -219,7 +236,6 @@ fn live_version(record: &Record) -> Option<u64> {
     record.is_live_rule().then(|| record.version.get())
 }
 
-/// Milliseconds.
 const HOUR: u64 = 3_600_000;
 
 #[cfg(test)]
