@@ -42,7 +42,8 @@ pub(crate) fn changed_since(
     (most, most_bytes): (usize, usize),
 ) -> Result<(Vec<ChangedSince>, String), StoreError> {
     let view = records.view();
-    let (mut changed, mut bytes) = (Vec::new(), 0);
+    let mut changed = Vec::new();
+    let mut bytes = 0;
 
     for current in view.ledger.records_from(&since.after, &since.prefix) {
         if current.revision <= since.revision || current.id.kind() != RecordKind::Rule {
@@ -77,15 +78,17 @@ pub(crate) fn changed_since(
 /// Finds the state of a rule at `revision`. `versions` are the versions that were in force, newest
 /// first.
 fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) -> Earlier {
-    let (mut oldest, mut count) = (None, 0);
+    let mut oldest = None;
+    let mut count = 0;
     for filed in versions {
         if filed.record.revision <= revision {
-            return match filed.record.body.is_retired() {
-                true => Earlier::NoRule,
-                false => Earlier::Rule(filed.record.clone()),
-            };
+            if filed.record.body.is_retired() {
+                return Earlier::NoRule;
+            }
+            return Earlier::Rule(filed.record.clone());
         }
-        (oldest, count) = (Some(filed), count + 1);
+        oldest = Some(filed);
+        count += 1;
     }
 
     // A version that was merged from a node may have been in force before the merge.

@@ -41,7 +41,8 @@ pub(crate) fn text(shared: &Shared, reader: Reader, selection: &Selection) -> By
 /// The parts of the outline that a node with these hashes lacks, as JSON text.
 pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
     let outline = shared.fleet.document.outline(shared.clock, |now| {
-        let (view, followers) = (shared.records.view(), shared.fleet.followers());
+        let view = shared.records.view();
+        let followers = shared.fleet.followers();
         let seen = shared.fleet.observe(&followers, view.ledger.position());
 
         let nodes = node_rows(&followers, &seen, &shared.clock).into_iter().take(MAX_LISTED);
@@ -74,14 +75,8 @@ fn selected_rules(
         let chosen = selection.candidates(&found, &traffic.rules(now));
         (shared.fleet.chosen_rules(chosen, ledger, &pools), found.len())
     } else if !selection.rule.is_empty() {
-        (
-            shared.fleet.chosen_rules(
-                RuleId::parse(&selection.rule).iter().collect(),
-                ledger,
-                &pools,
-            ),
-            0,
-        )
+        let id = RuleId::parse(&selection.rule);
+        (shared.fleet.chosen_rules(id.iter().collect(), ledger, &pools), 0)
     } else {
         (shared.fleet.listed_rules(traffic, ledger, &pools, now), ledger.live_count())
     }
@@ -174,42 +169,44 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
 }
 
 fn node_rows(followers: &Followers, seen: &Observation, clock: &Clock) -> Vec<NodeEntry> {
-    let rows = followers.iter().map(|follower| {
-        let condition = node_state(follower, seen);
-        let fed = seen.fed(follower, condition.state);
-        NodeEntry {
-            name: follower.hello.node.to_string(),
-            region: follower.hello.region.clone(),
-            state: condition.state.as_str().to_owned(),
-            draining: follower.report.as_ref().is_some_and(|report| report.draining),
-            needs_attention: condition.state.severity().is_some()
-                && !seen.has_lost(follower, condition.state),
-            detail: condition.detail,
-            next: condition.next,
-            fed_by: fed.map(|fed| fed.by.to_string()),
-            confirmed: fed.map(|fed| fed.is_confirmed()),
-            revision: follower.position().map(|active| active.revision.0),
-            program_version: follower.hello.program_version.clone(),
-            last_message_at: follower.last_seen.map(|at| clock.wall_at(at).0),
-            relay_address: relay_address(follower).map(|address| address.to_string()),
-            addresses: Some(Addresses {
-                traffic: follower.hello.traffic_addresses.clone(),
-                ports: follower
-                    .ports()
-                    .unwrap_or_default()
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect(),
-                peer: follower.hello.peer_address.map(|address| address.to_string()),
-            }),
-            group: follower.hello.group().map(|group| group.name.as_str().to_owned()),
-            feed: Some(feed(follower, condition.state, seen).as_str().to_owned()),
-            arrival: arrival(follower, followers, seen.head),
-            reported_links: follower.links().cloned(),
-            ..NodeEntry::default()
-        }
-    });
-    rows.collect()
+    followers.iter().map(|follower| node_row(follower, followers, seen, clock)).collect()
+}
+
+fn node_row(
+    follower: &Follower,
+    followers: &Followers,
+    seen: &Observation,
+    clock: &Clock,
+) -> NodeEntry {
+    let condition = node_state(follower, seen);
+    let fed = seen.fed(follower, condition.state);
+
+    NodeEntry {
+        name: follower.hello.node.to_string(),
+        region: follower.hello.region.clone(),
+        state: condition.state.as_str().to_owned(),
+        draining: follower.report.as_ref().is_some_and(|report| report.draining),
+        needs_attention: condition.state.severity().is_some()
+            && !seen.has_lost(follower, condition.state),
+        detail: condition.detail,
+        next: condition.next,
+        fed_by: fed.map(|fed| fed.by.to_string()),
+        confirmed: fed.map(|fed| fed.is_confirmed()),
+        revision: follower.position().map(|active| active.revision.0),
+        program_version: follower.hello.program_version.clone(),
+        last_message_at: follower.last_seen.map(|at| clock.wall_at(at).0),
+        relay_address: relay_address(follower).map(|address| address.to_string()),
+        addresses: Some(Addresses {
+            traffic: follower.hello.traffic_addresses.clone(),
+            ports: follower.ports().unwrap_or_default().iter().map(ToString::to_string).collect(),
+            peer: follower.hello.peer_address.map(|address| address.to_string()),
+        }),
+        group: follower.hello.group().map(|group| group.name.as_str().to_owned()),
+        feed: Some(feed(follower, condition.state, seen).as_str().to_owned()),
+        arrival: arrival(follower, followers, seen.head),
+        reported_links: follower.links().cloned(),
+        ..NodeEntry::default()
+    }
 }
 
 fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> Feed {

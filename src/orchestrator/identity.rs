@@ -44,7 +44,8 @@ impl OwnIdentity {
         of: &ClusterKeys,
         (issued, now): (WallTime, WallTime),
     ) -> io::Result<OwnIdentity> {
-        let (cluster, key) = (of.cluster(), &of.key);
+        let cluster = of.cluster();
+        let key = &of.key;
         let voucher = Voucher { cluster, key, links: &of.links, vouched: of.vouched };
         let authority = Authority::open(keys, voucher)?;
 
@@ -80,20 +81,15 @@ fn write_local_token(
     (cluster, key): (ClusterId, &PrivateKey),
     (issued, now): (WallTime, WallTime),
 ) -> io::Result<()> {
-    let identity = identity(cluster, Role::Operator, LOCAL, issued);
-    let expires = WallTime(now.0 + millis(LOCAL_TOKEN));
-    let (serial, address) = (rand::random(), local(listen).to_string());
-    let valid = LOCAL_TOKEN;
-    let signing = None;
     let grant = Grant {
-        serial,
-        identity,
-        expires,
-        valid,
-        address,
+        serial: rand::random(),
+        identity: identity(cluster, Role::Operator, LOCAL, issued),
+        expires: WallTime(now.0 + millis(LOCAL_TOKEN)),
+        valid: LOCAL_TOKEN,
+        address: local(listen).to_string(),
         other_addresses: Vec::new(),
         key: key.public(),
-        signing,
+        signing: None,
     };
 
     let token = grant.with_signing_key(rand::random(), key).sign(key);
@@ -120,8 +116,16 @@ fn own(
 }
 
 fn identity(cluster: ClusterId, role: Role, name: &str, issued: WallTime) -> Identity {
-    let (name, region, writes) = (name.to_owned(), String::new(), Vec::new());
-    Identity { cluster, role, name, region, writes, hosts: Vec::new(), issued, issuers: Vec::new() }
+    Identity {
+        cluster,
+        role,
+        name: name.to_owned(),
+        region: String::new(),
+        writes: Vec::new(),
+        hosts: Vec::new(),
+        issued,
+        issuers: Vec::new(),
+    }
 }
 
 /// The cluster keys and the ledger records, such as revocations, against which credentials are
@@ -231,7 +235,9 @@ pub(crate) async fn renew(
     data: PathBuf,
     stopping: CancellationToken,
 ) {
-    let (Some(authority), Some(tls)) = (&cluster.authority, &cluster.tls) else { return };
+    let Some(authority) = &cluster.authority else { return };
+    let Some(tls) = &cluster.tls else { return };
+
     let revocation = revocation(Role::Operator, LOCAL);
     let mut issued = cluster.issue_time();
 
@@ -257,8 +263,8 @@ pub(crate) async fn renew(
             tracing::error!(%error, "the certificate of this orchestrator cannot be renewed");
         }
 
-        let (of, times) = ((cluster.id, &cluster.keys.key), (issued, now));
-        if let Err(error) = write_local_token(&data, cluster.grpc_addr, of, times) {
+        let signer = (cluster.id, &cluster.keys.key);
+        if let Err(error) = write_local_token(&data, cluster.grpc_addr, signer, (issued, now)) {
             tracing::error!(%error, "the token for commands on this machine cannot be renewed");
         }
     }

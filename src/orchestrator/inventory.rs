@@ -27,7 +27,8 @@ pub(super) fn add_to_document(
 ) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
-    let (now, wall) = (shared.clock.now(), shared.clock.wall());
+    let now = shared.clock.now();
+    let wall = shared.clock.wall();
 
     let mut in_ledger = ordered_certificates(shared, &view.ledger);
     let uploads = shared.records.certificate_records.uploads(&view.ledger).all;
@@ -35,8 +36,16 @@ pub(super) fn add_to_document(
 
     let relays = relay_overviews(&shared.fleet.followers(), traffic, now);
     let certificates = CertificateStates::new(in_ledger, traffic, now, wall);
-    let (sources, certificates, relays, ledger) = (&sources, &certificates, &relays, &view.ledger);
-    Inventory { sources, certificates, relays, ledger, rules, now, wall }.add_to(document);
+    let inventory = Inventory {
+        sources: &sources,
+        certificates: &certificates,
+        relays: &relays,
+        ledger: &view.ledger,
+        rules,
+        now,
+        wall,
+    };
+    inventory.add_to(document);
 }
 
 /// Writes the metrics of `sync` sources, certificates and relays.
@@ -63,7 +72,8 @@ pub(super) fn write_metrics(shared: &Shared, text: &mut String) {
 }
 
 fn write_relay_metrics(shared: &Shared, text: &mut String) {
-    let (traffic, now) = (shared.fleet.traffic(), shared.clock.now());
+    let traffic = shared.fleet.traffic();
+    let now = shared.clock.now();
     let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
     let mut cut_off = cut_off_nodes(&traffic, now);
 

@@ -140,7 +140,8 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
 
     links.push(KeyLink::sign(&old, key.public(), (cluster, serial, Epoch(serial * EPOCHS))));
     former_account_keys.insert(serial, SealingKey::for_account(&old));
-    let (public, keys) = (key.public(), ClusterKeys { key, links, vouched, former_account_keys });
+    let public = key.public();
+    let keys = ClusterKeys { key, links, vouched, former_account_keys };
     key_file.replace(&keys)?;
 
     let voucher = Voucher { cluster, key: &keys.key, links: &keys.links, vouched };

@@ -237,10 +237,10 @@ pub async fn move_from_etcd(
 }
 
 fn require_store(path: &Path) -> Result<(), StoreError> {
-    match path.exists() {
-        true => Ok(()),
-        false => Err(StoreError::io("open", path)(std::io::ErrorKind::NotFound.into())),
+    if !path.exists() {
+        return Err(StoreError::io("open", path)(std::io::ErrorKind::NotFound.into()));
     }
+    Ok(())
 }
 
 /// How long a first start waits for etcd, which may start at the same time.

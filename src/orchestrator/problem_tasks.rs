@@ -47,23 +47,27 @@ async fn evaluate(shared: &ErasedArc<Shared>) {
 
         let begun = Instant::now();
         let shared = shared.clone();
-        let evaluation = move || {
-            let traffic = shared.fleet.traffic();
-            *shared.on_call.baselines.locked() = traffic.baselines(shared.clock.now());
-            let found = problems_in(&shared, &traffic);
-            let now = shared.clock.wall().0;
-            shared
-                .on_call
-                .record(&found, &traffic, |it| describe(it, shared.clock), now)
-                .iter()
-                .for_each(log);
-        };
+        let evaluation = move || evaluate_once(&shared);
         // The panic hook has already printed a panic, and the next evaluation may succeed.
         drop(spawn_blocking(evaluation).await);
 
         let took = begun.elapsed();
         tracing::debug!(?took, "evaluated the problems");
         sleep_until(begun + (took * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
+    }
+}
+
+/// Finds the current problems, records them, and logs the changes. This blocks.
+fn evaluate_once(shared: &Shared) {
+    let traffic = shared.fleet.traffic();
+    *shared.on_call.baselines.locked() = traffic.baselines(shared.clock.now());
+    let found = problems_in(shared, &traffic);
+
+    let now = shared.clock.wall().0;
+    let changed =
+        shared.on_call.record(&found, &traffic, |finding| describe(finding, shared.clock), now);
+    for problem in &changed {
+        log(problem);
     }
 }
 

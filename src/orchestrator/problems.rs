@@ -96,23 +96,18 @@ pub(crate) fn listed(
     let mut problems: Vec<_> = all.into_iter().map(|(_, problem)| problem).collect();
     if let Some(id) = rule {
         // A problem lists only its first thousand rules, so the requested rule may be missing.
-        problems
-            .iter_mut()
-            .filter(|it| !it.concerns_rule(id.as_str()))
-            .for_each(|it| it.rules.push(id.to_string()));
+        for problem in &mut problems {
+            if !problem.concerns_rule(id.as_str()) {
+                problem.rules.push(id.to_string());
+            }
+        }
     }
 
     if more > 0 {
         let next = Next::run("tradewind check --since 1m");
-        problems.push(describe(
-            &Finding::new(
-                Severity::Notice,
-                ProblemKind::More,
-                format!("{more} more problems"),
-                next,
-            ),
-            shared.clock,
-        ));
+        let text = format!("{more} more problems");
+        let notice = Finding::new(Severity::Notice, ProblemKind::More, text, next);
+        problems.push(describe(&notice, shared.clock));
     }
     problems
 }
@@ -147,12 +142,15 @@ pub(crate) fn problems_of(
 
     {
         let protection = shared.records.protection.of(&view.ledger);
-        let (followers, head) = (shared.fleet.followers(), view.ledger.position());
+        let followers = shared.fleet.followers();
+        let head = view.ledger.position();
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
         problems.extend(protection.expiring_authorities(shared.clock.wall()));
         problems.extend(with_revocations(&followers, &seen, |it| is_revoked(shared, it)));
-        let (groups, wall) = (groups(&followers, &seen), shared.clock.wall());
+
+        let groups = groups(&followers, &seen);
+        let wall = shared.clock.wall();
         problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
         let retired = shared.cluster.retired_keys();
         problems.extend(groups.iter().filter_map(|group| group.retired_token_finding(&retired)));
@@ -218,13 +216,16 @@ fn assess_all(shared: &Shared, traffic: &FleetTraffic, found: &mut [Finding], no
 
 /// The region and the links of a node that is connected.
 fn current_links(node: &Follower) -> Option<(&str, &NodeLinks)> {
-    let (_, links) = node.links().filter(|_| node.stream.is_some())?;
-    Some((&node.hello.region, links))
+    match node.links() {
+        Some((_, links)) if node.stream.is_some() => Some((&node.hello.region, links)),
+        _ => None,
+    }
 }
 
 /// Whether a node was revoked, and has not been let in again since.
 fn is_revoked(shared: &Shared, follower: &Follower) -> bool {
-    let (view, name) = (shared.records.view(), follower.hello.node.as_str());
+    let view = shared.records.view();
+    let name = follower.hello.node.as_str();
     let Some(revoked) = revocation_of_node(name).and_then(|id| view.written(&id)) else {
         return false;
     };
@@ -328,7 +329,8 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
         let certificate = held.certificate.as_ref().map(|certificate| &certificate.value);
         (&held.state.value, certificate)
     });
-    let (orders, now) = (shared.acme.is_some(), shared.clock.wall());
+    let orders = shared.acme.is_some();
+    let now = shared.clock.wall();
     problems.extend(fleet_certificates::certificate_problems(names, orders, now));
 
     let older = shared.fleet.older_nodes.all();
@@ -436,7 +438,8 @@ fn readiness(
     overview: &Overview,
     now: Moment,
 ) -> Vec<Finding> {
-    let (view, drains) = (shared.records.view(), shared.records.drained_regions());
+    let view = shared.records.view();
+    let drains = shared.records.drained_regions();
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
 
@@ -454,10 +457,11 @@ fn readiness(
     let drained = drained_nodes(traffic, is_drained, now);
     problems.extend(lost_visitors(traffic, &drained, now));
     if !drained.is_empty() {
-        shared
-            .fleet
-            .intake
-            .change(move |traffic| drained.iter().for_each(|node| traffic.forget_visitors(node)));
+        shared.fleet.intake.change(move |traffic| {
+            for node in &drained {
+                traffic.forget_visitors(node);
+            }
+        });
     }
 
     problems.extend(drain_problems(&drains, &ready, &followers));
@@ -489,35 +493,38 @@ fn archived(records: &Records) -> Vec<Finding> {
     // The archive is small enough to read here, and a failing store is reported as a problem of its
     // own.
     let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
-    let notice = |text, next| Finding::new(Severity::Notice, ProblemKind::Archived, text, next);
     let view = records.view();
-    let mut notices: Vec<Finding> = versions
-        .iter()
-        .map(|one| {
-            let Filed { record, node, .. } = &one.filed;
-            let of = node.as_ref().map_or_else(|| "here".to_owned(), |node| format!("at {node}"));
-            let (id, version) = (&record.id, record.version);
-            // After a restore, a merge cannot always prove that later edits were based on a version.
-            let later = view.ledger.record(id).filter(|it| {
-                it.created == record.created && it.changed > record.changed && it.version > version
-            });
-            let fate = if later.is_some() {
-                "until a later edit replaced it"
-            } else {
-                "and lost in a merge"
-            };
-            let text = format!("rule {id} {version} was in force {of} {fate}: it is archived");
-            let next = Next::run(format!("tradewind rule history {id}"));
-            notice(text, next).with_rule(id.clone()).with_node(node.clone())
-        })
-        .collect();
+    let mut notices: Vec<Finding> =
+        versions.iter().map(|version| archived_notice(&version.filed, &view.ledger)).collect();
 
     let more = total.saturating_sub(notices.len() as u64);
     if more > 0 {
         let next = Next::run("tradewind rule archived");
-        notices.push(notice(format!("{more} more versions are archived"), next));
+        let text = format!("{more} more versions are archived");
+        notices.push(Finding::new(Severity::Notice, ProblemKind::Archived, text, next));
     }
     notices
+}
+
+fn archived_notice(Filed { record, node, .. }: &Filed, ledger: &Ledger) -> Finding {
+    let id = &record.id;
+    let version = record.version;
+
+    // After a restore, a merge cannot always prove that later edits were based on a version.
+    let has_later_edit = ledger.record(id).is_some_and(|current| {
+        current.created == record.created
+            && current.changed > record.changed
+            && current.version > version
+    });
+    let fate =
+        if has_later_edit { "until a later edit replaced it" } else { "and lost in a merge" };
+
+    let of = node.as_ref().map_or_else(|| "here".to_owned(), |node| format!("at {node}"));
+    let text = format!("rule {id} {version} was in force {of} {fate}: it is archived");
+    let next = Next::run(format!("tradewind rule history {id}"));
+    Finding::new(Severity::Notice, ProblemKind::Archived, text, next)
+        .with_rule(id.clone())
+        .with_node(node.clone())
 }
 
 /// The maximum length of a list of problems. Nobody would read a longer list.

@@ -71,7 +71,8 @@ impl Purges {
         cluster: ErasedArc<ClusterIdentity>,
     ) -> (Arc<Purges>, PurgeWriter) {
         let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
-        let (logs, cached_hosts) = (watch::Sender::default(), CachedHosts::default());
+        let logs = watch::Sender::default();
+        let cached_hosts = CachedHosts::default();
         let started = cluster.clock.now();
         let purges = Arc::new(Purges { cluster, logs, requests: sender, cached_hosts, started });
 
@@ -143,7 +144,8 @@ impl Purges {
 
     /// Adds the batches that a trusted key has signed. Returns the number of refused batches.
     fn insert_trusted(&self, batches: impl IntoIterator<Item = Arc<PurgeBatch>>) -> usize {
-        let (cluster, mut invalid) = (&self.cluster, 0_usize);
+        let cluster = &self.cluster;
+        let mut invalid = 0;
         for batch in batches {
             if !self.logs.borrow().lacks(&batch) {
                 continue;
@@ -203,7 +205,9 @@ impl PurgeWriter {
             self.store().await;
             if let Some((receipt, replies)) = sealed {
                 // A caller may have given up.
-                replies.into_iter().for_each(|reply| _ = reply.send(receipt));
+                for reply in replies {
+                    let _ = reply.send(receipt);
+                }
             }
         }
     }

@@ -147,7 +147,8 @@ impl Records {
     ) -> Result<Result<(Vec<RecentChange>, Option<Revision>), StoreError>, JoinError> {
         let turn = self.changes.reading.clone().lock_owned().await;
 
-        let (store, ledger) = (self.store.clone(), self.view().ledger.clone());
+        let store = self.store.clone();
+        let ledger = self.view().ledger.clone();
         tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let changes = store.changes(&ledger, period, usize::MAX)?;

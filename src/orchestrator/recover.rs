@@ -114,12 +114,16 @@ async fn pull_all(from: &[String], token: Option<&str>) -> (Vec<Offer>, Vec<(Str
         });
     }
 
-    let (mut offers, mut failures): (Vec<Offer>, _) = (Vec::new(), Vec::new());
+    let mut offers: Vec<Offer> = Vec::new();
+    let mut failures = Vec::new();
     while let Some(pulled) = pulls.join_next().await {
         match pulled {
             Ok((_, Ok(offer))) => {
                 let held = offers.iter().any(|held| held.ledger.head() == offer.ledger.head());
-                offers.extend((!held).then_some(offer));
+                if !held {
+                    offers.push(offer);
+                }
+
                 // If there are too many ledgers, the one with the lowest position is dropped.
                 offers.sort_by_key(|offer| std::cmp::Reverse(offer.ledger.position()));
                 offers.truncate(limits::OFFERED_LEDGERS);

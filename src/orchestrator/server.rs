@@ -201,7 +201,8 @@ impl Orchestrator {
         for address in inherited.left() {
             tracing::warn!(%address, "closed an inherited socket: no flag has its address");
         }
-        let (grpc_addr, http_addr) = (address(&grpc)?, address(&http)?);
+        let grpc_addr = address(&grpc)?;
+        let http_addr = address(&http)?;
 
         let clock = Clock::new();
         let storage = options.storage();
@@ -214,14 +215,16 @@ impl Orchestrator {
         }
 
         let (commands, receiver) = mpsc::channel(COMMANDS);
-        let (commits, tick) = (opened.held.commits.clone(), opened.held.tick);
+        let commits = opened.held.commits.clone();
+        let tick = opened.held.tick;
         let commits_end = Some(commits.ledger().head().epoch);
         let (shared, purge_writer) =
             share(&options, (grpc_addr, clock), &storage, changes, commands, opened)
                 .map_err(OrchestratorError::Runtime)?;
 
         let sharing = log.clone().map(|(log, place)| {
-            let (runtime, commands) = (Handle::current(), shared.records.commands.clone());
+            let runtime = Handle::current();
+            let commands = shared.records.commands.clone();
             Sharing::new(log, shared.cluster.keys.key.public(), place, runtime, commands)
         });
         let state = State::with_index(commits, shared.records.view().hosts.clone());
@@ -296,7 +299,8 @@ impl Orchestrator {
         }
 
         drop(self.shared.records.commands.send(Command::Stop).await);
-        let (driver, tracer) = (self.driver.take(), self.shared.tracer.clone());
+        let driver = self.driver.take();
+        let tracer = self.shared.tracer.clone();
         let end = move || {
             if let Some(driver) = driver {
                 driver.join();
@@ -314,7 +318,9 @@ impl Drop for Orchestrator {
     fn drop(&mut self) {
         self.shared.stopping.cancel();
         drop(self.shared.records.commands.try_send(Command::Stop));
-        self.tasks.iter().for_each(JoinHandle::abort);
+        for task in &self.tasks {
+            task.abort();
+        }
     }
 }
 
@@ -426,8 +432,10 @@ fn check(options: &OrchestratorOptions) -> Result<(), OrchestratorError> {
 
     let open = [options.grpc_listen, options.http_listen];
     let open = open.into_iter().find(|listen| !listen.ip().is_loopback());
-    match (&options.token, open.filter(|_| options.advertise.is_none())) {
-        (None, Some(listen)) => Err(OrchestratorError::OpenPort(listen)),
+    match (&options.token, open) {
+        (None, Some(listen)) if options.advertise.is_none() => {
+            Err(OrchestratorError::OpenPort(listen))
+        }
         (Some(token), _)
             if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) =>
         {
@@ -440,9 +448,15 @@ fn check(options: &OrchestratorOptions) -> Result<(), OrchestratorError> {
 /// The nodes that the store remembers.
 fn known_followers(known: StoredNodes, head: SignedHead) -> Followers {
     let mut followers = Followers::default();
-    known.hellos.into_iter().for_each(|hello| followers.remember(hello));
-    known.shut_down.iter().for_each(|node| followers.remember_shut_down(node));
-    known.forgotten_relays.into_iter().for_each(|node| followers.add_former_relay(node));
+    for hello in known.hellos {
+        followers.remember(hello);
+    }
+    for node in &known.shut_down {
+        followers.remember_shut_down(node);
+    }
+    for node in known.forgotten_relays {
+        followers.add_former_relay(node);
+    }
 
     followers.propagation.committed(head, None);
     followers
@@ -470,7 +484,8 @@ fn start_tracer(
 /// Sends nodes the addresses of the relays of other regions.
 async fn follow_relays(shared: ErasedArc<Shared>, stopping: CancellationToken) {
     let relays = || {
-        let (view, now) = (shared.records.view(), shared.clock.now());
+        let view = shared.records.view();
+        let now = shared.clock.now();
         AnnouncedRelays::of(&shared.fleet.followers(), |node| is_revoked(&view.ledger, node), now)
     };
     relays::run(shared.fleet.relays.clone(), relays, stopping).await;

@@ -181,14 +181,12 @@ impl Store {
         format::check(&read, FORMAT).map_err(newer)?;
         drop(read);
 
-        let (database, opened) = (Mutex::new(Some(file)), identity(&path));
-        let (directory_of_keys, keys) = (keys.to_owned(), OnceLock::new());
         Ok(Store {
-            database,
+            database: Mutex::new(Some(file)),
+            opened: identity(&path),
             path,
-            directory_of_keys,
-            keys,
-            opened,
+            directory_of_keys: keys.to_owned(),
+            keys: OnceLock::new(),
             backup_hangs: AtomicBool::new(false),
         })
     }
@@ -241,7 +239,9 @@ impl Store {
         let _no_backup = backup::exclude(self.directory(), &self.backup_hangs);
         let mut transaction = self.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
-        groups.into_iter().try_for_each(|group| write_group(&transaction, group))?;
+        for group in groups {
+            write_group(&transaction, group)?;
+        }
         Ok(transaction.commit()?)
     }
 
@@ -514,7 +514,8 @@ fn write_ledger(
     transaction: &WriteTransaction,
     group: &Group<'_>,
 ) -> Result<Vec<Arc<Record>>, redb::Error> {
-    let (before, after) = (group.before, group.commits.ledger());
+    let before = group.before;
+    let after = group.commits.ledger();
     let mut records = transaction.open_table(RECORDS)?;
     let mut branches = transaction.open_table(BRANCHES)?;
     let mut history = transaction.open_table(HISTORY)?;

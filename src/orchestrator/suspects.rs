@@ -94,26 +94,27 @@ fn past_versions(
     id: &RuleId,
     now: WallTime,
 ) -> Vec<PastVersion> {
-    let versions = in_force(records, id).into_iter().map(|Filed { record, note, .. }| {
-        let rollout = record.body.data().and_then(rollout_of);
-        PastVersion {
-            version: record.version,
-            revision: record.revision,
-            age: age(rollout.as_ref().map_or(record.changed, |rollout| rollout.began), now),
-            sync_source: note.message().strip_prefix(SYNC_MESSAGE).map(str::to_owned),
-            outline: outline(&record),
-            is_first: record.version == Version::FIRST || record.created == record.changed,
-            is_staged: rollout.is_some(),
-            author: rollout.map_or_else(|| note.author().to_owned(), |rollout| rollout.author),
-            has_moved_protection: false,
-        }
-    });
-
-    let mut versions: Vec<PastVersion> = versions.collect();
+    let mut versions: Vec<PastVersion> =
+        in_force(records, id).into_iter().map(|filed| past_version(filed, now)).collect();
     if let Some(current) = versions.first_mut() {
         current.has_moved_protection = has_moved_protection(records, ledger, id, current.revision);
     }
     versions
+}
+
+fn past_version(Filed { record, note, .. }: Filed, now: WallTime) -> PastVersion {
+    let rollout = record.body.data().and_then(rollout_of);
+    PastVersion {
+        version: record.version,
+        revision: record.revision,
+        age: age(rollout.as_ref().map_or(record.changed, |rollout| rollout.began), now),
+        sync_source: note.message().strip_prefix(SYNC_MESSAGE).map(str::to_owned),
+        outline: outline(&record),
+        is_first: record.version == Version::FIRST || record.created == record.changed,
+        is_staged: rollout.is_some(),
+        author: rollout.map_or_else(|| note.author().to_owned(), |rollout| rollout.author),
+        has_moved_protection: false,
+    }
 }
 
 /// Whether the commit at `revision` removed protection from a rule other than `id`, and none of the

@@ -154,11 +154,11 @@ impl View {
         }
 
         // A follower that is only a few frames behind receives them one by one.
-        let at = self.frames.binary_search_by(|frame| frame.from.cmp(&cursor));
-        if let Some(frame) = at.ok().and_then(|at| self.frames.get(at).map(|frame| (at, frame)))
-            && self.frames.len() - frame.0 <= ONE_BY_ONE
+        if let Ok(index) = self.frames.binary_search_by(|frame| frame.from.cmp(&cursor))
+            && let Some(frame) = self.frames.get(index)
+            && self.frames.len() - index <= ONE_BY_ONE
         {
-            return Next::Frame(frame.1.clone());
+            return Next::Frame(frame.clone());
         }
 
         // Any other follower receives all its missing changes in one frame.

@@ -69,8 +69,13 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
     let is_renewal = held.is_some_and(|held| {
         held.state.value.origin == NameOrigin::Demand && held.certificate.is_some()
     });
-    match keeper.authority.settings.ask.as_deref().filter(|_| is_renewal) {
-        Some(url) => agrees(&keeper.authority.settings.ask_dialer, url, name).await == Some(false),
+    if !is_renewal {
+        return false;
+    }
+
+    let settings = &keeper.authority.settings;
+    match &settings.ask {
+        Some(url) => agrees(&settings.ask_dialer, url, name).await == Some(false),
         None => false,
     }
 }
@@ -166,7 +171,8 @@ async fn note_order(keeper: &Keeper, name: &str, url: &str) {
 }
 
 async fn note_failure(keeper: &Keeper, name: &str, attempted: Challenge, failed: &Failed) {
-    let (now, pace) = (keeper.records.clock.wall(), keeper.authority.settings.pace);
+    let now = keeper.records.clock.wall();
+    let pace = keeper.authority.settings.pace;
     let held = keeper.records.certificates().names.remove(name);
     let ends = held.and_then(|held| Some(held.certificate?.value.ends));
 
@@ -205,7 +211,8 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
     for _ in 0..ATTEMPTS {
         let mut held = keeper.records.certificates();
         // Somebody may have removed the name meanwhile.
-        let (Some(former), Some(account)) = (held.names.remove(name), held.account) else { return };
+        let Some(former) = held.names.remove(name) else { return };
+        let Some(account) = held.account else { return };
 
         let key = SealingKey::for_certificates(&keeper.cluster.keys.key, account.value.generation);
         let Ok(key) = key.seal(&issued.key, name) else {

@@ -46,8 +46,8 @@ impl AuthorityClient {
 
     fn note(&self, response: &Response<Bytes>) {
         let is_refusal = response.status().is_client_error() || response.status().is_server_error();
-        let said = response.headers().get(RETRY_AFTER).filter(|_| is_refusal);
-        let wait = said.and_then(|said| read_wait(said.to_str().ok()?, SystemTime::now()));
+        let retry_after = if is_refusal { response.headers().get(RETRY_AFTER) } else { None };
+        let wait = retry_after.and_then(|value| read_wait(value.to_str().ok()?, SystemTime::now()));
         *self.wait.locked() = wait;
     }
 }

@@ -51,11 +51,10 @@ impl Failed {
             return Failed::late(format!("{CA_UNAVAILABLE}: it says: {}", words(problem)));
         }
 
-        let is_limit = is_of_type(problem, "rateLimited");
-        let retry = match wait.filter(|_| is_limit) {
-            Some(wait) => Retry::After(wait),
-            None if is_limit => Retry::After(DEFAULT_RATE_LIMIT_DELAY),
-            None => Retry::Later,
+        let retry = if is_of_type(problem, "rateLimited") {
+            Retry::After(wait.unwrap_or(DEFAULT_RATE_LIMIT_DELAY))
+        } else {
+            Retry::Later
         };
         Failed { why: format!("the certificate authority says: {}", words(problem)), retry }
     }

@@ -233,7 +233,8 @@ impl Keeper {
     /// may complete its update in the meantime.
     async fn sleep_until_account_changes(&self, pause: Duration) {
         let version = || self.records.certificates().account.map(|held| held.version);
-        let (before, end) = (version(), Instant::now() + pause.min(IDLE_INTERVAL));
+        let before = version();
+        let end = Instant::now() + pause.min(IDLE_INTERVAL);
 
         let interval = self.authority.settings.pace.look;
         while Instant::now() < end && version() == before {

@@ -138,8 +138,12 @@ fn added_again(
 pub(crate) async fn renew(records: &Records, name: &str, author: &str) -> Result<(), NameError> {
     let note = CommitNote::new(author, &format!("renews the certificate for {name}"));
     change(records, name, note, |held| {
-        let (renew, retry, failure) = (WallTime(0), WallTime(0), String::new());
-        let state = ManagedName { renew, retry, failure, ..held.state.value.clone() };
+        let state = ManagedName {
+            renew: WallTime(0),
+            retry: WallTime(0),
+            failure: String::new(),
+            ..held.state.value.clone()
+        };
         vec![put(&CertificateRecord::Name(state), held.state.version)]
     })
     .await

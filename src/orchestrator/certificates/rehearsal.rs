@@ -67,7 +67,8 @@ async fn rehearse_at(
             continue;
         }
 
-        let (name, thumbprint) = (name.to_owned(), thumbprint.to_owned());
+        let name = name.to_owned();
+        let thumbprint = thumbprint.to_owned();
         checks.spawn(async move { (address, examine(at, &name, &thumbprint).await) });
     }
 
@@ -122,19 +123,24 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
 /// and address.
 async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Bytes), BoxError> {
     let mut answer = get(at, format!("http://{name}{PATH}{token}").parse()?).await?;
-    let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
-    let location = location.and_then(|it| Uri::try_from(it.as_bytes()).ok()).filter(|url| {
-        url.scheme() == Some(&Scheme::HTTPS)
-            && url.host().is_some_and(|host| host.eq_ignore_ascii_case(name))
-    });
-
-    if let Some(url) = location {
+    if let Some(url) = https_redirect(&answer, name) {
         let at = SocketAddr::new(at.ip(), url.port_u16().unwrap_or(HTTPS_PORT));
         let failed = |error| format!("it redirects to HTTPS at port {}: {error}", at.port());
         answer = get(at, url).await.map_err(failed)?;
     }
-
     Ok((answer.status(), answer.into_body()))
+}
+
+/// Returns the target of a redirect, if it is an HTTPS URL at the host `name`.
+fn https_redirect(response: &Response<Bytes>, name: &str) -> Option<Uri> {
+    if !response.status().is_redirection() {
+        return None;
+    }
+
+    let url = Uri::try_from(response.headers().get(LOCATION)?.as_bytes()).ok()?;
+    let is_https = url.scheme() == Some(&Scheme::HTTPS);
+    let is_same_host = url.host().is_some_and(|host| host.eq_ignore_ascii_case(name));
+    (is_https && is_same_host).then_some(url)
 }
 
 /// Sends a GET request to one address. Like a CA, it accepts any TLS certificate, because the name

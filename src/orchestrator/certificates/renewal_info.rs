@@ -67,7 +67,8 @@ async fn ask_window(keeper: &Keeper, name: &str, held: &HeldName) -> Option<Dura
     };
 
     let at = |time: i64| WallTime(u64::try_from(time).unwrap_or(0).saturating_mul(1_000));
-    let (start, end) = (at(window.start.unix_timestamp()), at(window.end.unix_timestamp()));
+    let start = at(window.start.unix_timestamp());
+    let end = at(window.end.unix_timestamp());
     let state = &held.state.value;
     if end <= start || (start..=end).contains(&state.renew) || state.renew.0 == 0 {
         return Some(again);

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::task::JoinSet;
 use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::moment::{WallTime, millis};
@@ -34,13 +35,7 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
     loop {
         if keeper.records.view().fence.is_none() {
             index.follow(&keeper.records.view().ledger, |record| {
-                let hosts = hosts_of(record.body.data()?).into_iter();
-                let exact = hosts.filter_map(|host| match host {
-                    HostPattern::Exact(host) => read_name(&host).ok(),
-                    HostPattern::Suffix(_) => None,
-                });
-                Some((exact.collect::<Vec<String>>(), ports_of(record.body.data()?)))
-                    .filter(|(hosts, _)| !hosts.is_empty())
+                certifiable_hosts(record.body.data()?)
             });
 
             // Hosts with TLS passthrough need no order, because their targets have the
@@ -63,6 +58,17 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
 
         tokio::time::sleep(keeper.authority.settings.pace.look).await;
     }
+}
+
+/// Returns the exact hosts of an encoded rule that a CA can certify, with the rule's ports.
+/// Returns `None` if the rule has no such host.
+fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, Ports)> {
+    let exact = hosts_of(rule).into_iter().filter_map(|host| match host {
+        HostPattern::Exact(host) => read_name(&host).ok(),
+        HostPattern::Suffix(_) => None,
+    });
+    let hosts: Vec<String> = exact.collect();
+    if hosts.is_empty() { None } else { Some((hosts, ports_of(rule))) }
 }
 
 /// Removes the hosts that have a valid uploaded certificate which is not self-signed.
@@ -93,13 +99,18 @@ async fn add_new(keeper: &Keeper, hosts: &BTreeSet<String>) {
 
     match add(&keeper.records, &new, NameOrigin::Rule, "").await {
         Ok(_) => keeper.status.skipped_hosts().retain(|host, _| !new.contains(host)),
-        Err(error) => new.iter().for_each(|host| skip(keeper, host, &error.to_string())),
+        Err(error) => {
+            for host in &new {
+                skip(keeper, host, &error.to_string());
+            }
+        }
     }
 }
 
 /// The hosts without a managed name, except those that were skipped a short time ago.
 fn due_hosts(keeper: &Keeper, hosts: &BTreeSet<String>) -> Vec<String> {
-    let (held, now) = (keeper.records.certificates().names, keeper.records.clock.wall());
+    let held = keeper.records.certificates().names;
+    let now = keeper.records.clock.wall();
     let is_managed = |host: &str| {
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
         held.contains_key(host) || wildcard.is_some_and(|wildcard| held.contains_key(&wildcard))
@@ -118,7 +129,9 @@ async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
     let account = match keeper.authority.account().await {
         Ok(account) => account,
         Err(failed) => {
-            hosts.iter().for_each(|host| skip(keeper, host, &failed.why));
+            for host in &hosts {
+                skip(keeper, host, &failed.why);
+            }
             return Vec::new();
         }
     };

@@ -130,7 +130,10 @@ pub(crate) async fn forget(
         let intents: Vec<Intent> = held.iter().map(removal).collect();
 
         let note = CommitNote::new(author, &message);
-        if intents.is_empty() || write(records, intents, note).await.map_err(NameError::Driver)? {
+        if intents.is_empty() {
+            return Ok(());
+        }
+        if write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(());
         }
     }

@@ -292,11 +292,8 @@ impl State {
         }
 
         let published = &shared.records.view().ledger;
-        shared
-            .records
-            .ports
-            .check_conflicts(published, before, &write.intents)
-            .map_err(DriverError::Port)?;
+        let checked = shared.records.ports.check_conflicts(published, before, &write.intents);
+        checked.map_err(DriverError::Port)?;
         self.expressions.after(&write.intents).map_err(DriverError::Expressions)
     }
 
@@ -345,7 +342,8 @@ impl State {
             self.commits.forget_head(asked);
         }
         self.note_change(&before, CommitNote::new("", MERGED), turn);
-        (turn.is_dirty, turn.is_merged) = (true, true);
+        turn.is_dirty = true;
+        turn.is_merged = true;
     }
 
     fn recover(
@@ -362,7 +360,8 @@ impl State {
             self.commits.recover(offers, request.consent, &shared.cluster.keys.key, now)?;
 
         let ledger = self.commits.ledger();
-        let (position, rules) = (ledger.position(), ledger.live_count());
+        let position = ledger.position();
+        let rules = ledger.live_count();
         if request.dry_run {
             self.commits = before;
             return Ok(Outcome { recovered, position, rules });
@@ -375,7 +374,8 @@ impl State {
         let change = RecentChange::between(before.ledger(), self.commits.ledger(), note);
         turn.changes.extend(change);
         turn.file_merge(recovered.filed.clone());
-        (turn.is_dirty, turn.is_merged) = (true, true);
+        turn.is_dirty = true;
+        turn.is_merged = true;
 
         tracing::info!(?position, "recovered");
         Ok(Outcome { recovered, position, rules })
@@ -441,7 +441,8 @@ impl Turn {
 
     fn file_merge(&mut self, filed: Vec<Filed>) {
         for lost in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
-            let (rule, version) = (&lost.record.id, lost.record.version);
+            let rule = &lost.record.id;
+            let version = lost.record.version;
             tracing::warn!(%rule, %version, "a merge has replaced a version, which is archived");
         }
         self.filed.extend(filed);

@@ -140,9 +140,10 @@ impl Loop {
                 if let (Command::Greeted(node, _), Some(gate)) = (&command, &mut self.gate) {
                     gate.greeted(node);
                 }
-                match self.waiting.len() >= WAITING && command.writes() {
-                    true => command.fail(&DriverError::Busy),
-                    false => self.waiting.push_back(command),
+                if self.waiting.len() >= WAITING && command.writes() {
+                    command.fail(&DriverError::Busy);
+                } else {
+                    self.waiting.push_back(command);
                 }
             }
         }
@@ -199,9 +200,10 @@ impl Loop {
     fn refuse_waiting(&mut self) {
         let Some(why) = self.broken.clone().map(DriverError::Unavailable) else { return };
         for command in std::mem::take(&mut self.waiting) {
-            match command.has_caller() {
-                true => command.fail(&why),
-                false => self.waiting.push_back(command),
+            if command.has_caller() {
+                command.fail(&why);
+            } else {
+                self.waiting.push_back(command);
             }
         }
     }
@@ -223,7 +225,8 @@ impl Loop {
         // Behind such a fence, offered ledgers are only kept for a recovery, which needs no log.
         let is_fenced = self.state.commits.fence().is_some_and(|fence| !fence.awaits_merge());
 
-        let (mut group, mut rest) = (Vec::new(), VecDeque::new());
+        let mut group = Vec::new();
+        let mut rest = VecDeque::new();
         while let Some(command) = self.waiting.pop_front() {
             match &trouble {
                 _ if command.is_abandoned() => {}
@@ -269,8 +272,9 @@ impl Loop {
     }
 
     fn decide(&self, commands: Vec<Command>, newest: Newest) -> Decided {
-        let (mut after, mut turn) = (self.state.clone(), Turn::default());
-        turn.is_dirty = after.commits.begin_epoch_of_key(&self.shared.cluster.keys.key);
+        let mut after = self.state.clone();
+        let is_dirty = after.commits.begin_epoch_of_key(&self.shared.cluster.keys.key);
+        let mut turn = Turn { is_dirty, ..Turn::default() };
 
         let mut decide = |command| after.decide(command, newest, &self.shared, &mut turn);
         let replies = commands.iter().map(&mut decide).collect();
@@ -295,9 +299,10 @@ impl Loop {
             // A group in the shared log is durable, even if writing the local copy has failed.
             if position.is_none() {
                 for (command, reply) in commands.into_iter().zip(replies) {
-                    match reply.is_refusal() {
-                        true => command.answer(reply),
-                        false => command.fail(&DriverError::Unknown(why.clone())),
+                    if reply.is_refusal() {
+                        command.answer(reply);
+                    } else {
+                        command.fail(&DriverError::Unknown(why.clone()));
                     }
                 }
                 return;
@@ -308,7 +313,9 @@ impl Loop {
         let is_news = self.adopt(turn, position);
 
         // Replies go first, so that writers do not wait until all followers are woken.
-        commands.into_iter().zip(replies).for_each(|(command, reply)| command.answer(reply));
+        for (command, reply) in commands.into_iter().zip(replies) {
+            command.answer(reply);
+        }
         if is_news {
             self.shared.records.published.announce();
         }
@@ -341,7 +348,8 @@ impl Loop {
         position: Option<LogPosition>,
     ) -> Result<(), StoreError> {
         self.write(after, turn, position)?;
-        if std::mem::take(&mut self.failures) > 0 {
+        if self.failures > 0 {
+            self.failures = 0;
             tracing::info!("the store works again");
         }
         Ok(())
@@ -459,7 +467,8 @@ impl Loop {
     /// caller must announce the view.
     fn publish(&self, turn: &Turn, beacon: Option<Beacon>) -> bool {
         let commits = &self.state.commits;
-        let (ledger, fence) = (commits.ledger(), commits.fence());
+        let ledger = commits.ledger();
+        let fence = commits.fence();
 
         let metrics = &self.shared.metrics;
         metrics.commits.add(turn.commits);
@@ -475,7 +484,8 @@ impl Loop {
             return false;
         }
 
-        let (now, signed) = (self.shared.clock.now(), *ledger.signed());
+        let now = self.shared.clock.now();
+        let signed = *ledger.signed();
         let (view, bytes) = last.advance(commits, &self.state.hosts, beacon);
         metrics.frame_bytes.add(bytes as u64);
 

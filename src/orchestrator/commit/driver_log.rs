@@ -22,10 +22,12 @@ impl Loop {
     /// Handles the result of a read from the shared log, or of an append to it.
     pub(crate) fn hear(&mut self, news: News) {
         self.take_news(news);
-        if self.sharing.as_ref().is_some_and(|sharing| sharing.is_complete)
-            && self.state.commits.has_read()
-        {
-            self.show(None);
+
+        if self.sharing.as_ref().is_some_and(|sharing| sharing.is_complete) {
+            let has_lifted_fence = self.state.commits.has_read();
+            if has_lifted_fence {
+                self.show(None);
+            }
         }
     }
 
@@ -95,7 +97,9 @@ impl Loop {
 
     /// Puts commands back at the front of the queue.
     pub(crate) fn wait_again(&mut self, commands: Vec<Command>) {
-        commands.into_iter().rev().for_each(|command| self.waiting.push_front(command));
+        for command in commands.into_iter().rev() {
+            self.waiting.push_front(command);
+        }
     }
 
     fn catch_up(&mut self, newer: Newer) {
@@ -121,16 +125,19 @@ impl Loop {
             tracing::warn!(error = %why, "a write did not reach the shared store");
         }
 
-        let failure = match error.may_be_done() {
-            true => DriverError::Unknown(why.clone()),
-            false => DriverError::Unavailable(why.clone()),
+        let failure = if error.may_be_done() {
+            DriverError::Unknown(why.clone())
+        } else {
+            DriverError::Unavailable(why.clone())
         };
-        let (told, silent) = commands.into_iter().partition(|command| {
-            !matches!(command, Command::HandIn(..) | Command::Offer(..) | Command::Greeted(..))
-        });
-        let told: Vec<Command> = told;
-        told.into_iter().for_each(|command| command.fail(&failure));
-        self.wait_again(silent);
+        let (retried, failed): (Vec<Command>, Vec<Command>) =
+            commands.into_iter().partition(|command| {
+                matches!(command, Command::HandIn(..) | Command::Offer(..) | Command::Greeted(..))
+            });
+        for command in failed {
+            command.fail(&failure);
+        }
+        self.wait_again(retried);
 
         match (error, &mut self.sharing) {
             (LogError::Gone, Some(sharing)) => sharing.lose_log(),
@@ -151,9 +158,10 @@ impl Loop {
                 continue;
             }
 
-            let position = match checked {
-                true => sharing.position.after(&logged, true),
-                false => sharing.after(&logged),
+            let position = if checked {
+                sharing.position.after(&logged, true)
+            } else {
+                sharing.after(&logged)
             };
             let Some(position) = position else {
                 // A request in flight will return the missing entries, or show that the log has a
@@ -188,8 +196,8 @@ impl Loop {
         let mut after = self.state.clone();
         let Ok(forgotten) = after.follow(&entry) else { return false };
 
-        let (before, ledger) = (self.state.commits.ledger(), after.commits.ledger());
-        let turn = Turn::of_entry(entry, before, ledger, forgotten);
+        let before = self.state.commits.ledger();
+        let turn = Turn::of_entry(entry, before, after.commits.ledger(), forgotten);
         if let Err(error) = self.store(&after, &turn, Some(position)) {
             self.break_off(&error);
         }
@@ -236,44 +244,42 @@ impl Loop {
         entry: LogEntry,
         outcome: Result<Proposed, LogError>,
     ) {
-        let went_on = match outcome {
+        match outcome {
             Ok(Proposed::Added(position)) => {
                 reading.position = position;
-                reading.follow(entry).map(|()| {
-                    let position = reading.state.commits.ledger().position();
-                    tracing::warn!(
-                        ?position,
-                        "etcd had another history: merged it with the copy here"
-                    );
-                    self.go_on_from(reading);
-                })
+                if let Err(why) = reading.follow(entry) {
+                    return self.lose_track(unfollowable(&why));
+                }
+
+                let position = reading.state.commits.ledger().position();
+                tracing::warn!(?position, "etcd had another history: merged it with the copy here");
+                self.go_on_from(reading);
             }
             Ok(Proposed::Overtaken(Newer::Entries(entries, end))) => {
-                return match reading.go_on(entries, end) {
+                match reading.go_on(entries, end) {
                     Ok(()) => self.join_reading(reading),
                     Err(why) => self.lose_track(unfollowable(&why)),
-                };
+                }
             }
-            Ok(Proposed::Overtaken(Newer::Elsewhere)) => return self.catch_up(Newer::Elsewhere),
-            Err(error) => return self.fail(Vec::new(), &error),
-        };
-
-        if let Err(why) = went_on {
-            self.lose_track(unfollowable(&why));
+            Ok(Proposed::Overtaken(Newer::Elsewhere)) => self.catch_up(Newer::Elsewhere),
+            Err(error) => self.fail(Vec::new(), &error),
         }
     }
 
     /// Replaces the local copy with the replayed log, which must contain everything that the copy
     /// has.
     fn go_on_from(&mut self, reading: LogReading) {
-        let (position, mut state) = (reading.position, reading.state);
+        let position = Some(reading.position);
+        let mut state = reading.state;
         state.commits = self.state.commits.go_on_from(state.commits);
 
         let groups = reading.groups.iter();
         let groups = groups.map(|group| group.turn.group(&group.before, &group.after));
-        let (position, merged) = (Some(position), true);
-        let last =
-            Group { position, merged, ..Group::between(state.commits.ledger(), &state.commits) };
+        let last = Group {
+            position,
+            merged: true,
+            ..Group::between(state.commits.ledger(), &state.commits)
+        };
         let groups: Vec<Group<'_>> = groups.chain([last]).collect();
 
         let stored = self.store.check_log_position(&self.shared.cluster.keys);
@@ -282,7 +288,8 @@ impl Loop {
         }
 
         self.state = state;
-        let (ledger, now) = (self.state.commits.ledger(), self.shared.clock.wall());
+        let ledger = self.state.commits.ledger();
+        let now = self.shared.clock.wall();
         if let Ok(changes) = RecentChanges::read(&self.store, ledger, now) {
             self.shared.records.changes.replace(changes);
         }
@@ -309,7 +316,10 @@ impl Loop {
         let Decided { commands, replies, after, turn } = decided;
         if let Err(error) = self.write(&after, &turn, None) {
             let why = DriverError::Unknown(self.break_off(&error));
-            return commands.into_iter().for_each(|command| command.fail(&why));
+            for command in commands {
+                command.fail(&why);
+            }
+            return;
         }
 
         self.state = after;
@@ -331,7 +341,8 @@ impl Loop {
             Ok(position) => {
                 if let Some(position) = position {
                     sharing.reached(position);
-                    (sharing.is_gone, sharing.trouble) = (false, None);
+                    sharing.is_gone = false;
+                    sharing.trouble = None;
                     if let Err(error) = self.write(&self.state, &Turn::default(), Some(position)) {
                         self.break_off(&error);
                     }
@@ -339,7 +350,9 @@ impl Loop {
 
                 // If another orchestrator began a log first, the local copy is merged into that log
                 // next.
-                waiting.into_iter().for_each(|(command, reply)| command.answer(reply));
+                for (command, reply) in waiting {
+                    command.answer(reply);
+                }
                 self.tell_trouble();
             }
             Err(error) => {

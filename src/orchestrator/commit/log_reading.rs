@@ -105,8 +105,8 @@ impl LogReading {
 
         let mut filed = self.lacking(copy.ledger(), held, after.ledger());
         filed.extend(taken.filed);
-        let (answers, known) = (taken.answers, Some(after.known().clone()));
-        Ok(LogEntry { filed, answers, known, ..LogEntry::between(before, &after) })
+        let known = Some(after.known().clone());
+        Ok(LogEntry { filed, answers: taken.answers, known, ..LogEntry::between(before, &after) })
     }
 
     /// Returns the rule versions that the copy has and the log lacks. For each rule, these follow
@@ -124,7 +124,8 @@ impl LogReading {
             let is_known = |one: &Filed| known.iter().any(|known| is_same(known, &one.record));
             let common = versions.iter().rposition(is_known).map_or(0, |at| at + 1);
 
-            let (own, next) = (copy.record(id), after.record(id));
+            let own = copy.record(id);
+            let next = after.record(id);
             let stays = own.map(|record| &record.body) == next.map(|record| &record.body);
             for filed in &versions[common..] {
                 let lost = !stays && filed.was_in_force();

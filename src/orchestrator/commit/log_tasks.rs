@@ -78,7 +78,8 @@ struct Leaving {
 
 impl Drop for Leaving {
     fn drop(&mut self) {
-        let (log, lease) = (self.log.clone(), self.lease);
+        let log = self.log.clone();
+        let lease = self.lease;
         background::spawn(async move { log.leave(lease).await });
     }
 }
@@ -123,7 +124,9 @@ async fn watch_anew(records: &Records, log: &SharedLog) -> Result<(), LogError> 
 /// is used up.
 async fn warn_of_old_revisions(log: &SharedLog) {
     // This revision is probed to find out whether etcd has compacted since.
-    let (mut ticks, mut old) = (interval(COMPACTION_DELAY), 1);
+    let mut old = 1;
+    let mut ticks = interval(COMPACTION_DELAY);
+
     loop {
         ticks.tick().await;
         let Ok(state) = log.state().await else { continue };

@@ -114,7 +114,10 @@ impl Sharing {
     pub(crate) fn heard(&mut self, state: &Result<LogState, LogError>) {
         let state = match state {
             Ok(state) => state,
-            Err(error) => return self.trouble = Some(error.to_string()),
+            Err(error) => {
+                self.trouble = Some(error.to_string());
+                return;
+            }
         };
 
         self.unnamed = state.members.iter().any(|member| !member.names_previous);
@@ -138,7 +141,8 @@ impl Sharing {
 
     /// Records that etcd has no log.
     pub(crate) fn lose_log(&mut self) {
-        (self.is_gone, self.lost) = (true, None);
+        self.is_gone = true;
+        self.lost = None;
         self.trouble = Some(LogError::Gone.to_string());
     }
 
@@ -152,8 +156,12 @@ impl Sharing {
 
     /// Records that all entries up to `end` were read.
     pub(crate) fn reached(&mut self, end: LogPosition) {
-        (self.position, self.is_newest, self.is_complete) = (end, true, true);
-        if self.lost.take().is_some() {
+        self.position = end;
+        self.is_newest = true;
+        self.is_complete = true;
+
+        if self.lost.is_some() {
+            self.lost = None;
             self.trouble = None;
         }
     }
@@ -180,14 +188,18 @@ impl Sharing {
     }
 
     fn propose(&self, position: LogPosition, id: LogId, entry: &LogEntry) {
-        let (log, key, entry) = (self.log.clone(), self.key, encode_entry(entry).into());
+        let log = self.log.clone();
+        let key = self.key;
+        let entry = encode_entry(entry).into();
         self.send(async move { News::Proposed(id, log.propose(position, key, (id, entry)).await) });
     }
 
     /// Begins a new log with everything that the store has.
     pub(crate) fn begin(&mut self, waiting: Vec<(Command, Reply)>, store: Arc<Store>) {
         self.attempt = Some(Attempt::Begin(waiting));
-        let (log, key) = (self.log.clone(), self.key);
+
+        let log = self.log.clone();
+        let key = self.key;
         self.send(async move {
             News::Begun(match read_store(store).await {
                 Ok((_, entries)) => log.begin(key, Some(entries)).await,
@@ -199,7 +211,8 @@ impl Sharing {
     /// Reads newer entries.
     pub(crate) fn read(&mut self) {
         self.attempt = Some(Attempt::Read);
-        let (log, position) = (self.log.clone(), self.position);
+        let log = self.log.clone();
+        let position = self.position;
         self.send(async move { News::Newer(log.newer(position).await) });
     }
 
@@ -259,7 +272,8 @@ impl Sharing {
         }
 
         self.bytes = 0;
-        let (log, store) = (self.log.clone(), store.clone());
+        let log = self.log.clone();
+        let store = store.clone();
         self.runtime.spawn(async move {
             if let Err(error) = rebase(log, store).await {
                 tracing::warn!(%error, "the log in etcd could not be shortened");

@@ -40,7 +40,8 @@ impl SharedLog {
     async fn read_whole(&self) -> Result<Option<Whole>, LogError> {
         let (end, _) = self.state().await?.end.ok_or(LogError::Gone)?;
 
-        let (mut position, mut base) = (LogPosition::start(end.log), Bytes::new());
+        let mut position = LogPosition::start(end.log);
+        let mut base = Bytes::new();
         if let Some((held, _)) = self.held_base().await? {
             position.number = held.number;
             position.hash = match held.hash {
@@ -108,7 +109,7 @@ impl SharedLog {
         }
 
         let (last, revision) = held.map_or((0, 0), |(base, revision)| (base.number, revision));
-        let (number, hash) = (position.number, position.hash);
+        let LogPosition { number, hash, .. } = position;
         let entries = self.value("base-part", number, entries).await?;
 
         let request = TxnRequest {
@@ -137,9 +138,10 @@ impl SharedLog {
         bytes: Bytes,
     ) -> Result<LogValue, LogError> {
         let id = rand::random();
-        let content = match bytes.len() > INLINE {
-            true => self.write_parts(kind, number, id, &bytes).await?,
-            false => Content::Inline(bytes),
+        let content = if bytes.len() > INLINE {
+            self.write_parts(kind, number, id, &bytes).await?
+        } else {
+            Content::Inline(bytes)
         };
         Ok(LogValue { id, content, previous: None })
     }

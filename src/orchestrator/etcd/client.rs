@@ -74,16 +74,10 @@ impl Client {
             .then(|| ClientFiles::new(options.ca.as_slice(), options.certificate.as_deref()));
         let tls = tls.transpose().map_err(|error| refused(&error))?.map(Arc::new);
 
-        let members = options.members.iter().map(|member| {
-            let endpoint = Endpoint::from_shared(format!("http://{member}"))?;
-            let endpoint = endpoint
-                .http2_keep_alive_interval(KEEP_ALIVE)
-                .keep_alive_timeout(ATTEMPT_TIMEOUT)
-                .keep_alive_while_idle(true);
-            let tls = tls.clone();
-            let connector = service_fn(move |uri| connect(tls.clone(), uri));
-            Ok((member.clone(), endpoint.connect_with_connector_lazy(connector)))
-        });
+        let members = options
+            .members
+            .iter()
+            .map(|member| Ok((member.clone(), lazy_channel(member, tls.clone())?)));
         let members: Result<_, tonic::transport::Error> = members.collect();
 
         Ok(Client {
@@ -142,8 +136,8 @@ impl Client {
         range_end: Vec<u8>,
         start_revision: i64,
     ) -> Result<Streaming<WatchResponse>, EtcdError> {
-        let (key, range_end) = (key.into(), range_end.into());
-        let create = WatchCreateRequest { key, range_end, start_revision };
+        let create =
+            WatchCreateRequest { key: key.into(), range_end: range_end.into(), start_revision };
         let create = WatchRequest {
             request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
         };
@@ -156,8 +150,8 @@ impl Client {
             );
             let request = with_metadata(requests, token);
             async move {
-                let client = WatchClient::new(channel).max_decoding_message_size(MESSAGE);
-                { client }.watch(request).await
+                let mut client = WatchClient::new(channel).max_decoding_message_size(MESSAGE);
+                client.watch(request).await
             }
         })
         .await
@@ -284,6 +278,19 @@ impl Client {
     }
 }
 
+/// Creates a channel to one member, which connects on first use.
+fn lazy_channel(
+    member: &str,
+    tls: Option<Arc<ClientFiles>>,
+) -> Result<Channel, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(format!("http://{member}"))?
+        .http2_keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(ATTEMPT_TIMEOUT)
+        .keep_alive_while_idle(true);
+    let connector = service_fn(move |uri| connect(tls.clone(), uri));
+    Ok(endpoint.connect_with_connector_lazy(connector))
+}
+
 fn large(client: KvClient<Channel>) -> KvClient<Channel> {
     client.max_decoding_message_size(MESSAGE).max_encoding_message_size(MESSAGE)
 }
@@ -301,7 +308,8 @@ fn with_metadata<T>(message: T, token: Token) -> Request<T> {
 
 /// Classifies the error of a request to one member.
 fn outcome_of(status: &Status) -> Outcome {
-    let (code, message) = (status.code(), status.message());
+    let code = status.code();
+    let message = status.message();
     if std::error::Error::source(status).is_none() {
         // A status without a source comes from the member, not from the transport.
         let is_early = ["no leader", "too many requests"].iter().any(|why| message.contains(why));
@@ -313,12 +321,11 @@ fn outcome_of(status: &Status) -> Outcome {
         };
     }
 
-    match was_not_sent(status) {
-        true if explained(status).contains(BAD_CERTIFICATE) => Outcome::Refused,
-        true => Outcome::NotDone,
+    if !was_not_sent(status) {
         // The connection broke.
-        false => Outcome::Lost,
+        return Outcome::Lost;
     }
+    if explained(status).contains(BAD_CERTIFICATE) { Outcome::Refused } else { Outcome::NotDone }
 }
 
 fn explained(status: &Status) -> String {

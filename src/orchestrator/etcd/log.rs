@@ -190,9 +190,10 @@ impl SharedLog {
         let position = LogPosition { number, hash, is_named: true, ..last };
 
         let is_large = entry.len() > INLINE;
-        let content = match is_large {
-            true => self.write_parts("log-part", number, id, &entry).await?,
-            false => Content::Inline(entry),
+        let content = if is_large {
+            self.write_parts("log-part", number, id, &entry).await?
+        } else {
+            Content::Inline(entry)
         };
         let value = LogValue { id, content, previous: last.hash };
         let mut writes = vec![self.keys.put(&entry_key(number), value.encode())];
@@ -201,7 +202,9 @@ impl SharedLog {
         let mut compare = vec![self.keys.unchanged(HEAD, last.revision)];
         // The hash is compared too, because a restored etcd may reach the same revision with other
         // entries.
-        compare.extend(last.is_named.then(|| self.keys.has_value(LAST, last.last())));
+        if last.is_named {
+            compare.push(self.keys.has_value(LAST, last.last()));
+        }
         let request = TxnRequest { compare, success: writes, failure: self.reads_after(last) };
         let answer = self.client.transact(request, WRITE).await?;
         if answer.succeeded {
@@ -277,7 +280,8 @@ impl SharedLog {
             return Ok(if is_end { Newer::Entries(Vec::new(), end) } else { Newer::Elsewhere });
         }
 
-        let (mut entries, mut position) = (Vec::new(), last);
+        let mut entries = Vec::new();
+        let mut position = last;
         for found in found.next() {
             let logged = self.read_entry(found).await?;
             let Some(next) = position.after(&logged, unnamed) else { break };
@@ -293,9 +297,9 @@ impl SharedLog {
         let number = number.ok_or_else(|| lost("the number of an entry"))?;
 
         let value = LogValue::decode(found.value)?;
-        let (id, previous, revision) = (value.id, value.previous, found.mod_revision);
+        let LogValue { id, previous, .. } = value;
         let entry = self.read_value("log-part", number, value).await?;
-        Ok(Logged { number, revision, id, previous, entry })
+        Ok(Logged { number, revision: found.mod_revision, id, previous, entry })
     }
 
     /// Runs operations in one unconditional transaction.
@@ -325,7 +329,8 @@ impl SharedLog {
 
 /// The end of a log, from the values of `head` and `last`.
 fn read_end(found: &mut Found) -> Result<Option<(LogPosition, PublicKey)>, LogError> {
-    let (head, last) = (found.next_one(), found.next_one());
+    let head = found.next_one();
+    let last = found.next_one();
     let Some(found) = head else { return Ok(None) };
 
     let LogHead { log, number, key } = LogHead::decode(&found.value)?;

@@ -12,7 +12,8 @@ use super::operations::after;
 impl SharedLog {
     /// Watches for entries that are appended after this etcd revision.
     pub(crate) async fn watch(&self, revision: i64) -> Result<Watch<'_>, LogError> {
-        let (key, end) = (self.keys.key(LOG), after(self.keys.key(LOG)));
+        let key = self.keys.key(LOG);
+        let end = after(self.keys.key(LOG));
         let events = self.client.watch(key, end, revision + 1).await?;
         Ok(Watch { log: self, events })
     }
@@ -67,8 +68,9 @@ impl Watch<'_> {
 
         let mut entries = Vec::new();
         for event in answer.events {
-            let is_new = event.r#type() == EventType::Put;
-            if let Some(found) = event.kv.filter(|_| is_new) {
+            if event.r#type() == EventType::Put
+                && let Some(found) = event.kv
+            {
                 entries.push(self.log.read_entry(found).await?);
             }
         }

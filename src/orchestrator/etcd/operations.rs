@@ -33,7 +33,8 @@ impl Prefix {
 
     /// Reads up to `limit` keys, from the key `from` to the end of `folder`.
     pub(super) fn range(&self, from: &str, folder: &str, limit: i64) -> RequestOp {
-        let (key, range_end) = (self.key(from).into(), after(self.key(folder)).into());
+        let key = self.key(from).into();
+        let range_end = after(self.key(folder)).into();
         let range = RangeRequest { key, range_end, limit, ..RangeRequest::default() };
         RequestOp { request: Some(Request::RequestRange(range)) }
     }
@@ -54,7 +55,8 @@ impl Prefix {
 
     /// Deletes all keys in a folder, except the subfolder `kept`.
     pub(super) fn delete_others(&self, folder: &str, kept: &str) -> [RequestOp; 2] {
-        let (begin, end) = (self.key(folder), after(self.key(folder)));
+        let begin = self.key(folder);
+        let end = after(self.key(folder));
         [delete(begin, self.key(kept)), delete(after(self.key(kept)), end)]
     }
 

@@ -111,12 +111,9 @@ impl LogPosition {
     pub(crate) fn decode(bytes: &[u8], name: Option<&[u8]>) -> Option<LogPosition> {
         let (log, rest) = bytes.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
-        let (number, revision) = (u64::from_le_bytes(*number), rest.try_into().ok()?);
-        let position = LogPosition {
-            number,
-            revision: i64::from_le_bytes(revision),
-            ..LogPosition::start(*log)
-        };
+        let number = u64::from_le_bytes(*number);
+        let revision = i64::from_le_bytes(rest.try_into().ok()?);
+        let position = LogPosition { number, revision, ..LogPosition::start(*log) };
         if number == 0 {
             return Some(position);
         }

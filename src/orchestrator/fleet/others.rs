@@ -37,7 +37,10 @@ impl Others {
     /// The `authorization` header for calls within the fleet. `None` if a certificate authenticates
     /// the calls.
     pub(crate) fn bearer(&self, cluster: &ClusterIdentity) -> Option<String> {
-        self.token.as_ref().filter(|_| cluster.tls.is_none()).map(|token| format!("Bearer {token}"))
+        if cluster.tls.is_some() {
+            return None;
+        }
+        self.token.as_ref().map(|token| format!("Bearer {token}"))
     }
 
     pub(crate) fn new(token: Option<String>) -> Others {

@@ -74,8 +74,9 @@ impl Refusals {
         let nodes = self.nodes.locked();
         let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RETENTION);
         let notice = |(node, refusal): (&NodeId, &Refusal)| {
-            let (text, next) = (format!("refused node {node}: {}", refusal.why), String::new());
-            let about = Finding::new(Severity::Notice, ProblemKind::NodeRefused, text, next);
+            let text = format!("refused node {node}: {}", refusal.why);
+            let about =
+                Finding::new(Severity::Notice, ProblemKind::NodeRefused, text, String::new());
             about.with_node(node.clone()).with_since(refusal.at)
         };
         recent.map(notice).collect()

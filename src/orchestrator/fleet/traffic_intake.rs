@@ -134,8 +134,8 @@ impl Update {
     fn places(&self) -> usize {
         let Update::Summary(arrival) = self else { return 1 };
         let TrafficReport { summary, outcomes } = &arrival.report;
-        1 + (summary.rules.len() + outcomes.as_ref().map_or(0, |it| it.more_rules.len()))
-            / RULES_PER_PLACE
+        let more_rules = outcomes.as_ref().map_or(0, |outcomes| outcomes.more_rules.len());
+        1 + (summary.rules.len() + more_rules) / RULES_PER_PLACE
     }
 }
 

@@ -59,8 +59,11 @@ pub(crate) async fn carry_on(
                 continue;
             }
 
-            let pause = lockout.filter(|_| !group.rollout().paused).map(|why| pause(&group, &why));
-            let Some(write) = pause.or_else(|| next_write(&group, decision)) else { continue };
+            let write = match lockout {
+                Some(why) if !group.rollout().paused => Some(pause(&group, &why)),
+                _ => next_write(&group, decision),
+            };
+            let Some(write) = write else { continue };
 
             let message = write.note.message().to_owned();
             match records.write(write).await {

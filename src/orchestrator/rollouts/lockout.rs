@@ -26,7 +26,10 @@ pub(super) fn reason(
 
     let mut rules = group.0.iter().zip(nodes);
     let why = rules.find_map(|(staged, nodes)| {
-        let why = lockout(nodes).filter(|_| changes_protection(staged))?;
+        let why = lockout(nodes)?;
+        if !changes_protection(staged) {
+            return None;
+        }
         Some(format!("rollout {} paused: {}: {why}", group.rollout().id, staged.id))
     })?;
 
@@ -44,7 +47,8 @@ fn changes_protection(staged: &Staged) -> bool {
 fn pause_message(records: &Records, group: &Group, versions: usize) -> Option<String> {
     let history = records.store.history(&group.0[0].id).ok()?;
     history.into_iter().take(versions).find_map(|entry| {
-        let (rollout, note) = (rollout_of(entry.filed.record.body.data()?)?, entry.filed.note);
+        let rollout = rollout_of(entry.filed.record.body.data()?)?;
+        let note = entry.filed.note;
         let is_pause =
             rollout.paused && rollout.id == group.rollout().id && note.author() == OWN_AUTHOR;
         is_pause.then(|| note.message().to_owned())

@@ -111,7 +111,8 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
         changes.iter().map(|change| &change.id).zip(positions.iter().copied()).collect();
 
     let mut has_moved = true;
-    while std::mem::take(&mut has_moved) {
+    while has_moved {
+        has_moved = false;
         for (at, first) in positions.iter().zip(&first) {
             for id in first {
                 has_moved |= join(rules, *at, position[id])?;
@@ -124,14 +125,16 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
 /// Puts the rule `at` into the same rollout as the rule `required`. Returns whether a rule was
 /// moved.
 fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
-    let (rule, placement) = (&rules[at], rules[required].placement.clone());
+    let rule = &rules[at];
+    let placement = rules[required].placement.clone();
     if placement == Placement::Everywhere || placement == rule.placement || rule.never_has_stages()
     {
         return Ok(false);
     }
 
     if rule.intent.body.is_retired() {
-        let (deleted, staged) = (rule.intent.id.clone(), rules[required].intent.id.clone());
+        let deleted = rule.intent.id.clone();
+        let staged = rules[required].intent.id.clone();
         return Err(Unplaceable::Deletion { deleted, staged });
     }
 
@@ -194,13 +197,17 @@ impl Placed {
     /// The version that the write replaces. If the write deletes a rule that exists only in a
     /// rollout, this is the rollout's version.
     fn before(&self) -> Option<&Bytes> {
-        let running = self.running.as_ref().filter(|_| self.intent.body.is_retired());
-        self.old.as_ref().or(running.map(|rollout| &rollout.next))
+        match (&self.old, &self.running) {
+            (Some(old), _) => Some(old),
+            (None, Some(rollout)) if self.intent.body.is_retired() => Some(&rollout.next),
+            (None, _) => None,
+        }
     }
 
     fn change(&self) -> RuleChange {
         let outline = |data: Option<&Bytes>| StoredRules.outline(data?);
-        let (before, after) = (outline(self.before()), outline(self.intent.body.data()));
+        let before = outline(self.before());
+        let after = outline(self.intent.body.data());
         RuleChange { id: self.intent.id.clone(), before, after }
     }
 }

@@ -94,7 +94,8 @@ pub(crate) fn plan(
     if !new.is_empty()
         && let Some(step) = next(&rollout, &fleet.members(&selectors(&new)))
     {
-        (rollout.begun, rollout.scope) = (step.begun, step.scope);
+        rollout.begun = step.begun;
+        rollout.scope = step.scope;
     }
     for rule in &mut rules {
         stage(ledger, rule, &rollout)?;
@@ -103,7 +104,7 @@ pub(crate) fn plan(
     let write = Write {
         // A write that begins a rollout needs no id, because a repeat finds the rollout under way
         // and changes nothing.
-        write_id: write.write_id.clone().filter(|_| started.is_empty()),
+        write_id: if started.is_empty() { write.write_id.clone() } else { None },
         intents: rules.into_iter().map(|rule| rule.intent).collect(),
         renamed: write.renamed.clone(),
         dry_run: write.dry_run,

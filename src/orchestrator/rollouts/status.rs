@@ -82,26 +82,27 @@ fn status_of(group: Group, records: &Records, fleet: &FleetState, now: Moment) -
 
 /// The rollouts for the fleet document.
 pub(super) fn documents(under_way: &[Status]) -> Vec<RolloutEntry> {
-    let shown = |one: &Status| {
-        let rollout = one.group.rollout();
-        let rules = one.group.0.iter().take(RULES).map(|staged| staged.id.to_string());
-        RolloutEntry {
-            id: rollout.id.clone(),
-            rules: rules.collect(),
-            rules_total: one.group.0.len(),
-            state: one.state().to_owned(),
-            stage: rollout.stage(),
-            stage_number: rollout.begun,
-            stages: rollout.stages.len(),
-            nodes_new: one.included,
-            nodes: one.situation.members.len(),
-            detail: one.detail(),
-            unclear: one.is_unclear(),
-            began: rollout.began.0,
-            author: rollout.author.clone(),
-        }
-    };
-    under_way.iter().take(ROLLOUTS).map(shown).collect()
+    under_way.iter().take(ROLLOUTS).map(rollout_entry).collect()
+}
+
+fn rollout_entry(status: &Status) -> RolloutEntry {
+    let rollout = status.group.rollout();
+    let rules = status.group.0.iter().take(RULES).map(|staged| staged.id.to_string());
+    RolloutEntry {
+        id: rollout.id.clone(),
+        rules: rules.collect(),
+        rules_total: status.group.0.len(),
+        state: status.state().to_owned(),
+        stage: rollout.stage(),
+        stage_number: rollout.begun,
+        stages: rollout.stages.len(),
+        nodes_new: status.included,
+        nodes: status.situation.members.len(),
+        detail: status.detail(),
+        unclear: status.is_unclear(),
+        began: rollout.began.0,
+        author: rollout.author.clone(),
+    }
 }
 
 const ROLLOUTS: usize = 50;

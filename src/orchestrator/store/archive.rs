@@ -47,12 +47,15 @@ impl Store {
         rule: &RuleId,
         number: Option<u64>,
     ) -> Result<Vec<Filed>, StoreError> {
-        let named = self
-            .archived_of(rule)?
-            .into_iter()
-            .filter(|it| number.is_none_or(|number| it.number == number));
-        let conflict = self.conflict_of(rule)?.filter(|_| number.is_none());
-        Ok(named.map(|it| it.filed).chain(conflict.map(|it| it.lost)).collect())
+        let archived = self.archived_of(rule)?.into_iter();
+        let conflict = self.conflict_of(rule)?;
+
+        let named = archived.filter(|version| number.is_none_or(|number| version.number == number));
+        let mut versions: Vec<Filed> = named.map(|version| version.filed).collect();
+        if number.is_none() {
+            versions.extend(conflict.map(|conflict| conflict.lost));
+        }
+        Ok(versions)
     }
 
     /// The archived versions of one rule, oldest first.
@@ -79,7 +82,8 @@ pub(crate) fn discard(
 
     let mut table = transaction.open_table(ARCHIVE)?;
     for Filed { record, node, .. } in discarded {
-        let (id, encoded) = (record.id.as_str(), coding::encode_record(record));
+        let id = record.id.as_str();
+        let encoded = coding::encode_record(record);
         let node = node.as_ref().map_or("", NodeId::as_str);
         table.retain_in((id, 0)..=(id, u64::MAX), |_, held| held != (node, encoded.as_slice()))?;
     }
@@ -99,7 +103,8 @@ pub(crate) fn write_archived(
     for filed in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
         let id = filed.record.id.as_str();
         let record = coding::encode_record(&filed.record);
-        let (mut next, mut known) = (1, false);
+        let mut next = 1;
+        let mut known = false;
         for line in table.range((id, 0)..=(id, u64::MAX))? {
             let (key, value) = line?;
             next = key.value().1 + 1;
@@ -165,7 +170,8 @@ fn read_line(line: ArchivedLine<'_>) -> Result<Archived, StoreError> {
     let (key, value) = line?;
     let (node, record) = value.value();
     let record = coding::decode_record(record).map_err(damaged("an archived version"))?;
-    let (node, note) = (NodeId::parse(node), CommitNote::default());
+    let node = NodeId::parse(node);
+    let note = CommitNote::default();
     let filed = Filed { record, kind: FiledKind::Archived, node, note };
     Ok(Archived { number: key.value().1, filed })
 }

@@ -26,9 +26,12 @@ use super::{FORMAT, Reader, STORE};
 /// Waits up to `MAX_COMMIT_DELAY` for a running backup. After that, `hangs` is set, so that the
 /// same backup delays no further commit.
 pub(super) fn exclude(directory: &Path, hangs: &AtomicBool) -> Option<File> {
-    let (lock, begun) = (File::open(directory).ok()?, Instant::now());
+    let lock = File::open(directory).ok()?;
+    let begun = Instant::now();
     while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)) {
-        if hangs.fetch_or(begun.elapsed() >= MAX_COMMIT_DELAY, Relaxed) {
+        let is_overdue = begun.elapsed() >= MAX_COMMIT_DELAY;
+        let was_hanging = hangs.fetch_or(is_overdue, Relaxed);
+        if was_hanging {
             return None;
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -49,7 +49,9 @@ impl Store {
 impl Conflict {
     /// Returns a finding that names both versions, and the commands for choosing between them.
     pub(crate) fn problem(&self) -> Finding {
-        let (id, in_force, lost) = (&self.lost.record.id, name(&self.in_force), name(&self.lost));
+        let id = &self.lost.record.id;
+        let in_force = name(&self.in_force);
+        let lost = name(&self.lost);
 
         let text = format!(
             "rule {id} was edited on both sides of a partition: {in_force} is in force, and {lost} \

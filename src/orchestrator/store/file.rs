@@ -37,7 +37,8 @@ impl StoreFile {
         original.try_lock().map_err(|_| StoreError::Locked(path.to_owned()))?;
 
         let database = open_with(path, |builder| {
-            let (content, memory) = (fs::read(path)?, InMemoryBackend::new());
+            let content = fs::read(path)?;
+            let memory = InMemoryBackend::new();
             memory.set_len(content.len() as u64)?;
             memory.write(0, &content)?;
             builder.create_with_backend(memory)

@@ -86,10 +86,14 @@ pub(crate) fn write(
 ) -> Result<(), redb::Error> {
     let mut table = transaction.open_table(HISTORY)?;
     let mut histories: BTreeMap<RuleId, Filing> = BTreeMap::new();
-    let (before, changed) = replaced.map_or((None, &[][..]), |(before, all)| (Some(before), all));
-    for after in changed {
-        let held = before.and_then(|before| before.record(&after.id));
-        if let Some(held) = held.filter(|held| !is_same(held, after)) {
+
+    if let Some((before, changed)) = replaced {
+        for after in changed {
+            let Some(held) = before.record(&after.id) else { continue };
+            if is_same(held, after) {
+                continue;
+            }
+
             let history = Filing::of(&held.id, &table, &mut histories)?;
             if !is_filed(held, history.in_force.as_ref()) {
                 history.add(&taken_over((**held).clone()), &mut table)?;
@@ -123,8 +127,8 @@ impl Filing {
         known: &'a mut BTreeMap<RuleId, Filing>,
     ) -> Result<&'a mut Filing, redb::Error> {
         if !known.contains_key(id) {
-            let (numbers, next) = (VecDeque::new(), 0);
-            let mut read = Filing { numbers, next, rollout: None, in_force: None };
+            let mut read =
+                Filing { numbers: VecDeque::new(), next: 0, rollout: None, in_force: None };
             for line in table.range((id.as_str(), 0)..=(id.as_str(), u64::MAX))?.rev() {
                 let (key, value) = line?;
                 if read.numbers.is_empty() || read.in_force.is_none() {
@@ -151,12 +155,14 @@ impl Filing {
         filed: &Filed,
         table: &mut Table<'_, (&'static str, u64), (u8, &'static str, &'static [u8])>,
     ) -> Result<(), redb::Error> {
-        let (id, rollout) = (filed.record.id.as_str(), rollout_in(filed));
+        let id = filed.record.id.as_str();
+        let rollout = rollout_in(filed);
         if rollout.is_some() && rollout == self.rollout {
             // Each stage overwrites the previous one, so that a rollout does not push older
             // versions out of the history.
-            let former = self.numbers.pop_back();
-            former.map(|former| table.remove((id, former)).map(drop)).transpose()?;
+            if let Some(former) = self.numbers.pop_back() {
+                table.remove((id, former))?;
+            }
         }
 
         let node = filed.node.as_ref().map_or("", |node| node.as_str());
@@ -164,14 +170,17 @@ impl Filing {
         table.insert((id, self.next), (filed.kind as u8, node, record.as_slice()))?;
 
         self.numbers.push_back(self.next);
-        (self.next, self.rollout) = (self.next + 1, replaceable_stage(filed));
+        self.next += 1;
+        self.rollout = replaceable_stage(filed);
         if filed.was_in_force() {
             self.in_force = Some(filed.record.clone());
         }
 
         if self.numbers.len() > limits::HISTORY {
             let oldest = self.numbers.pop_front();
-            oldest.map(|oldest| table.remove((id, oldest)).map(drop)).transpose()?;
+            if let Some(oldest) = oldest {
+                table.remove((id, oldest))?;
+            }
         }
         Ok(())
     }
@@ -185,7 +194,10 @@ fn rollout_in(filed: &Filed) -> Option<String> {
 /// Returns the rollout of a version, if the next stage may overwrite that version in the history. A
 /// pause by an orchestrator is kept, as proof that a person was asked.
 fn replaceable_stage(filed: &Filed) -> Option<String> {
-    rollout_in(filed).filter(|_| filed.note.author() != OWN_AUTHOR)
+    if filed.note.author() == OWN_AUTHOR {
+        return None;
+    }
+    rollout_in(filed)
 }
 
 /// The author of the commits that pause and revert rollouts.

@@ -61,10 +61,11 @@ impl RecentChange {
         after: &Ledger,
         note: CommitNote,
     ) -> Option<RecentChange> {
-        let mut changed = match before.head().epoch == after.head().epoch {
-            true => after.changed_after(before.head().revision),
-            // A merge may go on from the other ledger.
-            false => after.records().cloned().collect(),
+        let mut changed = if before.head().epoch == after.head().epoch {
+            after.changed_after(before.head().revision)
+        } else {
+            // A merge may continue from the other ledger, so all records are compared.
+            after.records().cloned().collect()
         };
         let old = |id: &RuleId| before.record(id).and_then(|record| live_version(record));
         changed.retain(|record| old(&record.id) != live_version(record));
@@ -76,7 +77,8 @@ impl RecentChange {
             from: old(&record.id).unwrap_or(0),
             to: live_version(record),
         });
-        let (rules, rules_total) = (rules.collect(), changed.len());
+        let rules = rules.collect();
+        let rules_total = changed.len();
         Some(RecentChange { position: after.position(), at, note, rules, rules_total })
     }
 }
@@ -158,7 +160,8 @@ impl Store {
                     rules_total: 0,
                 });
 
-                let (id, to) = (version.id.clone(), live_version(version));
+                let id = version.id.clone();
+                let to = live_version(version);
                 let index = change.rules.partition_point(|other| other.id < id);
                 change.rules.insert(index, ChangedRule { id, from, to });
                 change.rules.truncate(limits::RECENT_COMMIT_RULES);
