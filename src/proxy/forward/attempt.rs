@@ -1,7 +1,7 @@
-//! One attempt at one target, as its counters and its latency see it. A `Sender` makes its sends.
+//! Tracks one attempt at one target for its counters and latency. A `Sender` does the sending.
 //!
-//! Every attempt is counted once at its response head, and has one outcome, which the body may
-//! decide. An attempt that is dropped was cancelled by the client.
+//! Every attempt is counted once, when the wait for its response head ends. It has one outcome,
+//! which may depend on the response body. A dropped attempt is treated as cancelled by the client.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,28 +33,29 @@ use crate::transport::header_presence::HeaderPresence;
 use crate::transport::parent_headers::ParentResult;
 use crate::upstream::pool::Lease;
 
-/// An attempt at a target; it counts as cancelled unless it is finished.
+/// An attempt at a target. Dropping an unfinished attempt records it as cancelled.
 pub(crate) struct TargetAttempt<'r> {
     pub(crate) worker: &'r Worker,
     pub(crate) route: &'r Arc<ActiveRoute>,
-    /// The place of the target among those of the rule.
+    /// The index of the target in the rule's upstreams.
     pub(crate) index: usize,
-    /// None once the outcome is known, or the response body is to decide it.
+    /// The pending observation of the target. `None` once the outcome is known or has been left to
+    /// the response body.
     observation: Option<Observation>,
-    /// Whether the rule's counters have it.
+    /// Whether the attempt has been added to the rule's counters.
     is_counted: bool,
     /// How much of the request body was sent.
     pub(crate) progress: &'r Rc<Progress>,
-    /// The most time to connect, and to respond, whatever the rule allows.
+    /// An upper bound on the rule's connect and response timeouts for this attempt.
     pub(crate) longest: Duration,
     pub(crate) path: TargetPath,
-    /// The rule has a retry left for this request, which a relay may use.
+    /// Whether the request has a retry left, which a relay may use.
     pub(crate) is_repeatable: bool,
-    /// Where the response comes from, if a parent has delivered it.
+    /// The parent's cache result, if a parent has delivered the response.
     pub(crate) parent_result: Option<ParentResult>,
 }
 
-/// A `TargetAttempt` while it moves to another owner, which has to resume it at once.
+/// The state of a `TargetAttempt` that is changing owners. The new owner must resume it at once.
 pub(super) struct SuspendedAttempt {
     index: usize,
     observation: Option<Observation>,
@@ -94,10 +95,12 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Records that the attempt is one of this request.
+    /// Adds the attempt to the request's record, and starts a background comparison of the target
+    /// if one is needed.
     #[inline]
     pub(super) fn announce(&mut self, exchange: &Exchange) {
         exchange.recorder.attempt(self.index);
+
         if let Some(observation) = self.observation.as_mut()
             && observation.attempt.is_watched()
             && observation.ask_for(self.route, exchange.parts.uri.path())
@@ -106,7 +109,7 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Takes the state out of this attempt, which then counts nothing when it is dropped.
+    /// Takes the state out of this attempt, so that dropping the attempt records nothing.
     pub(super) fn suspend(&mut self) -> SuspendedAttempt {
         let TargetAttempt { index, is_counted, longest, parent_result, .. } = *self;
         let observation = self.observation.take();
@@ -134,19 +137,19 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Moves the attempt out, and leaves one that counts nothing.
+    /// Moves the attempt out, leaving a placeholder that records nothing.
     pub(super) fn take(&mut self) -> TargetAttempt<'r> {
         TargetAttempt::resume(self.worker, self.route, self.progress, self.suspend())
     }
 
-    /// Another attempt has answered the request.
+    /// Records that another attempt has answered the request first.
     pub(super) fn lose(&mut self) {
         if let Some(observation) = &mut self.observation {
             observation.attempt.lose();
         }
     }
 
-    /// Gives a target on trial less time: the request can be sent to another one after it.
+    /// Shortens the timeouts for a target on trial, to leave time for a retry at another target.
     pub(crate) fn limit_trial(&mut self, now: Moment) {
         let rule = &self.route.payload;
         let trial = rule.cells().of(&self.target().cell).trial(&rule.stats.selector, now);
@@ -159,22 +162,24 @@ impl<'r> TargetAttempt<'r> {
         self.route.payload.policy.timeouts.per_try.min(self.longest)
     }
 
-    /// The request is sent; its latency counts from here.
+    /// Records when the request was sent. Latency is measured from that moment.
     pub(crate) fn sent(&mut self, at: Moment) {
         if let Some(observation) = &mut self.observation {
             observation.attempt.sent(at);
         }
     }
 
-    /// There is no response yet. The target is expected to respond once it has the whole request
-    /// body, or has stopped reading it. `elsewhere`: another task sends the body, and has to wake
-    /// this one when the body is complete.
+    /// Updates whether the target owes a response, which it does once it has received the whole
+    /// request body or has stopped reading it.
+    ///
+    /// Set `elsewhere` if another task sends the body and must wake this task on completion.
     pub(crate) fn expect_response(&mut self, elsewhere: bool, cx: &Context<'_>) {
         let Some(observation) = &mut self.observation else { return };
         let progress = self.progress;
         if elsewhere && !progress.is_complete() {
             progress.wake_on_change(cx);
         }
+
         let due = progress.is_complete() || !progress.waits_for_client();
         if due != observation.attempt.is_due() {
             let moved = || self.worker.clock.at(progress.moved().into_std());
@@ -183,14 +188,15 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// The request waits for another node, so the target owes no response until `expect_response`.
+    /// Records that the request is waiting for a node rather than for the target. The target owes
+    /// no response until the next call of `expect_response`.
     pub(super) fn wait_for_node(&mut self) {
         if let Some(observation) = &mut self.observation {
             observation.set_due(&self.route.payload, None);
         }
     }
 
-    /// Ends the attempt with this error. It counts against the target only if the plan blames that.
+    /// Ends the attempt with `error`. The target is penalised only if the plan blames the target.
     pub(super) fn fail_without_response(&mut self, error: Failure, failure: &SendFailure) {
         let now = self.worker.clock.now();
         self.record_blockage(failure, now);
@@ -204,7 +210,7 @@ impl<'r> TargetAttempt<'r> {
         let blame = if is_only_connection { Blame::Connection } else { failure.blame };
 
         match (blame, error) {
-            // The health check keeps requests away.
+            // The failing health check already keeps requests away from the target.
             _ if failure.cause == Cause::CheckFails => {
                 self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
             }
@@ -246,7 +252,7 @@ impl<'r> TargetAttempt<'r> {
         self.end(label(outcome), outcome, now);
     }
 
-    /// Records for the node's reports whether the attempt has ended at the relays.
+    /// Records whether the attempt failed to get past the relays, for the node's reports.
     fn record_blockage(&self, failure: &SendFailure, now: Moment) {
         let endpoint = &self.target().endpoint;
         let Some(region) = self.worker.relaying.elsewhere(&endpoint.address) else { return };
@@ -263,7 +269,8 @@ impl<'r> TargetAttempt<'r> {
         });
     }
 
-    /// This head was complete at this moment. Unless it shows an error, the body decides the outcome.
+    /// Records a response head that was complete at `at`. An error ends the attempt; otherwise the
+    /// body decides the outcome.
     pub(crate) fn respond(
         &mut self,
         exchange: &Exchange,
@@ -273,6 +280,7 @@ impl<'r> TargetAttempt<'r> {
         let Some(observation) = self.observation.as_mut().filter(|_| !self.is_counted) else {
             return;
         };
+
         observation.witnessed(witness::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
             RequestOutcome::Good => self.accept_head(at),
@@ -284,19 +292,21 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// The response has begun well, and what follows decides the outcome.
+    /// Records a successful response head. The body or tunnel that follows decides the outcome.
     pub(super) fn accept_head(&mut self, at: Moment) {
         self.count(AttemptEnd::Success, at);
+
         let rule = &self.route.payload;
         if rule.policy.retry.attempts > 1 {
             rule.stats.budget.earn(&rule.policy.retry.budget, at);
         }
+
         if let Some(observation) = &mut self.observation {
             observation.respond(rule, at);
         }
     }
 
-    /// The outcome is known with a response head that was complete at this moment.
+    /// Ends the attempt with a known outcome. `at` is when the response head was complete.
     pub(crate) fn finish(&mut self, outcome: RequestOutcome, at: Moment) {
         if outcome == RequestOutcome::Good {
             self.accept_head(at);
@@ -314,8 +324,8 @@ impl<'r> TargetAttempt<'r> {
         OpenBody::begin(self.route.clone(), self.index, undecided)
     }
 
-    /// A parent has answered from its cache. That says nothing about the health or the latency of the
-    /// target, and is no attempt in its counters.
+    /// Ends the attempt without counting it, because a parent has answered from its cache. A cache
+    /// hit reveals nothing about the target's health or latency.
     pub(crate) fn withdraw(&mut self, now: Moment) {
         if let Some(mut observation) = self.observation.take() {
             observation.set_due(&self.route.payload, None);
@@ -323,7 +333,6 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Whether the response comes from the cache of a parent, and not from the target.
     pub(crate) fn is_from_parents_cache(&self) -> bool {
         matches!(self.parent_result, Some(ParentResult::Hit | ParentResult::Stale))
     }
@@ -335,12 +344,14 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// The wait for the response head is over.
+    /// Counts the attempt when the wait for its response head ends. Further calls do nothing.
     fn count(&mut self, end: AttemptEnd, now: Moment) {
         if self.observation.is_none() || std::mem::replace(&mut self.is_counted, true) {
             return;
         }
+
         self.measure_from_last_byte(now);
+
         let rule = &self.route.payload;
         if !matches!(self.path, TargetPath::Relayed)
             && let Some(counted_at) = rule.counted_at(self.index)
@@ -349,9 +360,10 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Counts the latency from the last byte of the request body that was sent, where there is a
-    /// body. A response that is faster than the network did not wait for that byte: it counts as
-    /// having taken the time of the network.
+    /// Restarts the latency measurement at the last byte sent of the request body, if there is one.
+    ///
+    /// A response that arrives in less than the network's round trip did not wait for that byte, so
+    /// its latency is recorded as one round trip.
     fn measure_from_last_byte(&mut self, now: Moment) {
         let Some(Observation { attempt, .. }) = &mut self.observation else { return };
         let last = if self.progress.is_complete() {
@@ -359,13 +371,15 @@ impl<'r> TargetAttempt<'r> {
         } else {
             Some(self.worker.clock.at(self.progress.moved().into_std()))
         };
+
         if let Some(last) = last.filter(|last| *last > attempt.last_sent()) {
             let net = self.route.payload.upstreams[self.index].known.cell.net_ms().clamp(0.0, 6e4);
             attempt.sent(now - now.since(last).max(Duration::from_secs_f64(net / 1e3)));
         }
     }
 
-    /// Whether the connection to the target shall become a tunnel: HTTP/2 has no Upgrade.
+    /// Whether the connection to the target is to become a tunnel. This is never so for h2c
+    /// targets, because HTTP/2 has no Upgrade.
     pub(crate) fn carries_tunnel(&self, exchange: &Exchange) -> bool {
         exchange.upgrade.is_tunnel() && self.target().endpoint.address.scheme != Scheme::H2c
     }
@@ -388,7 +402,7 @@ impl Drop for TargetAttempt<'_> {
     }
 }
 
-/// The label in the metric of attempts.
+/// Maps an outcome to its label in the attempts metric.
 fn label(outcome: RequestOutcome) -> AttemptEnd {
     match outcome {
         RequestOutcome::Good | RequestOutcome::Refused => AttemptEnd::Success,

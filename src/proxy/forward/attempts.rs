@@ -22,7 +22,7 @@ use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
 use crate::transport::{headers, unused_body};
 
-/// A request whose plan has brought no response.
+/// A request whose plan has ended without a response.
 struct Unserved {
     error: Failure,
     unsent: Option<RequestBody>,
@@ -35,16 +35,16 @@ impl From<Failure> for Unserved {
     }
 }
 
-/// Sends the request to the targets of its rule, and returns the response with its body still on
-/// the way.
+/// Sends the request to the targets of its rule, and returns the response with a streaming body.
 pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
     let progress = Progress::new(exchange.worker.clock, exchange.begun());
     let mut body = take_body(exchange, &progress)?;
     let Exchange { worker, recorder, .. } = &*exchange;
     let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
+
     let mut now = recorder.begun_at();
     if !body.is_end_stream() && exchange.mirrored.is_none() && !recorder.is_limit_reached() {
-        // Boxed, as most requests have no body.
+        // The future is boxed because most requests have no body.
         body = Box::pin(take_in(body, exchange, route.payload.policy.buffering.request)).await?;
         now = worker.clock.now();
     }
@@ -69,7 +69,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     }
 }
 
-/// Chooses the first target, and sends the request as its plan says.
+/// Chooses the first target, and runs the request's plan.
 async fn follow_plan(
     exchange: &Exchange,
     body: RequestBody,
@@ -83,25 +83,28 @@ async fn follow_plan(
     let Some(target) = target else {
         return Err(Unserved { error: no_target(route), unsent: Some(body), may_wait: true });
     };
+
     let is_hedged =
         route.payload.policy.hedge == Some(true) && hedge::applies(&route.payload, exchange, &body);
 
     let (retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
-    // A request that has made its target crash must not do that after every restart.
+    // A request that may have crashed its target must not be repeated after every restart.
     let retries = if wait.was_delivered { retries.used_up() } else { retries };
     let mut plan = Plan::new(retries, Scope::Rule, target);
     let attempt = TargetAttempt::begin(&exchange.worker, route, target, progress, now);
     let mut sender = Sender::new(exchange, Scope::Rule, attempt, body);
+
     if let Some(ended) = wait.ended {
         sender.waited = ended - exchange.begun();
         sender.path_since = ended;
     }
-    // The time without any target does not count as the latency of this one.
+
+    // Time spent waiting for any target to become available is not this target's latency.
     let unavailable = sender.waited;
     sender.announce_attempt(&plan, now);
 
     let result = if is_hedged && wait.ended.is_none() {
-        // Boxed, as most rules do not hedge.
+        // The future is boxed because most rules do not hedge.
         Box::pin(hedge::run(&mut plan, &mut sender)).await
     } else {
         let first = plan.first(&sender);
@@ -126,13 +129,15 @@ async fn follow_plan(
     }
 }
 
-/// The body of the client, with the copies that mirrors wait for; or else that of such a copy.
+/// Takes the client's body and attaches the copies that mirrors wait for. A mirrored request gets
+/// its copy of the body instead.
 #[inline]
 fn take_body(exchange: &mut Exchange, progress: &Rc<Progress>) -> Result<RequestBody, Failure> {
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
     if let Some(copy) = exchange.mirrored.as_ref().and_then(|it| it.body.as_ref()) {
         return Ok(RequestBody::again(copy.clone(), progress));
     }
+
     let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
     let mut body = request_body(route, exchange, body, exchange.deadline, progress)?;
     if !exchange.body_copies.is_empty() {
@@ -141,7 +146,7 @@ fn take_body(exchange: &mut Exchange, progress: &Rc<Progress>) -> Result<Request
     Ok(body)
 }
 
-/// The body as it is read for targets, with its limits.
+/// Wraps the client's body for forwarding, with the rule's size limit and timeouts.
 pub(crate) fn request_body(
     route: &ActiveRoute,
     exchange: &Exchange,
@@ -155,11 +160,12 @@ pub(crate) fn request_body(
         exchange.client.activity.reads(progress.clone());
         exchange.recorder.upload.set(Some(progress.clone()));
         dropped_trailers = headers::named_by_connection(&exchange.parts.headers, exchange.presence);
-        // A client must not name its own user in a trailer either.
+        // A client must not be able to forge authentication headers by sending them as trailers.
         for method in policy.filters.auth.all() {
             dropped_trailers.extend(method.headers().cloned());
         }
     }
+
     let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until };
     RequestBody::new(
         body,
@@ -170,7 +176,7 @@ pub(crate) fn request_body(
     )
 }
 
-/// Reads a body that no target has got, so that the client's connection may be kept.
+/// Drains an unsent body so that the client's connection can be reused, and returns `failure`.
 async fn read_unsent_body(mut body: RequestBody, exchange: &Exchange, failure: Failure) -> Failure {
     if exchange.parts.version < Version::HTTP_2 && !body.is_end_stream() {
         Box::pin(unused_body::discard(&mut body, &exchange.parts.headers)).await;

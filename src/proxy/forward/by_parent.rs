@@ -1,5 +1,5 @@
-//! One send of a fetch to a parent: a node near the target, which answers from its own cache.
-//! `cache/parent.rs` is the other side.
+//! Sends a cache fetch to a parent, which is a node near the target that answers from its own
+//! cache. The parent's side is in `cache/parent.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::transport::{parent_headers, relay_headers};
 use crate::upstream::parents::Parent;
 
 impl Sender<'_> {
-    /// The parents of the fetch's key, in the order in which they are tried.
+    /// Returns the parents for the fetch's cache key, in the order in which they are tried.
     pub(super) fn choose_parents(&self, target: usize, request: &ParentRequest) -> Vec<Path> {
         let worker = &self.exchange.worker;
         let route = self.attempt.route;
@@ -51,6 +51,7 @@ impl Sender<'_> {
         let Some(parent) = self.find_parent(path) else {
             return Err(self.parent_failure(Cause::RelayRefused));
         };
+
         let exchange = self.exchange;
         parent.relay.note_request();
         exchange.recorder.relay(&parent.relay);
@@ -79,12 +80,12 @@ impl Sender<'_> {
         }
     }
 
-    /// The parent of a path, unless it has gone out of service since the plan chose it.
+    /// Returns the parent for `path`, unless that parent has gone out of service in the meantime.
     pub(super) fn find_parent(&self, path: Path) -> Option<Arc<Parent>> {
         self.exchange.worker.relaying.parents.load().in_service(path).cloned()
     }
 
-    /// Keeps this rule's fetches for the target away from a parent for a while.
+    /// Temporarily stops using `parent` for this rule's fetches from the current target.
     pub(super) fn avoid_parent(&self, parent: &Parent, detail: &str) {
         let now = self.exchange.worker.clock.now();
         let path = path_over(parent, self.attempt.route, self.attempt.index);
@@ -102,6 +103,7 @@ impl Sender<'_> {
         response: TargetResponse,
     ) -> SendResult {
         parent.note_answer(response.at);
+
         let failure = match RelayFailure::of(response.head.headers()) {
             None => match self.origin_of(&response) {
                 Some((result, target)) => {
@@ -156,8 +158,10 @@ impl Sender<'_> {
         response
     }
 
-    /// Where the response of a parent comes from, and whose it is. `None` if it must not be used: for
-    /// example, the parent has another version of the rule, with another target in the same set.
+    /// Returns the parent's cache result and the index of the target that produced the response.
+    ///
+    /// Returns `None` if the response must not be used. For example, the parent may have another
+    /// version of the rule, with a different target in the same set.
     fn origin_of(&self, response: &TargetResponse) -> Option<(ParentResult, usize)> {
         let headers = response.head.headers();
         if !headers.contains_key(parent_headers::CACHE) {
@@ -165,6 +169,7 @@ impl Sender<'_> {
             let is_of_target = headers.contains_key(relay_headers::WAITED);
             return is_of_target.then_some((ParentResult::Miss, self.attempt.index));
         }
+
         let (result, target) = ParentResult::of(headers)?;
         let set = self.attempt.upstream().set;
         let mut upstreams = self.attempt.route.payload.upstreams.iter();
@@ -174,21 +179,26 @@ impl Sender<'_> {
     }
 }
 
-/// Returns when a request should stop waiting for its parent. A frozen parent closes no connection and
-/// looks like a slow target, so the parent is probed as soon as the request has waited a little.
+/// Completes when a request should stop waiting for its parent.
+///
+/// A frozen parent keeps its connections open and looks like a slow target, so a probe of the
+/// parent is requested after a short wait.
 async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Cause {
     let clock = exchange.worker.clock;
     let begun = clock.now();
+
     sleep(SUSPICION_DELAY.min(available / 8)).await;
     if !parent.has_answered_since(begun) {
         parent.suspect();
     }
+
     loop {
         if parent.relay.has_failed_probe() {
             return Cause::RelayBroken;
         }
         if !parent.has_answered_since(begun) && clock.now().since(begun) >= available / 2 {
-            // The rule's timeout is shorter than that of a probe. The rest is for the direct way.
+            // The rule's timeout is shorter than a probe's, so the remaining time is saved for the
+            // direct path.
             return Cause::ParentUnusable;
         }
         sleep(PROBE_POLL_INTERVAL).await;
@@ -197,5 +207,5 @@ async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Cau
 
 /// How long a request waits for its parent before it asks for a probe.
 const SUSPICION_DELAY: Duration = Duration::from_millis(250);
-/// How often a waiting request looks at the result of the probes.
+/// How often a waiting request checks the result of its parent's probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,6 +1,7 @@
-//! One send over a relay: a node of the target's region. `phases::relayed` is the other side.
+//! Sends a request through a relay, which is a node in the target's region. The relay's side is in
+//! `phases::relayed`.
 //!
-//! The relay reports what its target has done, and that counts as if this node had seen it.
+//! The relay reports the target's behaviour, which this node treats like its own observation.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,6 +30,7 @@ impl Sender<'_> {
         let Some(relay) = self.find_relay(self.attempt.index, path) else {
             return Err(self.failure(Cause::RelayRefused, Delivery::Unsent, Failure::NoRelay));
         };
+
         relay.note_request();
         self.exchange.recorder.relay(&relay);
         self.attempt.path = TargetPath::Relay(relay.clone());
@@ -45,11 +47,12 @@ impl Sender<'_> {
             },
             Err(failure) => Err(failure),
         };
+
         watch.end(&result);
         result
     }
 
-    /// The relay or detour of a path, unless the table has lost it since the plan chose it.
+    /// Returns the relay or detour for `path`, unless it has left the relay table in the meantime.
     pub(super) fn find_relay(&self, target: usize, path: Path) -> Option<Arc<Relay>> {
         let region = self.upstream(target).known.endpoint.relay_region()?;
         let relays = self.exchange.worker.relaying.relays.load();
@@ -65,11 +68,13 @@ impl Sender<'_> {
         if let Some(reported) = RelayFailure::of(response.head.headers()) {
             return Err(self.reported_failure(reported, response, plan));
         }
+
         self.read_relay_fields(&mut response);
         Ok(response)
     }
 
-    /// The failure that a relay has reported in place of a response.
+    /// Converts a failure that a relay has reported into a `SendFailure`, and recovers the request
+    /// body if possible.
     fn reported_failure(
         &mut self,
         reported: RelayFailure,
@@ -78,7 +83,8 @@ impl Sender<'_> {
     ) -> SendFailure {
         let has_check = self.attempt.upstream().check.is_some();
         let (cause, error) = match reported {
-            // The request still has time, so the clocks have drifted apart. A new connection resets them.
+            // The request has not expired here, so the nodes' clocks have drifted apart. A new
+            // connection synchronises them again.
             RelayFailure::Expired => {
                 response.lease.spoil();
                 (Cause::RefusedStream, Failure::Refused)
@@ -98,18 +104,21 @@ impl Sender<'_> {
             self.body.take_back(lease);
             Delivery::Unsent
         };
+
         if lease.is_end_stream() {
             lease.give_back();
         }
         self.failure(cause, delivery, error)
     }
 
-    /// Keeps how much of the latency is between relay and target, and which replica has responded.
+    /// Removes the relay's headers, after recording the latency between relay and target and the
+    /// tag of the replica that responded.
     fn read_relay_fields(&self, response: &mut TargetResponse) {
         let headers = response.head.headers_mut();
         if let Some(waited) = relay_headers::number(headers, &relay_headers::WAITED) {
             self.attempt.target().endpoint.learned.behind_relay.set(waited);
         }
+
         let tag = relay_headers::number(headers, &relay_headers::REPLICA).map(ReplicaTag);
         relay_headers::remove_all(headers);
         if let Some(tag) = tag {

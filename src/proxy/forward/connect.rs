@@ -1,4 +1,4 @@
-//! Finds or opens the connection for a send: to the target, or to the node that passes the request on.
+//! Finds or opens the connection to the next hop: the target, a relay or a parent.
 
 mod late_replica;
 pub(super) mod patience;
@@ -21,7 +21,7 @@ use crate::upstream::connection_auth;
 use crate::upstream::pool::{Endpoint, Lease};
 
 impl Sender<'_> {
-    /// A connection from the pool, if the send may use one.
+    /// Returns a pooled connection, if one is available and the send may reuse it.
     #[inline]
     pub(super) fn kept_connection(
         &self,
@@ -32,6 +32,7 @@ impl Sender<'_> {
         if connection == Connection::New || self.needs_own_connection() {
             return None;
         }
+
         let pool = &self.attempt.worker.pool;
         let usual = self.next_hop();
         let special = self.special_endpoint(usual);
@@ -52,7 +53,8 @@ impl Sender<'_> {
         kept
     }
 
-    /// Opens a connection. Beyond the default `timeouts.connect` it waits while nothing else is better.
+    /// Opens a connection to the next hop. If the rule has the default `timeouts.connect`, the wait
+    /// may exceed that timeout until a comparison finds a better option.
     pub(super) async fn open_connection(&mut self, plan: &Plan<'_>) -> Result<Lease, SendFailure> {
         let worker = self.attempt.worker;
         let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);
@@ -79,6 +81,7 @@ impl Sender<'_> {
         if self.authenticates() {
             self.keep_for_client(&mut lease);
         }
+
         // The distance to a parent says nothing about the distance to the target.
         if let Some(round_trip) = round_trip
             && !matches!(self.attempt.path, TargetPath::Parent(_))
@@ -91,8 +94,10 @@ impl Sender<'_> {
         Ok(lease)
     }
 
-    /// Keeps a connection for the client that may be authenticated on it. All clients of another node share a
-    /// connection of HTTP/2 to this one: then nobody uses it again.
+    /// Reserves a connection for this client, which may be authenticated on it.
+    ///
+    /// Requests that are relayed over HTTP/2 share one inbound connection, so their clients cannot
+    /// be told apart. In that case the connection is never reused.
     pub(super) fn keep_for_client(&self, lease: &mut Lease) {
         if matches!(self.attempt.path, TargetPath::Relayed)
             && self.exchange.parts.version == Version::HTTP_2
@@ -111,13 +116,14 @@ impl Sender<'_> {
             && !self.authenticates()
     }
 
-    /// Whether this node connects a client that is passed through to the target itself.
+    /// Whether this node forwards the raw bytes of a passthrough or TCP client directly to the
+    /// target.
     #[inline]
     pub(super) fn passes_bytes(&self) -> bool {
         self.exchange.upgrade.is_bytes() && self.is_last_hop()
     }
 
-    /// The endpoint for this request, if that needs one of its own.
+    /// Returns a variant of the endpoint `to`, if this request needs different connection settings.
     #[inline]
     fn special_endpoint(&self, to: &Endpoint) -> Option<Box<Endpoint>> {
         if self.passes_bytes() {
@@ -126,6 +132,7 @@ impl Sender<'_> {
         if to.address.scheme != Scheme::Https {
             return None;
         }
+
         let host = self.exchange.outgoing.host.as_ref().and_then(|host| host.to_str().ok());
         to.for_request(
             host.map(|host| url::split_port(host).0),
@@ -133,12 +140,13 @@ impl Sender<'_> {
         )
     }
 
-    /// A new connection with its round trip.
+    /// Opens a new connection, and returns it with its round-trip time.
     async fn dial(&self) -> Result<(Lease, Option<Duration>), Failure> {
         let pool = &self.attempt.worker.pool;
         let special = self.special_endpoint(self.next_hop());
         let to = special.as_deref().unwrap_or(self.next_hop());
         let is_tunnel = self.attempt.carries_tunnel(self.exchange);
+
         if self.authenticates() {
             return Box::pin(pool.open_for_connection_auth(to, is_tunnel)).await;
         }
@@ -152,7 +160,7 @@ impl Sender<'_> {
         Box::pin(unless_evicted(self.attempt.progress, pool.open(to, is_tunnel))).await
     }
 
-    /// Returns when a connection that is still being opened is no longer worth waiting for.
+    /// Completes when a pending connection is no longer worth waiting for.
     async fn until_given_up(&self, begun: Instant, limit: Instant, plan: &Plan<'_>) -> WaitEnd {
         let waiting = async {
             if self.may_outwait(limit) {
@@ -162,6 +170,7 @@ impl Sender<'_> {
             self.attempt.worker.lag.note(limit.max(begun), Instant::now());
             WaitEnd::Timeout
         };
+
         if !self.attempt.upstream().has_siblings || !self.is_last_hop() || self.authenticates() {
             return waiting.await;
         }

@@ -1,7 +1,7 @@
-//! An attempt that borrows nothing from its request, so that it can go on after it has lost.
+//! A hedged attempt that borrows nothing from its request, so that it can outlive a lost race.
 //!
-//! Most applications finish a cancelled request. So a loser stays open until its response head, and
-//! target selection keeps seeing the load.
+//! Most applications keep working on a cancelled request. The losing attempt therefore stays open
+//! until its response head arrives, so that target selection still sees the load.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -41,19 +41,21 @@ pub(super) struct EndedAttempt<'r> {
     pub(super) took: Duration,
 }
 
-/// Charges the duration of a copy to its rule's budget, however the copy ends.
+/// Charges the duration of a hedged copy to the rule's hedging budget when dropped.
 struct Charge<'r> {
     route: &'r ActiveRoute,
     target: usize,
     advance: Advance,
     begun: Instant,
-    /// When the request began; none once the copy has its result.
+    /// When the original request began. `None` once the copy has a result.
     unanswered_since: Option<Instant>,
 }
 
 impl DetachedAttempt {
-    /// Takes over an attempt that has not sent anything yet. A copy has paid an `advance`. The caller
-    /// has to poll the result before it may drop it.
+    /// Takes over an attempt that has not sent anything yet. `advance` is the amount that a hedged
+    /// copy has prepaid from the hedging budget.
+    ///
+    /// The caller must poll the returned attempt at least once before dropping it.
     pub(super) fn start(
         attempt: &mut TargetAttempt<'_>,
         exchange: Exchange,
@@ -63,6 +65,7 @@ impl DetachedAttempt {
         let (state, begun) = (attempt.suspend(), Instant::now());
         let exchange = Rc::new(exchange);
         let own = exchange.clone();
+
         let running = Box::pin(async move {
             let attempt = TargetAttempt::resume(&own.worker, &route, &progress, state);
             let target = attempt.index;
@@ -88,15 +91,17 @@ impl DetachedAttempt {
             let mut plan = Plan::new(retries, Scope::Attempt, target);
             let first = plan.first(&sender);
             let result = plan_loop::follow(&mut plan, &mut sender, first).await;
+
             if let Some(charge) = &mut charge {
                 charge.unanswered_since = None;
             }
             (sender.attempt.suspend(), result)
         });
+
         DetachedAttempt { exchange, running, begun }
     }
 
-    /// Polls for the end, and then returns the attempt to the request of `home`.
+    /// Polls the attempt. Once it has ended, reattaches it to the request that `home` belongs to.
     pub(super) fn poll<'r>(
         &mut self,
         home: &TargetAttempt<'r>,
@@ -112,10 +117,12 @@ impl DetachedAttempt {
     pub(super) fn lose(self, winner: &EndedAttempt<'_>) {
         let (route, progress) = (winner.attempt.route.clone(), winner.attempt.progress.clone());
         let DetachedAttempt { exchange, running, .. } = self;
+
         tokio::task::spawn_local(async move {
             let Ok((state, result)) = timeout(LOSER_TIMEOUT, running).await else { return };
             let mut attempt = TargetAttempt::resume(&exchange.worker, &route, &progress, state);
             attempt.lose();
+
             match result {
                 Ok(response) if is_good(&response) => {
                     attempt.finish(RequestOutcome::Good, response.at);
@@ -136,17 +143,20 @@ impl Drop for Charge<'_> {
         if let Some(since) = self.unanswered_since {
             took += remaining_work(since.elapsed());
         }
+
         Hedging(&rule.stats.selector).settle(self.advance, cell, took);
     }
 }
 
-/// Whether a response is no error, and can be passed on.
+/// Whether a response is not an error and can be forwarded to the client.
 pub(super) fn is_good(TargetResponse { head, .. }: &TargetResponse) -> bool {
     outcome::of_head(head.status(), head.headers(), false) == RequestOutcome::Good
         && head.status() != StatusCode::SWITCHING_PROTOCOLS
         && headers::framing(head.status(), head.headers(), *head.body()).is_some()
 }
 
-/// No client ends a loser by leaving, so it needs a limit even if its rule has none. A longer
-/// one would keep from a frozen target the further requests that show its hang.
+/// How long a losing attempt may keep running.
+///
+/// No client can cancel such an attempt, so it needs a limit even if its rule has none. With a
+/// longer limit, a frozen target would not receive the further requests that reveal its hang.
 const LOSER_TIMEOUT: Duration = Duration::from_secs(10);

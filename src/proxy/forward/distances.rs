@@ -1,7 +1,7 @@
-//! Measures the distance to the targets of a rule that chooses by latency, while it has traffic.
+//! Measures the round-trip time to the targets of a latency-balanced rule while it has traffic.
 //!
-//! A connection is opened and closed again; it carries no request, and no request waits for it. A
-//! target in another region's network is as far as a relay of that region.
+//! Each measurement opens and closes a connection that carries no request, and no request waits for
+//! it. For a target in another region's network, a relay of that region is measured instead.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::exchange::worker::Worker;
 use crate::routes::active::Upstream;
 
-/// Begins to measure the round trip to a target.
+/// Measures the round trip to a target in the background.
 pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
     let known = upstream.known.clone();
     let mut endpoint = known.endpoint.clone();
@@ -20,14 +20,14 @@ pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
         let Some(&relay) = relays.in_order(region, worker.turn).first() else { return };
         endpoint = relay.endpoint.clone();
     }
+
     let (pool, clock) = (worker.pool.clone(), worker.clock);
     spawn_local(async move {
-        // Without a connection the estimate stays as it is.
+        // A failed connection leaves the estimate unchanged.
         if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint)).await {
             known.cell.observe_connect(rtt, clock.now());
         }
     });
 }
 
-/// How long connecting may take for a measurement.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Answers the questions of a request's plan from the state of this node, and applies its verdicts.
+//! Implements the plan's `Environment`, which exposes this node's state and applies verdicts.
 
 use std::ops::Range;
 
@@ -29,6 +29,7 @@ impl Environment for Sender<'_> {
     fn binding(&self, target: usize) -> Binding {
         let exchange = self.exchange;
         let rule = &self.attempt.route.payload;
+
         if rule.bound_target(target, exchange.sticky, exchange.replica_tag) == Some(target) {
             Binding::Cookie
         } else if exchange.hash_key.is_some() || rule.policy.balance == Balance::First {
@@ -40,7 +41,8 @@ impl Environment for Sender<'_> {
 
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
         let now = self.exchange.worker.clock.now();
-        // After a failed trial elsewhere, a visitor is served by its own target.
+
+        // After a failed trial at another target, a client returns to its sticky cookie's target.
         if let Some(own) = self.exchange.sticky.target
             && self.binding(own) == Binding::Cookie
             && !tried.iter().any(|other| self.replicas_of(own).contains(other))
@@ -48,6 +50,7 @@ impl Environment for Sender<'_> {
         {
             return Some(own);
         }
+
         selection::pick_target(self.attempt.route, self.exchange, tried, now)
     }
 
@@ -60,6 +63,7 @@ impl Environment for Sender<'_> {
     fn reach(&self, target: usize) -> Reach {
         let upstream = self.upstream(target);
         let endpoint = &upstream.known.endpoint;
+
         if self.scope == Scope::Target {
             // No request is relayed twice.
             Reach::Direct

@@ -1,4 +1,4 @@
-//! Describes a failed send for the plan: its cause, and how far the request has come.
+//! Builds the `SendFailure` that the plan decides on: the cause, and how far the request got.
 
 use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, Pushback, Scope, SendFailure};
 
@@ -14,7 +14,9 @@ use crate::transport::parent_headers::ParentResult;
 use crate::upstream::pool::Lease;
 
 impl Sender<'_> {
-    /// A failure to which this node would respond with `error`. Take the body back first, if it can be.
+    /// Builds a `SendFailure`, and remembers `error` as the error for the client.
+    ///
+    /// The result records whether the body is still available, so recover the body first.
     pub(super) fn failure(
         &mut self,
         cause: Cause,
@@ -29,8 +31,10 @@ impl Sender<'_> {
         }
     }
 
-    /// A failure of this node's own connection. Another node reports the failures of its target in a
-    /// header, so a failure of the connection to it is always its own.
+    /// Builds the failure for an error on the connection to the next hop.
+    ///
+    /// A relay or parent reports failures of its target in a header, so a connection error is
+    /// always attributed to that node itself.
     pub(super) fn connection_failure(&mut self, error: Failure, delivery: Delivery) -> SendFailure {
         let cause = match &self.attempt.path {
             TargetPath::Direct | TargetPath::Relayed => cause_at_target(error),
@@ -47,7 +51,7 @@ impl Sender<'_> {
         self.failure(cause, delivery, error)
     }
 
-    /// The failure of a send whose time is over.
+    /// Builds the failure for a send that has timed out.
     pub(super) fn timeout_failure(&mut self, lease: &Lease, delivery: Delivery) -> SendFailure {
         if matches!(self.attempt.path, TargetPath::Relay(_)) && lease.is_stuck() {
             self.attempt.wait_for_node();
@@ -56,7 +60,7 @@ impl Sender<'_> {
         self.failure(Cause::ResponseTimeout, delivery, Failure::ResponseTimeout)
     }
 
-    /// The failure of an exchange that has broken off before its response head.
+    /// Builds the failure for an exchange that broke off before its response head.
     pub(super) fn broken_exchange(
         &mut self,
         broken: &ExchangeError,
@@ -73,6 +77,7 @@ impl Sender<'_> {
             lease.spoil();
         }
 
+        // The request body is recovered where possible, so that the plan can send it again.
         let delivery = if let Some(unsent) = lease.take_unsent() {
             self.body.put_back(unsent);
             Delivery::Unsent
@@ -83,6 +88,7 @@ impl Sender<'_> {
             self.body.take_back_if_call(lease, plan.retries());
             Delivery::PossiblyDelivered
         };
+
         if is_refused {
             let error = if self.body.is_kept() { error } else { Failure::Refused };
             return self.failure(Cause::RefusedStream, delivery, error);
@@ -103,15 +109,17 @@ impl Sender<'_> {
             return self.connection_failure(error, delivery);
         }
 
-        // A connection that has gone silent says nothing about how long the target keeps idle ones.
+        // A silent connection reveals nothing about the target's idle timeout.
         if !lease.is_stuck() {
             lease.closed_while_idle();
         }
         self.failure(Cause::StaleConnection, delivery, error)
     }
 
-    /// The failure that a response is, if the plan shall decide on it. That includes every status 5xx, so
-    /// that the record says why it was not retried.
+    /// Converts a response into a failure if the plan has to decide on a retry.
+    ///
+    /// This includes every 5xx status, so that the request's record can state why it was not
+    /// retried.
     #[inline]
     pub(super) fn objection_to(
         &mut self,
@@ -122,6 +130,7 @@ impl Sender<'_> {
         let status = head.status();
         let grpc_status =
             if self.body.is_call { grpc::status_of_head(status, head.headers()) } else { None };
+
         let is_named = plan.retries().names(status, grpc_status);
         let may_improve_on_stale = self.attempt.parent_result == Some(ParentResult::Stale)
             && self.is_repeatable(plan)
@@ -147,7 +156,7 @@ impl Sender<'_> {
     }
 }
 
-/// The cause of an error between a target and the node that connects to it.
+/// Maps an error on the last hop to the target to its `Cause`.
 pub(super) fn cause_at_target(error: Failure) -> Cause {
     match error {
         Failure::BadRequest(_) | Failure::SlowRequest | Failure::TooLarge => Cause::BadUpload,
@@ -162,7 +171,7 @@ pub(super) fn cause_at_target(error: Failure) -> Cause {
     }
 }
 
-/// The error for a cause that has only one.
+/// Returns the error for the client, if `cause` corresponds to exactly one.
 pub(super) fn error_of_cause(cause: Cause) -> Option<Failure> {
     match cause {
         Cause::NoPath => Some(Failure::NoRelay),
@@ -174,7 +183,8 @@ pub(super) fn error_of_cause(cause: Cause) -> Option<Failure> {
     }
 }
 
-/// What went wrong between this proxy and a target, or between the client and this proxy.
+/// Classifies a broken exchange. A failure of the client's upload takes precedence over errors of
+/// the target.
 pub(super) fn error_of_exchange(broken: &ExchangeError, progress: &Progress) -> Failure {
     if let Some(failure) = progress.failure() {
         failure

@@ -1,7 +1,7 @@
-//! Sends the request of another node to the one target that it names, as a relay or as a parent.
+//! Forwards another node's request to the target named in it, when this node is a relay or parent.
 //!
-//! The other node has chosen the target, and tries again where that is right. This node chooses among the
-//! replicas of the target.
+//! The sending node chooses the target and decides on retries. This node only chooses among the
+//! replicas of that target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,8 @@ use crate::transport::failure::Failure;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{relay_headers, replay};
 
-/// The rule that a request names as it is active at this node, and the place of the named target in it.
+/// Returns this node's version of the rule that a relayed request names, and the index of the named
+/// target.
 pub(crate) fn own_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
     let id = RuleId::parse(text(exchange, &relay_headers::RULE)?)?;
     let route = exchange.worker.routes.load().route(&id)?.clone();
@@ -38,7 +39,7 @@ pub(crate) fn own_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize
     Some((route, target))
 }
 
-/// The place of the target that a request names, if the rule lets this node use it without a relay.
+/// Returns the index of the target that a request names, if this node may use it without a relay.
 pub(crate) fn named_target(exchange: &Exchange, route: &ActiveRoute) -> Option<usize> {
     let named = text(exchange, &relay_headers::TARGET)?;
     route.payload.upstreams.iter().position(|upstream| {
@@ -48,8 +49,10 @@ pub(crate) fn named_target(exchange: &Exchange, route: &ActiveRoute) -> Option<u
     })
 }
 
-/// Sends the request; a second time only if a connection has failed, and the target has not processed the
-/// request or the sender allows it. Returns the response, and how long the target was waited for.
+/// Sends the request, and returns the response and the time spent waiting for the target.
+///
+/// The request is repeated only after a connection failure, and only if the target has not
+/// processed it or the sending node allows a repeat.
 pub(crate) async fn send(
     exchange: &Exchange,
     route: &Arc<ActiveRoute>,
@@ -62,6 +65,7 @@ pub(crate) async fn send(
     let progress = Progress::new(worker.clock, exchange.begun());
     let until = body_deadline.or(exchange.deadline);
     let mut body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
+
     let may_wait = waits_here(route, &body);
     let mut wait = TargetWait::default();
     let mut ready_at = exchange.recorder.begun_at();
@@ -73,6 +77,7 @@ pub(crate) async fn send(
             if text(exchange, &relay_headers::REPEATABLE) != Some("1") {
                 retries = retries.used_up();
             }
+
             let now = worker.clock.now();
             let mut plan = Plan::new(retries, Scope::Target, index);
             let attempt = TargetAttempt::begin(worker, route, index, &progress, now);
@@ -98,7 +103,8 @@ pub(crate) async fn send(
     }
 }
 
-/// Whether `waitForTarget` is up to this node, because the other one may not have kept the body.
+/// Whether this node must apply `waitForTarget`, because the sending node may not have kept the
+/// body.
 fn waits_here(route: &ActiveRoute, body: &RequestBody) -> bool {
     let policy = &route.payload.policy;
     if policy.forwarding.wait_for_target.is_zero() || policy.passthrough.is_some() {
@@ -114,19 +120,20 @@ fn waits_here(route: &ActiveRoute, body: &RequestBody) -> bool {
     }
 }
 
-/// A failure as the other node learns it.
+/// Converts a failure into the report for the sending node.
 fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
     let unsent = failure.is_intact();
     if unsent && failure.blame == Blame::Node {
         return RelayFailure::Relay;
     }
 
-    // The target has stopped reading an upload. Other nodes take `Overloaded` to mean unsent.
+    // Here `Overloaded` means that the target has stopped reading an upload, but the sending node
+    // would conclude that the request was never sent.
     let failure = if error == Failure::Overloaded { Failure::ResponseTimeout } else { error };
     RelayFailure::Target { failure, unsent }
 }
 
-/// The replica for the first attempt; none if the target is down.
+/// Chooses the replica for the first attempt. Returns `None` if the target is down.
 async fn first_replica(
     exchange: &Exchange,
     route: &ActiveRoute,
@@ -157,18 +164,21 @@ async fn first_replica(
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
     let index =
         bound.filter(is_in_service).or_else(|| pick_replica(route, exchange, target, &[], now))?;
+
     let replicas = rule.upstreams.replicas_of(index);
     if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
         return pick_replica(route, exchange, index, &avoided, now);
     }
 
-    // The other node cannot know that a target is unchecked. It has a better one if this one fails.
+    // The sending node cannot know that this target has no health check result yet. Waiting for the
+    // result lets that node use a healthy target if the check fails.
     if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
         && rule.upstreams.iter().any(has_passed)
     {
         Box::pin(check.first_result()).await;
         return pick_replica(route, exchange, index, &[], exchange.worker.clock.now());
     }
+
     Some(index)
 }
 
@@ -176,7 +186,7 @@ fn has_passed(target: &Upstream) -> bool {
     target.check.as_ref().is_some_and(|check| check.has_passed())
 }
 
-/// The response for the other node, which needs the tag of the replica for its sticky cookie.
+/// Builds the response for the sending node, which needs the replica's tag for its sticky cookie.
 fn respond(
     attempt: &mut TargetAttempt<'_>,
     answered: TargetResponse,
@@ -184,10 +194,12 @@ fn respond(
 ) -> Result<Response<ProxyBody>, Failure> {
     let sticky = attempt.route.payload.upstreams.sticky();
     let tag = sticky.map(|it| it.values.load().tag(attempt.index).0).filter(|tag| *tag > 0);
+
     let mut response = response::for_client(attempt, answered, exchange)?;
     relay_headers::remove_all(response.headers_mut());
+
     if exchange.recorder.is_comparison.get() && exchange.replica_tag.0 > 0 {
-        // The visitor stays at the usual replica, whose session this one would replace.
+        // The client stays at its usual replica, so this replica must not replace its session.
         response.headers_mut().remove(SET_COOKIE);
     } else {
         response.headers_mut().extend(tag.map(|tag| (relay_headers::REPLICA, tag.into())));

@@ -1,5 +1,7 @@
-//! What gRFC A6 requires of a repeated gRPC call: it obeys the server's pushback, has only the remaining
-//! time, and says how many attempts came before. The plan decides whether a call is repeated at all.
+//! Implements gRFC A6 for retried gRPC calls.
+//!
+//! A retry obeys the server's pushback, gets only the remaining time, and states the number of
+//! previous attempts. The plan decides whether a call is retried at all.
 
 use std::time::Duration;
 
@@ -12,30 +14,32 @@ use crate::transport::relay_headers::number;
 const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
 
-/// A node holds no call for longer. The client gets the response with the pushback, and can wait itself.
+/// The longest pushback that a node waits for. A response with a longer pushback goes to the
+/// client, which can wait itself.
 const MAX_PUSHBACK: Duration = Duration::from_secs(10);
 
-/// What the response to a call says about a retry. A pushback that is negative, malformed or too long
-/// forbids one.
+/// Parses the pushback header of a response. A negative, malformed or excessive value forbids a
+/// retry.
 pub(super) fn pushback(response: &HeaderMap) -> Pushback {
     if !response.contains_key(PUSHBACK) {
         return Pushback::None;
     }
+
     match number(response, &PUSHBACK).map(Duration::from_millis) {
         Some(pause) if pause <= MAX_PUSHBACK => Pushback::Pause(pause),
         _ => Pushback::Forbidden,
     }
 }
 
-/// Counts an attempt that a server may have processed, and that another one follows. The others are
-/// "transparent" retries, which A6 does not count.
+/// Counts an attempt that the server may have processed, before it is retried. Retries of
+/// unprocessed attempts are "transparent", and gRFC A6 does not count them.
 pub(super) fn count_attempt(exchange: &Exchange) {
     if exchange.call.is_some() {
         exchange.previous_attempts.set(exchange.previous_attempts.get().saturating_add(1));
     }
 }
 
-/// Corrects the fields for the target if this is not the first attempt of a call.
+/// Updates the timeout and attempt count in the headers of a retried call.
 #[inline]
 pub(super) fn edit_request(exchange: &Exchange, outgoing: &mut HeaderMap) {
     if exchange.call.is_some() && exchange.recorder.attempts() > 1 {

@@ -28,14 +28,16 @@ use crate::transport::body::RequestBody;
 use crate::upstream::connection_auth;
 use crate::upstream::relays::Relay;
 
-/// Records a late request when it is dropped, so also if the client leaves during the race.
+/// Records the hedging result of a late request when dropped, even if the client disconnects during
+/// the race.
 struct LateRequest<'e> {
     exchange: &'e Exchange,
     rule: &'e ActiveRule,
     result: HedgeResult,
 }
 
-/// Why a request never gets a copy, in words for `explain`. `sends_data`: it has a body or is an upgrade.
+/// Returns why a request cannot be hedged, as text for `explain`. `sends_data` is whether the
+/// request has a body or asks for an upgrade.
 pub(crate) fn exclusion(
     rule: &ActiveRule,
     parts: &request::Parts,
@@ -62,8 +64,10 @@ pub(crate) fn exclusion(
     }
 }
 
-/// Whether a browser comes from elsewhere, as from an identity provider or a link in a mail, or the query is
-/// that of an OAuth callback (RFC 6749, section 4.1.2).
+/// Whether the request may complete a sign-in with a one-time code.
+///
+/// This applies to browser navigations from another origin, such as an identity provider or a link
+/// in an email, and to OAuth callbacks (RFC 6749, section 4.1.2).
 fn may_end_sign_in(parts: &request::Parts) -> bool {
     let says = |name, value: &str| parts.headers.get(name).is_some_and(|it| it == value);
     let parameters = parts.uri.query().unwrap_or_default().split('&');
@@ -72,7 +76,7 @@ fn may_end_sign_in(parts: &request::Parts) -> bool {
         || has("code") && has("state")
 }
 
-/// Whether a request under a rule with `retry.hedge` may get a copy.
+/// Whether a request whose rule has `retry.hedge` may be hedged.
 pub(super) fn applies(rule: &ActiveRule, exchange: &Exchange, body: &RequestBody) -> bool {
     let sends_data = !body.is_end_stream() || exchange.upgrade.is_tunnel();
     exclusion(rule, &exchange.parts, sends_data, exchange.sticky).is_none()
@@ -80,11 +84,13 @@ pub(super) fn applies(rule: &ActiveRule, exchange: &Exchange, body: &RequestBody
         && exchange.client.known_bound_connections().is_none()
 }
 
-/// Makes the first attempt of a request, with a copy if it is late. After a failure the plan takes over.
+/// Runs the first attempt of a request, and sends a copy if the response is late. After a failure,
+/// the plan takes over.
 pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> AttemptResult {
     let exchange = sender.exchange;
     let hedging = Hedging(&sender.attempt.route.payload.stats.selector);
     let begun = Instant::now();
+
     let Some(delay) = hedging.delay(&sender.attempt.target().cell) else {
         let first = plan.first(sender);
         let result = plan_loop::follow(plan, sender, first).await;
@@ -112,11 +118,12 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
             failure
         }
     };
+
     let next = plan.after_hedge(path, failure, sender.timing(), sender);
     plan_loop::follow(plan, sender, next).await
 }
 
-/// Adds a good response of a target to the rule's times and to its budget for copies.
+/// Records the latency of a target's good response, and credits the rule's hedging budget.
 fn earn(attempt: &TargetAttempt<'_>, result: &AttemptResult, took: Duration) {
     if result.as_ref().is_ok_and(is_good) && !attempt.is_from_parents_cache() {
         Hedging(&attempt.route.payload.stats.selector).earn(&attempt.target().cell, took);
@@ -136,12 +143,14 @@ impl<'r> TargetAttempt<'r> {
         if let Ok(ended) = timeout(delay, self.wait_alone(&mut first, exchange)).await {
             return ended;
         }
+
         let rule = &self.route.payload;
         let mut late = LateRequest { exchange, rule, result: HedgeResult::Withheld };
         let Some(copy) = self.start_copy(exchange, plan) else {
             drop(late);
             return self.wait_alone(&mut first, exchange).await;
         };
+
         late.result = HedgeResult::Lost;
         let ended = self.race(first, copy, exchange, plan).await;
         if ended.attempt.index != self.index {
@@ -150,7 +159,7 @@ impl<'r> TargetAttempt<'r> {
         ended
     }
 
-    /// Waits for the first attempt while it has no copy. Passes on its early hints.
+    /// Waits for the first attempt while no copy is running, and forwards its early hints.
     async fn wait_alone(
         &self,
         first: &mut DetachedAttempt,
@@ -166,21 +175,25 @@ impl<'r> TargetAttempt<'r> {
         .await
     }
 
-    /// The copy, unless it is withheld. It asks no parent, where it would only join the late fetch.
+    /// Starts the hedged copy, or returns `None` if it is withheld. The copy bypasses parents,
+    /// because there it would only join the slow fetch.
     fn start_copy(&self, exchange: &Exchange, plan: &mut Plan<'_>) -> Option<DetachedAttempt> {
         if !plan.retries().has_any() || exchange.recorder.is_limit_reached() {
             return None;
         }
+
         let TargetAttempt { worker, route, progress, .. } = *self;
         let target = second_target(&route.payload, exchange, self.index)?;
         let advance = Hedging(&route.payload.stats.selector).spend()?;
+
         plan.count_hedge(target);
         exchange.recorder.attempt(target);
         let mut copy = TargetAttempt::begin(worker, route, target, progress, worker.clock.now());
         Some(DetachedAttempt::start(&mut copy, exchange.for_attempt(), Some(advance)))
     }
 
-    /// The attempt whose result counts. If neither wins, that is the first one, as without hedging.
+    /// Races both attempts and returns the winner. If neither wins, returns the first attempt, as
+    /// without hedging.
     async fn race(
         &self,
         mut first: DetachedAttempt,
@@ -193,22 +206,28 @@ impl<'r> TargetAttempt<'r> {
             ended @ Poll::Ready(_) => ended,
         })
         .await;
+
         let mut other = if earlier.attempt.index == self.index { copy } else { first };
         if self.is_won_by(&earlier, plan) {
             other.lose(&earlier);
             return earlier;
         }
+
         record_error(&mut earlier, exchange);
         let mut later = poll_fn(|cx| other.poll(self, cx)).await;
         if later.attempt.index == self.index || self.is_won_by(&later, plan) {
             return later;
         }
+
         record_error(&mut later, exchange);
         earlier
     }
 
-    /// A status 4xx is final for the first attempt, so that hedging never delays it. That of a copy may
-    /// come from a target that refuses everything at once.
+    /// Whether the ended attempt wins the race.
+    ///
+    /// A 4xx response to the first attempt wins unless the rule retries it, so that hedging never
+    /// delays it. A 4xx response to the copy does not win, because its target may be refusing every
+    /// request at once.
     fn is_won_by(&self, ended: &EndedAttempt<'_>, plan: &Plan<'_>) -> bool {
         let Ok(response) = &ended.result else { return false };
         let status = response.head.status();
@@ -230,6 +249,7 @@ fn record_error(ended: &mut EndedAttempt<'_>, exchange: &Exchange) {
             Err(*error)
         }
     };
+
     if let Some(trace) = &exchange.trace {
         trace.attempt_ended(ended.attempt.index, result);
     }

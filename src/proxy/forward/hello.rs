@@ -1,7 +1,9 @@
-//! The attempt for a connection that is passed through: it ends with the target's answer to the hello.
+//! The attempt for a TLS passthrough connection, which ends when the target answers the
+//! ClientHello.
 //!
-//! The kernel of a frozen target still accepts connections, so only that answer shows that the target
-//! works. A hello has no effect by itself, and can go to another target until the client has an answer.
+//! The kernel of a frozen target still accepts connections, so only an answer proves that the
+//! target works. A ClientHello has no side effects, so it can be sent to another target until the
+//! client has received an answer.
 
 use std::time::Duration;
 
@@ -22,7 +24,8 @@ use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::pool::Lease;
 
-/// A shorter silence may be a pause, which moves no bound client and opens no standby.
+/// How long a target must be silent before a bound client is moved or a standby is used. A shorter
+/// silence may be only a pause.
 const LASTING_SILENCE: Duration = Duration::from_secs(5);
 
 impl Sender<'_> {
@@ -38,14 +41,17 @@ impl Sender<'_> {
         let clock = exchange.worker.clock;
         let policy = &self.attempt.route.payload.policy;
         let head = of_relay.unwrap_or_else(|| switching_protocols(exchange));
+
         let awaits_answer = !matches!(self.attempt.path, TargetPath::Relayed) && !policy.is_tcp();
         let hello = match &exchange.upgrade {
             UpgradeRequest::Bytes(hello) if awaits_answer => hello,
-            // TCP has no hello, and another node sends its own once it has this response.
+            // Plain TCP has no hello. On a relayed connection, the sending node sends the hello
+            // after it has received this response.
             _ => return Ok(TargetResponse { head, lease, at: clock.now() }),
         };
 
-        // Without an alternative, a late answer is better than none, and the hello counts as delivered.
+        // Without an alternative target, a late answer is better than none, so the hello is treated
+        // as delivered.
         let begun = Instant::now();
         let has_alternative = self.has_alternative(plan);
         let delivery = if has_alternative { Delivery::Unsent } else { Delivery::PossiblyDelivered };
@@ -79,7 +85,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Returns when the hello shall go elsewhere; `None` if there is no better place.
+    /// Completes when the hello should be sent elsewhere. Returns `None` if no alternative works.
     async fn until_hello_is_given_up(
         &self,
         hello: &Bytes,
@@ -93,6 +99,7 @@ impl Sender<'_> {
         let mut others = (0..rule.upstreams.len()).filter(|other| *other != self.attempt.index);
         let is_free = others.any(|other| self.is_free_to_take(other, plan));
         let limit = if is_free { usual_limit } else { begun + LASTING_SILENCE };
+
         let now = self.attempt.worker.clock.now();
         if !self.may_outwait(limit) || !rule.cells().of(&self.attempt.target().cell).has_worked(now)
         {
@@ -104,7 +111,7 @@ impl Sender<'_> {
         (end != WaitEnd::NothingWorks).then_some(end)
     }
 
-    /// Whether another attempt could reach another server, which has not failed itself.
+    /// Whether a retry could reach another server that is not failing.
     fn has_alternative(&self, plan: &Plan<'_>) -> bool {
         let attempt = &self.attempt;
         // Only the relay knows the replicas of a name.
@@ -120,6 +127,7 @@ impl Sender<'_> {
                 && !cells.of(&other.known.cell).is_failing()
                 && !plan.tried().contains(&index)
         });
+
         plan.retries().has_any() && (has_other || may_have_replicas)
     }
 }

@@ -1,7 +1,8 @@
 //! Sends a request to the targets of its rule: selection, attempts, retries and the response.
 //!
-//! Begin with `plan_loop`. It runs the request's `routing::plan::Plan`, which decides, with a `Sender`,
-//! which acts. `attempts` enters that loop for a client, and `for_node` for another node.
+//! Begin with `plan_loop`, where the request's `routing::plan::Plan` makes the decisions and a
+//! `Sender` carries them out. `attempts` enters that loop for a client's request, and `for_node`
+//! for another node's.
 
 pub(super) mod attempt;
 pub(super) mod attempts;

@@ -1,4 +1,4 @@
-//! The head of a request as its target sees it, in HTTP/1.1 and in HTTP/2.
+//! Builds the request head that is sent to a target, in HTTP/1.1 or HTTP/2.
 
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, MAX_FORWARDS, TE, TRAILER};
 use http::{Method, Request};
@@ -19,28 +19,30 @@ use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2;
 
 impl TargetAttempt<'_> {
-    /// Writes the head for a target of HTTP/1.1, without the fields that frame the body.
+    /// Writes the head for an HTTP/1.1 target, without the fields that frame the body.
     pub(crate) fn write_head(&self, exchange: &Exchange, out: &mut Vec<u8>) {
         let parts = &exchange.parts;
         request::line(&parts.method, &exchange.outgoing.uri, out);
+
         let filters = &self.route.payload.policy.filters.request;
         let is_direct = matches!(self.path, TargetPath::Direct);
         let edited = !filters.is_empty() || parts.method == Method::OPTIONS || !is_direct;
         if edited {
             request::fields(&self.fields(exchange), out);
         } else {
-            // Most requests need no further look-up.
+            // Most requests need no edits, so their fields are written without building a map.
             self.for_target(exchange, out);
         }
+
         if self.carries_tunnel(exchange) {
             exchange.upgrade.announce(|name, value| out.add(&name, &value));
         } else if exchange.presence.te && headers::lists(&parts.headers, &TE, "trailers") {
-            // That trailers are accepted is said hop by hop (RFC 9110, section 10.1.4).
+            // Support for trailers is announced hop by hop (RFC 9110, section 10.1.4).
             out.extend_from_slice(b"connection: te\r\nte: trailers\r\n");
         }
     }
 
-    /// The target's name, for a request that brings no Host for it.
+    /// Returns the target's own name, as the Host of a request that has no outgoing Host.
     #[cold]
     fn own_host(&self, exchange: &Exchange) -> Option<HeaderValue> {
         let endpoint = &self.target().endpoint;
@@ -52,11 +54,13 @@ impl TargetAttempt<'_> {
 
     fn for_target(&self, exchange: &Exchange, out: &mut impl Fields) {
         let own = if exchange.outgoing.host.is_none() { self.own_host(exchange) } else { None };
+
         if let Some(mirrored) = &exchange.mirrored {
             let host = exchange.outgoing.host.as_ref().or(own.as_ref());
             host.into_iter().for_each(|host| out.add(&HOST, host));
             return mirrored.fields.iter().for_each(|(name, value)| out.add(name, value));
         }
+
         let traceparent = exchange.trace.as_ref().and_then(|trace| trace.traceparent());
         if let TargetPath::Relayed = self.path {
             let host = exchange.outgoing.host.as_ref().or(own.as_ref());
@@ -67,21 +71,24 @@ impl TargetAttempt<'_> {
                 out,
             );
         }
+
         write_fields(exchange, own.as_ref(), traceparent.as_ref(), out);
     }
 
-    /// All fields for the target, without those that frame the body.
+    /// Returns all header fields for the target, except the fields that frame the body.
     pub(crate) fn fields(&self, exchange: &Exchange) -> HeaderMap {
         let mut out = HeaderMap::with_capacity(exchange.parts.headers.len() + 8);
         self.for_target(exchange, &mut out);
         if let TargetPath::Relayed = self.path {
             return out;
         }
+
         if exchange.parts.method == Method::OPTIONS
             && let Some(left) = headers::max_forwards(&exchange.parts.headers)
         {
             out.insert(MAX_FORWARDS, HeaderValue::from(left.saturating_sub(1)));
         }
+
         let filters = &self.route.payload.policy.filters.request;
         exchange.edit(filters, &mut out);
         for (group, edits) in filters.applying(&exchange.input).filter_map(|it| it.for_group()) {
@@ -89,8 +96,10 @@ impl TargetAttempt<'_> {
                 edits.edit(&mut out, &exchange.received());
             }
         }
+
         if let Some(fields) = self.relay_fields(exchange) {
-            // Neither a filter nor authentication may say where the request goes.
+            // Filters and authentication must not be able to choose where a relay sends the
+            // request.
             relay_headers::remove_all(&mut out);
             out.extend(fields);
             if let (TargetPath::Parent(_), Some(request)) = (&self.path, &exchange.parent) {
@@ -98,15 +107,17 @@ impl TargetAttempt<'_> {
                 out.insert(parent_headers::PURGED, request.purged.clone());
             }
         }
+
         out
     }
 
-    /// The fields that tell a relay what to do, if the request goes to one.
+    /// Returns the headers of the relay protocol, if the request goes to a relay or a parent.
     fn relay_fields(
         &self,
         exchange: &Exchange,
     ) -> Option<impl Iterator<Item = (http::HeaderName, HeaderValue)>> {
         let (TargetPath::Relay(_) | TargetPath::Parent(_)) = &self.path else { return None };
+
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
         let mut deadline = millis(exchange.head_deadline(self.progress.moved())).to_string();
         if let Some(until) = exchange.deadline {
@@ -120,6 +131,7 @@ impl TargetAttempt<'_> {
             tag.map(|tag| (relay_headers::REPLICA, tag.into())),
             exchange.hash_key.map(|key| (relay_headers::KEY, key.into())),
         ];
+
         let fields = [
             (relay_headers::TARGET, HeaderValue::from_bytes(self.target().text.as_bytes()).ok()?),
             (relay_headers::RULE, HeaderValue::from_bytes(self.route.id.as_str().as_bytes()).ok()?),
@@ -130,7 +142,7 @@ impl TargetAttempt<'_> {
         Some(fields.into_iter().chain(affinity.into_iter().flatten()))
     }
 
-    /// The request for a target of HTTP/2.
+    /// Builds the request for an HTTP/2 target.
     pub(crate) fn http2_request(
         &self,
         exchange: &Exchange,
@@ -139,6 +151,7 @@ impl TargetAttempt<'_> {
         let received = &exchange.parts.headers;
         let mut out = self.fields(exchange);
         grpc_retry::edit_request(exchange, &mut out);
+
         match BodyFraming::of(&body, received, exchange.presence) {
             BodyFraming::Length(0) if body.is_end_stream() => {
                 out.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
@@ -148,9 +161,10 @@ impl TargetAttempt<'_> {
                     out.insert(TRAILER, trailers);
                 }
             }
-            // The exchange adds the length.
+            // The HTTP/2 exchange adds Content-Length itself.
             BodyFraming::Length(_) | BodyFraming::Nothing => {}
         }
+
         let mut request = Request::new(body);
         *request.method_mut() = exchange.parts.method.clone();
         *request.uri_mut() = exchange.outgoing.uri.clone();
@@ -160,7 +174,7 @@ impl TargetAttempt<'_> {
     }
 }
 
-/// The fields that any target of the rule would receive, for the cache and for mirrors.
+/// Returns the fields that any target of the rule would receive. The cache and mirrors use them.
 pub(crate) fn outgoing_fields(exchange: &Exchange) -> HeaderMap {
     let mut out = HeaderMap::with_capacity(exchange.parts.headers.len() + 8);
     write_fields(exchange, None, None, &mut out);
@@ -191,6 +205,7 @@ fn write_fields(
         traceparent,
         removed_prefix: exchange.outgoing.removed_prefix.as_deref(),
     };
+
     headers::for_target(&exchange.parts.headers, exchange.presence, &hop, out);
     exchange.added_headers.iter().for_each(|(name, value)| out.add(name, value));
 }

@@ -33,15 +33,18 @@ impl<'a> TargetParents<'a> {
     ) -> TargetParents<'a> {
         let rule = &route.rule;
         let target_region = target_region(route, index);
+
         // A parent would refuse a target that its own region must not use.
         let is_allowed = |region: &&str| {
             rule.allows_region(own_region, region) && rule.allows_region(region, target_region)
         };
         let regions = parents.regions().filter(is_allowed).collect();
+
         TargetParents { parents, own_region, route, index, choice, regions }
     }
 
-    /// The parents that get the misses of a key, in the order in which they are tried; at least one.
+    /// Returns the parents for the cache misses of `key`, in the order in which they are tried. The
+    /// list is never empty.
     pub(crate) fn for_key(&self, key: u64, now: Moment) -> Result<Vec<Arc<Parent>>, NoParent> {
         let region = match self.placement().choose() {
             RegionChoice::Region(region) => region,
@@ -51,6 +54,7 @@ impl<'a> TargetParents<'a> {
                 learned.round_trips().over_regions().nearest(self.own_region, &self.regions)?
             }
         };
+
         let path = path_of_rule(self.route, self.index);
         let parents = self.parents.for_key(region, key, |parent| {
             PathToTarget { via: Some(&parent.relay), ..path }.is_avoided(now)
@@ -58,11 +62,13 @@ impl<'a> TargetParents<'a> {
         if parents.is_empty() { Err(NoParent::Unavailable) } else { Ok(parents) }
     }
 
-    /// The regions whose distance to the target has to be measured now. The caller records the results.
+    /// Returns the regions whose distance to the target is due to be measured. The caller must
+    /// record the results.
     pub(super) fn begin_measuring(&self, now: Moment) -> Vec<Arc<str>> {
         if self.placement().choose() != RegionChoice::Nearest {
             return Vec::new();
         }
+
         let learned = &self.route.payload.upstreams[self.index].known.endpoint.learned;
         learned.round_trips().over_regions().begin_measuring(&self.regions, now)
     }
@@ -78,7 +84,7 @@ impl<'a> TargetParents<'a> {
     }
 }
 
-/// The path of a rule's fetches over a parent.
+/// Returns the path that a rule's fetches take through `parent`.
 pub(super) fn path_over<'a>(
     parent: &'a Parent,
     route: &'a ActiveRoute,
@@ -87,7 +93,10 @@ pub(super) fn path_over<'a>(
     PathToTarget { via: Some(&parent.relay), ..path_of_rule(route, index) }
 }
 
-/// A parent chooses among the replicas of a name, so the first replica keeps what is known for all of them.
+/// Returns the direct path of a rule's fetches.
+///
+/// A parent chooses among the replicas of a name itself, so the first replica holds the path state
+/// for all replicas.
 fn path_of_rule(route: &ActiveRoute, index: usize) -> PathToTarget<'_> {
     let upstreams = &route.payload.upstreams;
     PathToTarget {

@@ -1,8 +1,8 @@
 //! Measures which region's parents are nearest to a target whose own region has none.
 //!
-//! The node asks one parent of each region over the relay protocol, because the peer port of a parent
-//! may be unreachable from other regions. No request of a client waits for that. Cost: one small request
-//! a minute for each region and each such target, while the target has misses.
+//! The node asks one parent in each region over the relay protocol, because a parent's peer port
+//! may be unreachable from other regions. No client request waits for a measurement. The cost is
+//! one small request per minute, region and target, while the target has cache misses.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http2;
 use crate::upstream::parents::Parent;
 
-/// Measures the ways to a target over these regions and the direct way, in the background.
+/// Measures the direct path to a target and the paths through `regions`, in the background.
 pub(super) fn measure(
     worker: &Rc<Worker>,
     route: &ActiveRoute,
@@ -34,12 +34,14 @@ pub(super) fn measure(
 ) {
     let target = route.payload.upstreams[index].known.clone();
     let (parents, now) = (worker.relaying.parents.load(), worker.clock.now());
+
     let mut measurements = JoinSet::new();
     for region in regions {
         // All nodes ask the same parent.
         let asked = parents.for_key(&region, target.identity, |parent| {
             path_over(parent, route, index).is_avoided(now)
         });
+
         let (worker, rule, target) = (worker.clone(), route.id.clone(), target.clone());
         measurements.spawn_local(async move {
             let Some(parent) = asked.first() else { return (region, None) };
@@ -47,6 +49,7 @@ pub(super) fn measure(
             (region, legs.ok().flatten())
         });
     }
+
     let worker = worker.clone();
     spawn_local(async move {
         let direct = round_trip(&worker, &target.endpoint).await;
@@ -58,7 +61,7 @@ pub(super) fn measure(
 
 /// The round trip from this node to an endpoint; `None` if it is unreachable.
 pub(crate) async fn round_trip(worker: &Worker, endpoint: &Endpoint) -> Option<Duration> {
-    // The shorter of two, because a busy thread notices a connection late.
+    // The shorter of two samples is used, because a busy thread notices a connection late.
     let shortest = async {
         let first = worker.pool.reach(endpoint).await.ok()?;
         Some(first.min(worker.pool.reach(endpoint).await.unwrap_or(first)))
@@ -67,6 +70,7 @@ pub(crate) async fn round_trip(worker: &Worker, endpoint: &Endpoint) -> Option<D
     endpoint.learned.round_trips().own(worker.clock.now(), measure).await
 }
 
+/// Asks `parent` for its round trip to the target, and measures the round trip to `parent`.
 async fn legs_over(
     worker: &Worker,
     parent: &Parent,
@@ -82,6 +86,7 @@ async fn legs_over(
     let body = RequestBody::empty(&Progress::new(worker.clock, Instant::now().into()));
     let mut request = request.body(body).ok()?;
     http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
+
     let mut lease = match worker.pool.kept(endpoint, false, true, Instant::now()) {
         Some(lease) => lease,
         None => {
@@ -89,15 +94,18 @@ async fn legs_over(
             opened.inspect_err(|_| parent.relay.note_failure()).ok()?.0
         }
     };
+
     lease.begin_http2(request);
     let head = poll_fn(|cx| lease.poll_head(cx)).await.ok()?;
     lease.give_back();
+
     let micros = head.headers().get(parent_headers::DISTANCE)?.to_str().ok()?.parse().ok()?;
     let to_target = Duration::from_micros(micros).min(CONNECT_TIMEOUT);
     Some(Legs { to_parent: round_trip(worker, endpoint).await?, to_target })
 }
 
-/// For two connections to the other side of the world.
+/// The time limit for measuring a round trip. It allows two connections to the other side of the
+/// world.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// For a new connection to the parent, its measurement, and the measurement of the way to it.
+/// The time limit for connecting to a parent and measuring both legs of its path.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(4);

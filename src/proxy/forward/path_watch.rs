@@ -1,6 +1,7 @@
-//! Learns from the end of a send whether its path reaches the target, if the target has several paths.
+//! Updates the health of a path from the result of a send, for targets that have several paths.
 //!
-//! A failed direct path of `via: fallback` is tested with empty connections, so no request waits for that.
+//! With `via: fallback`, a failed direct path is probed with empty connections, so that no request
+//! has to wait for the test.
 
 use std::future::pending;
 use std::rc::Rc;
@@ -27,23 +28,25 @@ use crate::upstream::path_changes::PathToTarget;
 use crate::upstream::pool::Pool;
 use crate::upstream::relays::Relay;
 
-/// A request that is given up after this time may have waited for a connection that never came.
+/// How long a cancelled request must have waited for its path to be suspected.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 /// How long before a timeout the paths are compared.
 const COMPARISON_LEAD: Duration = Duration::from_millis(2_500);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// Enough for one lost packet.
+/// The timeout of a probe, which allows for one lost packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Watches one send. If the client leaves, the path is suspected: clients that are less patient than
-/// `timeouts.connect` would otherwise never get another one.
+/// Records the result of one send for its path.
+///
+/// If the client disconnects during the send, the path becomes suspect. Otherwise clients that give
+/// up before `timeouts.connect` would never get another path.
 pub(super) struct PathWatch<'a> {
     worker: &'a Worker,
     upstreams: &'a Upstreams,
     target: usize,
-    /// `None` for the direct path.
+    /// The relay in use, or `None` for the direct path.
     relay: Option<&'a Relay>,
-    /// `None` once the send has ended.
+    /// When the send began. `None` once it has ended.
     begun: Option<Moment>,
 }
 
@@ -60,8 +63,10 @@ impl Sender<'_> {
         result
     }
 
-    /// Sends the request, and compares its path with the target's others shortly before its timeout. A broken
-    /// path would otherwise count against the target, and its retry could open a standby.
+    /// Sends the request, and compares its path with the target's other paths shortly before the
+    /// timeout.
+    ///
+    /// Otherwise the target would be blamed for a broken path, and the retry could go to a standby.
     pub(super) async fn transmit_beside_other_paths(
         &mut self,
         connection: Connection,
@@ -117,7 +122,7 @@ impl<'a> PathWatch<'a> {
                 path.target.learned.paths.set_blockage(None);
             }
             (_, Err(failure)) if matches!(failure.blame, Blame::Connection | Blame::Network) => {}
-            // A comparison has shown that the relay gets no connection.
+            // A comparison has shown that the relay cannot connect to the target.
             (
                 Some(relay),
                 Err(SendFailure { cause: Cause::ResponseTimeout, blame: Blame::Path, .. }),
@@ -137,22 +142,25 @@ impl<'a> PathWatch<'a> {
         {
             return check.refused_by(relay, now);
         }
-        // The transit relay of a detour chooses the relay.
+
+        // On a detour, the transit relay chooses the final relay, so there is no path to blame.
         if relay.is_detour() {
             return;
         }
 
         let path = self.path();
-        // Long polls look the same, so this is no warning.
+        // A long poll times out in the same way, so this is not logged as a warning.
         if cause == Cause::ResponseTimeout {
             let url = &path.target.address;
             tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
             return path.failed(Evidence::NoAnswer, now);
         }
+
         let Some(error) = error_of_cause(cause) else { return };
         path.failed(Evidence::NoConnection, now);
 
-        // Without a better relay, no request changes its path.
+        // The failure is logged only if a better relay exists, because otherwise no request changes
+        // its path.
         let region = relay.endpoint.address.via.as_deref().unwrap_or_default();
         for other in self.worker.relaying.relays.load().of_region(region) {
             let other_path = PathToTarget { via: Some(other), ..path };
@@ -175,7 +183,8 @@ impl<'a> PathWatch<'a> {
         }
     }
 
-    /// Sends the requests for a target through relays, until it accepts a connection of this node.
+    /// Routes a target's requests through relays until the target accepts a direct connection
+    /// again.
     fn take_fallback(&self, target: usize) {
         let Worker { pool, clock, .. } = self.worker;
         let known = &self.upstreams[target].known;
@@ -202,6 +211,7 @@ impl Drop for PathWatch<'_> {
         if self.worker.clock.now().since(begun) < MIN_WAIT {
             return;
         }
+
         match self.relay {
             Some(relay) => self.relay_failed(relay, Cause::ResponseTimeout),
             None => self.take_fallback(self.target),

@@ -1,4 +1,5 @@
-//! The loop that forwards a request, a passed-through connection or a TCP connection, as its plan says.
+//! The loop that runs the plan of an HTTP request, a TLS passthrough connection or a TCP
+//! connection.
 
 use tracing::debug;
 use tradewind_routing::plan::{NextSend, Plan, Scope, SendFailure, Step};
@@ -6,7 +7,7 @@ use tradewind_routing::plan::{NextSend, Plan, Scope, SendFailure, Step};
 use crate::forward::attempt::TargetResponse;
 use crate::forward::sender::{GivenUp, Sender};
 
-/// Follows a plan from this step on, until there is a response for the client or the plan stops.
+/// Runs `plan` from `step` until there is a response for the client or the plan stops.
 pub(super) async fn follow(
     plan: &mut Plan<'_>,
     sender: &mut Sender<'_>,

@@ -1,5 +1,7 @@
-//! The response of a target as the client sees it: checked, without the fields of the other hop,
-//! its body still on the way, or a tunnel where both sides agreed on one.
+//! Converts a target's response into the response for the client.
+//!
+//! The head is validated and loses its hop-by-hop fields. The body is streamed, or becomes a tunnel
+//! if both sides have agreed on an upgrade.
 
 use http::header::{CONTENT_LOCATION, HeaderName, LOCATION, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
 use http::{Response, StatusCode, Version, response};
@@ -23,7 +25,7 @@ use crate::transport::headers;
 use crate::transport::headers::Framing;
 use crate::upstream::pool::Lease;
 
-/// Turns the response of a target into the one for the client. The recorder goes with its body.
+/// Builds the client's response from the target's. The returned body holds the request's recorder.
 pub(crate) fn for_client(
     attempt: &mut TargetAttempt<'_>,
     response: TargetResponse,
@@ -33,15 +35,17 @@ pub(crate) fn for_client(
     if head.status() == StatusCode::SWITCHING_PROTOCOLS {
         return switch_protocols(attempt, head, lease, at, exchange);
     }
+
     let Some(framing) = headers::framing(head.status(), head.headers(), *head.body()) else {
         attempt.reject_response();
         return Err(Failure::BadResponse);
     };
     attempt.respond(exchange, &head, at);
+
     let (mut parts, presence) = head.into_parts();
     if exchange.upgrade.is_stream() && parts.status.is_success() {
-        // A success would open the stream as a tunnel. The target need not support WebSocket (RFC
-        // 9110, section 7.8), so this is no failure of its own.
+        // A 2xx status would tell the client that its stream is now a tunnel. The target is not
+        // blamed, because it may ignore an Upgrade (RFC 9110, section 7.8).
         return Err(Failure::BadResponse);
     }
 
@@ -50,7 +54,7 @@ pub(crate) fn for_client(
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, framing);
     if let TargetPath::Relayed = attempt.path {
-        // The other node knows what its client has asked for, and what the rule changes.
+        // The sending node adapts the response, because it knows the client's original request.
         let body = streamed(attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
     }
@@ -60,7 +64,9 @@ pub(crate) fn for_client(
     if !exchange.is_fetch {
         let target = &attempt.target().endpoint.address;
         returned_urls::map(&mut parts.headers, presence, target, exchange);
-        // The rest of an upload belongs to the connection that the response came over.
+
+        // An unfinished upload still needs the response's connection, so the response is replaced
+        // only after a complete upload.
         if attempt.progress.is_complete()
             && let Some(page) =
                 error_page::replace_targets(exchange, parts.status, &mut parts.headers)
@@ -79,8 +85,8 @@ pub(crate) fn for_client(
     Ok(Response::from_parts(parts, body))
 }
 
-/// Maps the URLs and replaces the error of a response that the cache has from this target.
-/// Returns whether the body was replaced.
+/// Adapts a cached response from `target` for this client, by mapping its URLs and applying error
+/// pages. Returns whether the body was replaced.
 pub(crate) fn adapt(
     exchange: &Exchange,
     target: &TargetAddress,
@@ -94,13 +100,14 @@ pub(crate) fn adapt(
         ..HeaderPresence::default()
     };
     returned_urls::map(headers, presence, target, exchange);
+
     let Some(page) = error_page::replace_targets(exchange, status, headers) else { return false };
     exchange.recorder.ends(request_record::Outcome::Forwarded);
     *response.body_mut() = page;
     true
 }
 
-/// The body of a response as the target sends it, and how much of it is read ahead.
+/// Builds the body that streams from the target. `ahead` limits how much of it is buffered.
 fn streamed(
     attempt: &mut TargetAttempt<'_>,
     named: Vec<HeaderName>,
@@ -119,8 +126,7 @@ fn timeouts(attempt: &TargetAttempt<'_>, exchange: &Exchange) -> BodyTimeouts {
     BodyTimeouts { idle: attempt.route.payload.policy.timeouts.idle, until: exchange.deadline }
 }
 
-/// The target speaks another protocol from here on, which is valid only where the client asked for
-/// it.
+/// Turns a 101 response into a tunnel. Fails unless the client has asked for that protocol.
 fn switch_protocols(
     attempt: &mut TargetAttempt<'_>,
     head: Response<HeaderPresence>,
@@ -130,8 +136,9 @@ fn switch_protocols(
 ) -> Result<Response<ProxyBody>, Failure> {
     let (mut parts, presence): (response::Parts, HeaderPresence) = head.into_parts();
     let agreed = exchange.upgrade.agreed(&exchange.parts.headers, &parts);
-    // While the request body is not sent to its end, the target could not tell it from the bytes of
-    // the tunnel: after this call such a connection cannot become a stream.
+
+    // The target could not tell the rest of an unfinished request body from tunnel bytes. This call
+    // makes `into_stream` fail in that case.
     lease.send_in_background();
     let (Some(chosen), Some(target)) = (agreed, lease.into_stream()) else {
         attempt.reject_response();
@@ -140,15 +147,16 @@ fn switch_protocols(
 
     let is_relayed = matches!(attempt.path, TargetPath::Relayed);
     let carried = match attempt.route.payload.policy.carried() {
-        // The other node has terminated it.
+        // The sending node has already terminated TLS.
         Some(Carried::TerminatedTls) if is_relayed => Some(Carried::Tcp),
         carried => carried,
     };
+
     if carried == Some(Carried::Tls) && is_relayed {
         // The hello has yet to come through the tunnel.
         attempt.wait_for_node();
     } else if carried == Some(Carried::Tls) {
-        // The tunnel decides the outcome by the content of the answer.
+        // The tunnel decides the outcome by inspecting the target's answer to the hello.
         attempt.accept_head(at);
     } else {
         // How a tunnel ends says nothing about its target.
@@ -157,17 +165,20 @@ fn switch_protocols(
 
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, Framing::NONE);
+
     let open = attempt.open_body(exchange);
     let mut tunnel =
         Tunnel::new(target, timeouts(attempt, exchange), open, exchange.recorder.clone());
     tunnel.carried = carried;
     tunnel.target_watch =
         TargetWatch::begin(&exchange.worker, attempt.route, attempt.index, is_relayed);
+
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;
         parts.headers.remove(SEC_WEBSOCKET_ACCEPT);
         return Ok(Response::from_parts(parts, ProxyBody::Tunnel(Box::new(tunnel))));
     }
+
     UpgradeRequest::Connection(chosen).announce(|name, value| {
         parts.headers.insert(name, value);
     });

@@ -1,4 +1,5 @@
-//! What a retry needs of a request: whether its method allows one, and its body. `routing::plan` decides.
+//! Prepares a request for retries by classifying its method and keeping its body. `routing::plan`
+//! decides whether to retry.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -17,21 +18,22 @@ use crate::upstream::pool::Lease;
 
 /// The body of a request between its sends.
 pub(super) struct RetryBody {
-    /// The whole body, before the first send and after a send has given it back.
+    /// The whole body, before the first send or after it was recovered from a failed send.
     unsent: Option<RequestBody>,
     spare: Spare,
-    /// Whether this is a gRPC call that may be repeated. It may be a stream, so it is kept while it is sent.
+    /// Whether the request is a retryable gRPC call. A call may stream, so its body is retained
+    /// while it is sent.
     pub(super) is_call: bool,
 }
 
-/// What can replace a body that was sent.
+/// The replacement for a body that has already been sent.
 enum Spare {
     Nothing,
     Empty,
     Copy(Box<Replay>),
 }
 
-/// The retries that a rule allows this request, and its body as they need it.
+/// Returns the retries that the rule allows for this request, and the body prepared for them.
 #[inline]
 pub(super) fn prepare<'r>(
     rule: &'r ActiveRule,
@@ -44,7 +46,7 @@ pub(super) fn prepare<'r>(
     let is_named = policy.retry_methods.iter().any(|name| name == method.as_str());
     let is_call = (is_named || !policy.grpc_statuses.is_empty()) && grpc::is_call(parts);
 
-    // RFC 9110, section 9.2.2.
+    // RFC 9110, section 9.2.2, defines the idempotent methods.
     let kind = match *method {
         _ if is_named => RequestKind::Read,
         Method::GET | Method::HEAD | Method::OPTIONS if is_empty => RequestKind::Read,
@@ -54,6 +56,7 @@ pub(super) fn prepare<'r>(
         _ if is_call => RequestKind::Idempotent,
         _ => RequestKind::Write,
     };
+
     let settings = RetryRule {
         retry: &policy.retry,
         has_default_on: policy.has_default_retry_on,
@@ -77,12 +80,13 @@ pub(super) fn prepare<'r>(
 }
 
 impl RetryBody {
-    /// The body for the next send, if it is kept.
+    /// Returns the body for the next send, or `None` if the body is lost.
     #[inline]
     pub(super) fn take(&mut self, progress: &Rc<Progress>) -> Option<RequestBody> {
         if let Some(unsent) = self.unsent.take() {
             return Some(unsent);
         }
+
         match &self.spare {
             Spare::Nothing => None,
             Spare::Empty => Some(RequestBody::empty(progress)),
@@ -94,12 +98,13 @@ impl RetryBody {
         self.unsent = Some(unsent);
     }
 
-    /// Takes the body back from a failed HTTP/2 exchange, if no more of it was sent than that keeps.
+    /// Recovers the body from a failed HTTP/2 exchange, unless too much was sent to replay it.
     pub(super) fn take_back(&mut self, lease: &mut Lease) {
         self.unsent = lease.http2().and_then(Stream::take_body);
     }
 
-    /// Like `take_back`, for a request that may have been processed.
+    /// Recovers the body of a possibly processed request, but only for a gRPC call with retries
+    /// left.
     pub(super) fn take_back_if_call(&mut self, lease: &mut Lease, retries: &Retries<'_>) {
         if self.is_call && retries.has_any() {
             self.take_back(lease);
@@ -122,8 +127,7 @@ impl RetryBody {
     }
 }
 
-/// Reads the rest of a response that is not passed on, if it is short, so that its connection can
-/// be used again.
+/// Drains a short, unwanted response in the background, so that its connection can be reused.
 pub(crate) fn discard(mut lease: Lease) {
     tokio::task::spawn_local(async move {
         let mut room = DISCARDED;
@@ -134,13 +138,14 @@ pub(crate) fn discard(mut lease: Lease) {
             }
             Some(())
         };
+
         if let Ok(Some(())) = tokio::time::timeout(DISCARDING, end).await {
             lease.give_back();
         }
     });
 }
 
-/// Bytes that are read of a discarded response; a new connection costs less than more of them.
+/// The most bytes drained from a discarded response. Beyond this, a new connection is cheaper.
 const DISCARDED: usize = 64 << 10;
-/// How long reading them may take.
+/// How long draining a discarded response may take.
 const DISCARDING: Duration = Duration::from_secs(1);

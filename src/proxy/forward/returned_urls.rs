@@ -1,4 +1,4 @@
-//! Maps what a target says about its own address back to what the client asked for.
+//! Rewrites the target's address in response headers to the address that the client requested.
 //!
 //! An application that builds URLs from its own address, or from the Host and the path that a rule
 //! rewrites, would send its clients to a place that they cannot reach.
@@ -13,10 +13,10 @@ use tradewind_rules::filters::kinds::rewrite::changes_host;
 use crate::exchange::{Exchange, url};
 use crate::transport::header_presence::HeaderPresence;
 
-/// A rule that takes this path takes any, however its condition is written.
+/// A path that detects catch-all rules: a rule that matches it is assumed to match every path.
 const ARBITRARY_PATH: &str = "/any-path/of.tradewind";
 
-/// What a response may call the target, and what the client calls it.
+/// The mapping from the target's names and paths to those that the client uses.
 struct Mapping<'r> {
     target: &'r TargetAddress,
     /// The Host that the target saw, if it is not the requested one.
@@ -26,15 +26,15 @@ struct Mapping<'r> {
     /// The scheme and the authority that the client asked for.
     scheme: &'static str,
     requested: &'r str,
-    /// The prefix of the target's paths, and the one of the client's paths in its place.
+    /// The target's path prefix, and the client's prefix that replaces it.
     prefix: Option<(&'r str, &'r str)>,
-    /// Whether relative URLs, those of the requested host and the paths of cookies are mapped, too.
+    /// Whether to also map relative URLs, URLs of the requested host, and cookie paths.
     relative: bool,
-    /// Whether the URL of the requested host with this scheme and path belongs to another rule.
+    /// Tests whether a scheme and path on the requested host belong to another rule.
     is_of_other_rule: &'r dyn Fn(&str, &str) -> bool,
 }
 
-/// Maps the fields of a response from this target.
+/// Rewrites Location, Content-Location and Set-Cookie in a response from `target`.
 pub(crate) fn map(
     headers: &mut HeaderMap,
     presence: HeaderPresence,
@@ -45,6 +45,7 @@ pub(crate) fn map(
     if !presence.location && !presence.set_cookie || exchange.is_subrequest {
         return;
     }
+
     let rewrite = exchange.filters().and_then(|it| it.rewrite.applying(&exchange.input).next());
     let is_of_other_rule = |scheme: &str, path: &str| is_of_other_rule(exchange, scheme, path);
     let own_host = own_host(target, exchange);
@@ -74,13 +75,14 @@ fn own_host(target: &TargetAddress, exchange: &Exchange) -> Option<String> {
     Some(upstream.known.endpoint.own_host())
 }
 
-/// Whether another rule would take the client's request for a URL of the same host because of its path.
-/// `rest` is what follows the authority.
+/// Whether a URL on the requested host would match another rule because of its path. Catch-all
+/// rules are ignored. `rest` is the part of the URL after the authority.
 fn is_of_other_rule(exchange: &Exchange, scheme: &str, rest: &str) -> bool {
     let rest = rest.split_once('#').map_or(rest, |(rest, _)| rest);
     let (path, query) =
         rest.split_once('?').map_or((rest, None), |(path, query)| (path, Some(query)));
     let Ok(path) = url::normal_path(if path.is_empty() { "/" } else { path }) else { return false };
+
     let routes = exchange.worker.routes.load();
     let requested = exchange.url();
     let next = MatchInput {
@@ -93,13 +95,14 @@ fn is_of_other_rule(exchange: &Exchange, scheme: &str, rest: &str) -> bool {
     let Some(taker) = routes.first_wanted(&next, &|it| !it.route.is_maintenance()) else {
         return false;
     };
+
     let as_catch_all = routes.first_wanted(&MatchInput { path: ARBITRARY_PATH, ..next }, &|it| {
         it.route.id == taker.route.id && it.alternative == taker.alternative
     });
     as_catch_all.is_none() && exchange.route.as_ref().is_some_and(|own| own.id != taker.route.id)
 }
 
-/// Replaces the values for which there is another one.
+/// Replaces each value of the header `name` for which `map` returns a new value.
 fn edit(headers: &mut HeaderMap, name: &HeaderName, map: impl Fn(&str) -> Option<String>) {
     let http::header::Entry::Occupied(mut values) = headers.entry(name) else { return };
     for value in values.iter_mut() {
@@ -111,7 +114,7 @@ fn edit(headers: &mut HeaderMap, name: &HeaderName, map: impl Fn(&str) -> Option
 }
 
 impl<'r> Mapping<'r> {
-    /// `None` where HTTP/1.0 named no host.
+    /// Builds the mapping for a request. Returns `None` for an HTTP/1.0 request without a host.
     fn of(
         target: &'r TargetAddress,
         exchange: &'r Exchange,
@@ -120,12 +123,14 @@ impl<'r> Mapping<'r> {
     ) -> Option<Mapping<'r>> {
         let stated = exchange.trusted.as_deref().and_then(|trusted| trusted.host.as_ref());
         let requested = stated.or(exchange.stored_url.authority.as_ref())?.to_str().ok()?;
+
         let removed =
             exchange.outgoing.removed_prefix.as_ref().map_or(Some(""), |it| it.to_str().ok())?;
         let prefix = match rewrite.and_then(|rewrite| rewrite.path.as_ref()) {
             Some(PathRewrite::Prefix(new)) => Some((new.trim_end_matches('/'), removed)),
             _ => None,
         };
+
         let rewritten =
             exchange.outgoing.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));
         Some(Mapping {
@@ -140,11 +145,12 @@ impl<'r> Mapping<'r> {
         })
     }
 
-    /// The URL for the client, if it differs.
+    /// Returns the URL as the client must see it, or `None` if the URL needs no mapping.
     fn url(&self, url: &str) -> Option<String> {
         if url.starts_with('/') && !url.starts_with("//") {
             return self.relative.then(|| self.path(url).into_owned());
         }
+
         let without_scheme = url.strip_prefix("//").filter(|_| self.relative || self.is_own_host);
         let (scheme, rest) =
             without_scheme.map(|rest| (self.scheme, rest)).or(url.split_once("://"))?;
@@ -153,10 +159,12 @@ impl<'r> Mapping<'r> {
             "https" => 443,
             _ => return None,
         };
+
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
-        // A redirect from HTTP to HTTPS must stay one.
+        // A redirect from HTTP to HTTPS must keep its scheme.
         let is_upgrade = default == 443 && self.scheme == "http";
+
         let mapped = match self.prefix {
             _ if path.starts_with('/') => self.path(path),
             Some(_) if self.relative => self.path(&format!("/{path}")).into_owned().into(),
@@ -164,6 +172,7 @@ impl<'r> Mapping<'r> {
         };
         // An application behind TLS may write `http` for a page that only has a rule for HTTPS.
         let next_scheme = if is_upgrade { "https" } else { self.scheme };
+
         let (scheme, authority) = if self.names_target(authority, default) {
             if is_upgrade && self.is_own_host && self.target.scheme != Scheme::Https {
                 ("https", url::split_port(self.requested).0)
@@ -178,10 +187,11 @@ impl<'r> Mapping<'r> {
         } else {
             return None;
         };
+
         Some(format!("{scheme}://{authority}{mapped}"))
     }
 
-    /// Whether an authority has the requested host, and no other port than the requested or the default one.
+    /// Whether `authority` names the requested host, with the requested or the default port.
     fn names_requested(&self, authority: &str, default: u16) -> bool {
         let (Ok(named), Ok(requested)) = (url::parse(authority), url::parse(self.requested)) else {
             return false;
@@ -190,17 +200,19 @@ impl<'r> Mapping<'r> {
             && named.port().is_none_or(|port| port == default || Some(port) == requested.port())
     }
 
-    /// Whether an authority is the target's: its address, the Host that it saw, or the requested host
-    /// with the port of the target.
+    /// Whether `authority` refers to the target. It may be the target's address, the Host that the
+    /// target received, or the requested host with the target's port.
     fn names_target(&self, authority: &str, default: u16) -> bool {
         let Ok(named) = url::parse(authority) else { return false };
         let port = named.port().unwrap_or(default);
         let is_own = port == self.target.port;
-        // The port of another authority, if the hosts are the same.
+
+        // This returns the port of `other`, provided that its host is the named host.
         let same_host = |other: &str| {
             let other = url::parse(other).ok();
             other.filter(|other| other.host == named.host).map(|other| other.port())
         };
+
         is_own && same_host(&self.target.authority()).is_some()
             || self
                 .rewritten
@@ -209,14 +221,17 @@ impl<'r> Mapping<'r> {
             || is_own && same_host(self.requested).is_some_and(|other| other != named.port())
     }
 
-    /// A path of the target as the client has to ask for it. Applications that read
-    /// X-Forwarded-Prefix have added the prefix already.
+    /// Maps a path of the target to the client's path.
+    ///
+    /// A path that already has the client's prefix is unchanged, because applications that read
+    /// X-Forwarded-Prefix add the prefix themselves.
     fn path<'p>(&self, path: &'p str) -> Cow<'p, str> {
         let Some((own, clients)) = self.prefix else { return Cow::Borrowed(path) };
         let below = |prefix: &str| {
             let rest = path.strip_prefix(prefix)?;
             (rest.is_empty() || rest.starts_with(['/', '?', '#'])).then_some(rest)
         };
+
         if !clients.is_empty() && below(clients).is_some() {
             return Cow::Borrowed(path);
         }
@@ -226,14 +241,17 @@ impl<'r> Mapping<'r> {
         })
     }
 
-    /// The cookie for the client, if it differs. A domain without a dot, or an address, is left out:
-    /// browsers refuse it.
+    /// Maps the Domain and Path of a Set-Cookie value. Returns `None` if nothing changes.
+    ///
+    /// Domain is removed if the requested host is an IP address or has no dot, because browsers
+    /// refuse such a domain.
     fn cookie(&self, cookie: &str) -> Option<String> {
         let mut changed = false;
         let mut parts = Vec::new();
         for part in cookie.split(';') {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             let (name, value) = (name.trim(), value.trim());
+
             // The first part is the cookie itself.
             if !parts.is_empty() && name.eq_ignore_ascii_case("domain") && self.is_rewritten(value)
             {
@@ -257,6 +275,7 @@ impl<'r> Mapping<'r> {
                 parts.push(Cow::Borrowed(part));
             }
         }
+
         changed.then(|| parts.join(";"))
     }
 

@@ -1,7 +1,7 @@
 //! Selects the set and the target of a request, from the state of its rule at this node.
 //!
-//! `routing` decides. This file adds what binds a client to a target, and starts the measurements of
-//! distances that a choice asks for.
+//! The `routing` crate makes the choice. This file adds client affinity, and starts the round-trip
+//! measurements that a choice needs.
 
 use std::sync::Arc;
 
@@ -20,8 +20,10 @@ use crate::routes::active::{ActiveRoute, ActiveRule, Upstreams};
 use crate::routes::steering::RuleSteering;
 use crate::transport::failure::Failure;
 
-/// Chooses the set of a request before its target, after regions and priorities. The first attempt
-/// goes to that set. None where the rule has one set, or no target is available.
+/// Chooses the target set for a request's first attempt. The set is chosen after regions and
+/// priorities, and before the target.
+///
+/// Returns `None` if the rule has only one set or no target is available.
 pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
     let route = exchange.route.as_deref()?;
     let rule = &route.payload;
@@ -29,10 +31,12 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
     if upstreams.first()?.set.is_none() || rule.policy.balance == Balance::First {
         return None;
     }
+
     let now = exchange.recorder.begun_at();
     if let Some(named) = named_by_cookie(route, exchange, now) {
         return upstreams[named].set;
     }
+
     let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
     let Upstreams::Many(_, state) = upstreams else { return None };
     let cells = rule.cells();
@@ -40,11 +44,12 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
     let (how, selector) = ((criteria(rule, exchange), levels), &rule.stats.selector);
     let chosen =
         state.shortlist.choose_set(how, all, selector, now, &mut *exchange.worker.rng.borrow_mut());
+
     exchange.chosen_set = chosen;
     chosen.map(|set| set.number)
 }
 
-/// The target of a request's first attempt.
+/// Chooses the target for a request's first attempt.
 pub(super) fn first_target(
     route: &Arc<ActiveRoute>,
     exchange: &Exchange,
@@ -53,6 +58,7 @@ pub(super) fn first_target(
     if let Some(authenticated) = authenticated_at(&route.payload, exchange, now) {
         return Some(authenticated);
     }
+
     let is_available = |index: &usize| {
         let Some(upstream) = route.payload.upstreams.get(*index) else { return false };
         let cells = route.payload.cells();
@@ -61,10 +67,12 @@ pub(super) fn first_target(
     if let Some(preferred) = exchange.preferred_target.filter(is_available) {
         return Some(preferred);
     }
+
     let chosen = match named_by_cookie(route, exchange, now) {
         Some(named) => primary_on_trial(route, exchange, named, now).unwrap_or(named),
         None => pick_target(route, exchange, &[], now)?,
     };
+
     let all = 0..route.payload.upstreams.len();
     let Some(avoided) = witness::avoided_for_trial(&route.payload, exchange, chosen, all) else {
         return Some(chosen);
@@ -72,7 +80,8 @@ pub(super) fn first_target(
     pick_target(route, exchange, &avoided, now).or(Some(chosen))
 }
 
-/// The target that the policy chooses; `tried` are those that have had the request.
+/// Chooses a target by the rule's balancing policy. `tried` lists the targets that the request has
+/// already tried.
 pub(super) fn pick_target(
     route: &ActiveRoute,
     exchange: &Exchange,
@@ -84,6 +93,7 @@ pub(super) fn pick_target(
     let criteria = criteria(rule, exchange);
     let rng = &mut *exchange.worker.rng.borrow_mut();
     let (cells, of_rule) = (rule.cells(), upstreams.steering());
+
     let picked = match upstreams {
         Upstreams::None => return None,
         Upstreams::One(only, _) => {
@@ -101,11 +111,12 @@ pub(super) fn pick_target(
                 ..upstreams.candidate(index, &cells)
             };
             let all = (upstreams.len(), candidate);
+
             let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
             if let (Balance::Latency, Picked::Target(chosen), 2..) =
                 (criteria.balance, picked, all.0)
             {
-                // A standby can sleep until it is needed.
+                // A standby is not measured, so that it can sleep until it is needed.
                 let if_needed = |index: usize| {
                     let is_idle =
                         upstreams.level(index).priority > upstreams.level(chosen).priority;
@@ -115,6 +126,7 @@ pub(super) fn pick_target(
                         candidate(index)
                     }
                 };
+
                 for index in
                     pick::unmeasured((all.0, if_needed), chosen, of_rule.is_some(), selector, now)
                 {
@@ -124,13 +136,14 @@ pub(super) fn pick_target(
             picked
         }
     };
+
     match picked {
         Picked::Target(index) => Some(index),
         Picked::NoneReady(_) => None,
     }
 }
 
-/// One of the replicas of the same name as the target with this index, unless all are down.
+/// Chooses among the replicas of the target at `index`. Returns `None` if all are down.
 pub(super) fn pick_replica(
     route: &ActiveRoute,
     exchange: &Exchange,
@@ -143,7 +156,9 @@ pub(super) fn pick_replica(
     if replicas.len() == 1 {
         return (!rule.upstreams[index].candidate(&cells).down).then_some(index);
     }
-    // A relay also serves targets that its own clients do not use.
+
+    // The weight is overridden, because a relay also serves targets that its own clients do not
+    // use.
     let candidate = |at: usize| Candidate {
         weight: 1,
         has_load_bound: rule.policy.has_bounded_load,
@@ -151,12 +166,14 @@ pub(super) fn pick_replica(
     };
     let candidates: Vec<_> = replicas.clone().map(candidate).collect();
     let tried = tried.iter().filter(|at| replicas.contains(at)).map(|at| at - replicas.start);
+
     let (tried, mut how) = (tried.collect::<Vec<_>>(), criteria(rule, exchange));
-    // In a rule with several targets, `maxEjected` counts those and not their replicas.
+    // In a rule with several targets, `maxEjected` limits ejected targets, not ejected replicas.
     let unlimited = Outlier { max_ejected: how.outlier.max_ejected.ceil(), ..*how.outlier };
     if replicas.len() < rule.upstreams.len() {
         how.outlier = &unlimited;
     }
+
     let rng = &mut *exchange.worker.rng.borrow_mut();
     let selector = &rule.stats.selector;
     match pick::pick(how, Steering::default(), &candidates, selector, now, rng, &tried) {
@@ -165,7 +182,7 @@ pub(super) fn pick_replica(
     }
 }
 
-/// The target for the copy of a request that is late at the `first` one.
+/// Chooses the target for the hedged copy of a request that is late at the target `first`.
 pub(super) fn second_target(rule: &ActiveRule, exchange: &Exchange, first: usize) -> Option<usize> {
     let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());
     let (now, rng) = (exchange.worker.clock.now(), &mut *exchange.worker.rng.borrow_mut());
@@ -174,11 +191,12 @@ pub(super) fn second_target(rule: &ActiveRule, exchange: &Exchange, first: usize
     })
 }
 
-/// Whether a target is a standby that a request would not go to now.
+/// Whether the target is a standby that currently receives no new requests.
 #[inline]
 pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> bool {
     let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());
     let Some(levels) = levels.filter(|levels| levels.is_standby(index)) else { return false };
+
     let policy = &rule.policy;
     let criteria = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
     with_candidates(rule, |candidates| {
@@ -205,19 +223,22 @@ fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -
     choose(&rule.upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect::<Vec<_>>())
 }
 
-/// The target that the sticky cookie names, if the visitor stays there. In place of a replica that is gone
-/// or out of service, it is another one of the same name.
+/// Returns the target that the sticky cookie names, if the client may stay there. A replica that is
+/// gone or out of service is replaced by another replica of the same name.
 #[inline]
 fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
     let (named, rule) = (exchange.sticky.target?, &route.payload);
     let keeps_client = |index: &usize| rule.keeps_client(*index, now);
+
     let bound = rule.bound_target(named, exchange.sticky, exchange.replica_tag);
     let sibling = || pick_replica(route, exchange, named, &[], now).filter(keeps_client);
     bound.filter(keeps_client).or_else(sibling)
 }
 
-/// The primary whose trial is the request of a visitor at a standby. Without new visitors, nothing else
-/// would end its ejection. The visitor is served where it is until the primary has passed a test.
+/// Returns a recovering primary to try with the request of a client that is bound to a standby.
+///
+/// Without new clients, nothing else would end the primary's ejection. The client stays at the
+/// standby until the primary has passed a test.
 #[inline]
 fn primary_on_trial(
     route: &Arc<ActiveRoute>,
@@ -239,8 +260,8 @@ fn primary_on_trial(
     primaries.into_iter().find(|primary| tester.has_passed_lately(*primary))
 }
 
-/// The target to which the client has a connection that it may be authenticated on: at another one it
-/// would have to begin anew.
+/// Returns the target at which the client may have an authenticated connection (NTLM, Negotiate).
+/// At any other target, the client would have to authenticate again.
 fn authenticated_at(rule: &ActiveRule, exchange: &Exchange, now: Moment) -> Option<usize> {
     let bound = exchange.client.known_bound_connections()?;
     rule.upstreams.iter().enumerate().position(|(index, upstream)| {

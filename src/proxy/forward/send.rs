@@ -1,4 +1,4 @@
-//! One send: writes the request to one connection, and waits for the head of the response.
+//! Performs one send: writes the request to a connection and waits for the response head.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -42,6 +42,7 @@ impl Sender<'_> {
                 opened
             }
         };
+
         if let Some(watch) = lease.watch() {
             let attempt = &self.attempt;
             connections::record_use(
@@ -52,6 +53,7 @@ impl Sender<'_> {
                 attempt.path.node(),
             );
         }
+
         if self.passes_bytes() {
             return Box::pin(self.pass_hello(lease, None, plan)).await;
         }
@@ -69,7 +71,7 @@ impl Sender<'_> {
         };
 
         self.begin_exchange(&mut lease, body, plan);
-        // The wait for other requests does not count as latency of the target.
+        // Time spent waiting for the write batch is not the target's latency.
         if !lease.is_http2() && worker.write_batch.join().await {
             let queued = std::mem::replace(&mut begun, Instant::now());
             worker.lag.note(queued, begun);
@@ -99,8 +101,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Whether the target had less time than this limit of its rule, because the request or this thread has
-    /// used up the rest.
+    /// Whether the target was given less time than `limit`, because earlier sends or this thread's
+    /// lag used up the rest.
     pub(super) fn had_less_than(&mut self, limit: Duration, since: Instant) -> bool {
         let timeouts = &self.attempt.route.payload.policy.timeouts;
         let of_request =
@@ -109,7 +111,8 @@ impl Sender<'_> {
         self.excuse_own_delay(since, limit) || since.elapsed() < limit
     }
 
-    /// Whether this thread's delay explains a timeout. If so, it is taken off the target's time.
+    /// Returns whether this thread's own lag explains a timeout. If so, the wait is excluded from
+    /// the target's latency.
     pub(super) fn excuse_own_delay(&mut self, since: Instant, limit: Duration) -> bool {
         let worker = self.attempt.worker;
         let is_own_delay = worker.lag.explains(since, limit);
@@ -120,7 +123,6 @@ impl Sender<'_> {
         is_own_delay
     }
 
-    /// Begins to send the request over this connection.
     fn begin_exchange(&self, lease: &mut Lease, body: RequestBody, plan: &Plan<'_>) {
         let exchange = self.exchange;
         if let Some(stream) = lease.http2() {
@@ -129,6 +131,7 @@ impl Sender<'_> {
                 let expiry = self.expiry(stream.connection.age(), request.body());
                 request.headers_mut().extend(expiry.value().map(|it| (relay_headers::EXPIRY, it)));
             }
+
             stream.set_repeatable(
                 plan.retries().may_repeat() && (self.body.has_copy() || self.body.is_call),
             );
@@ -140,9 +143,11 @@ impl Sender<'_> {
         let method = &exchange.parts.method;
         let has_content = matches!(*method, Method::POST | Method::PUT | Method::PATCH);
         if framing == BodyFraming::Nothing && has_content {
-            // RFC 9110, section 8.6; over HTTP/2 the end of the head says as much.
+            // These methods should state even an empty body's length (RFC 9110, section 8.6). An
+            // HTTP/2 client may have just ended its stream instead.
             framing = BodyFraming::Length(0);
         }
+
         let to_head = *method == Method::HEAD;
         let upload = spliced::upload(exchange, &body);
         let head = |out: &mut Vec<u8>| {
@@ -158,7 +163,8 @@ impl Sender<'_> {
         }
     }
 
-    /// When a relay shall drop this write, which is sent at this age of its connection.
+    /// Computes when a relay must drop this write request as too late. `sent` is the connection's
+    /// current age.
     fn expiry(&self, sent: Duration, body: &RequestBody) -> Expiry {
         let deadline = self.exchange.head_deadline(self.attempt.progress.moved());
         let lifetime =
@@ -167,7 +173,8 @@ impl Sender<'_> {
         Expiry { sent, lifetime, includes_body: is_small && self.body.has_copy() }
     }
 
-    /// How far a request has come that has timed out. A write that may be repeated is recalled if possible.
+    /// Determines the delivery state of a request that has timed out. A retryable write is recalled
+    /// if possible, so that it cannot arrive after its retry.
     fn delivery_at_timeout(&self, lease: &Lease, plan: &Plan<'_>) -> Delivery {
         let time = self.timing();
         let needs_recall = match self.attempt.path.node() {
@@ -175,6 +182,7 @@ impl Sender<'_> {
             Some(relay) => plan.retries().may_repeat() && !relay.drops_late_writes.load(Relaxed),
             None => plan.retries().may_repeat(),
         };
+
         if needs_recall && !lease.recall() {
             Delivery::InTransit
         } else {
@@ -182,7 +190,7 @@ impl Sender<'_> {
         }
     }
 
-    /// There was no response in time.
+    /// Records that no response has arrived in time, and builds the failure.
     fn time_out(&mut self, lease: &mut Lease, per_try: Duration, plan: &Plan<'_>) -> SendFailure {
         let progress = self.attempt.progress;
         let is_cut_short = self.had_less_than(per_try, self.path_since.max(progress.moved()));
@@ -190,7 +198,7 @@ impl Sender<'_> {
 
         lease.record_timeout(is_cut_short);
 
-        // While the client still sends, only the time of the whole request can be over.
+        // While the client is still sending, only the overall request deadline can have expired.
         if progress.waits_for_client() && !progress.is_complete() {
             return self.failure(
                 Cause::BadUpload,
@@ -198,6 +206,7 @@ impl Sender<'_> {
                 Failure::SlowRequest,
             );
         }
+
         let failure = self.timeout_failure(lease, Delivery::PossiblyDelivered);
         SendFailure { is_cut_short, delivery: self.delivery_at_timeout(lease, plan), ..failure }
     }

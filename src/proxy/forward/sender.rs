@@ -1,4 +1,4 @@
-//! Carries out the steps of a request's plan, and keeps what lasts from one send to the next.
+//! Carries out the steps of a request's plan, and holds the request's state between sends.
 //!
 //! A `Sender` is also the plan's `Environment` (`environment.rs`), through which the plan ends an attempt.
 
@@ -33,15 +33,16 @@ pub(super) struct Sender<'r> {
     pub(super) body: RetryBody,
     /// The time spent waiting for targets and relays.
     pub(super) waited: Duration,
-    /// Since when the request is on its current path.
+    /// When the request began to use its current path.
     pub(super) path_since: Instant,
     /// The error of the last failed send, as a client would get it.
     pub(super) last_error: Failure,
     /// The parent that could not connect to the target of this attempt.
     pub(super) cut_off_parent: Option<Arc<Parent>>,
-    /// Another path that has passed a test while that of the last send failed it. Boxed, as that is rare.
+    /// An alternative path that passed a test which the last send's path failed. Boxed because it
+    /// is rarely set.
     pub(super) proven_path: Option<Box<Path>>,
-    /// How far the last failed attempt has come.
+    /// The delivery state of the last failed attempt.
     last_delivery: Delivery,
     /// Whether a target may have processed any failed attempt.
     pub(super) was_delivered: bool,
@@ -53,7 +54,7 @@ pub(super) struct Sender<'r> {
 /// A request that has ended without any response.
 #[derive(Clone, Copy)]
 pub(super) struct GivenUp {
-    /// What the client gets.
+    /// The error to send to the client.
     pub(super) error: Failure,
     pub(super) failure: SendFailure,
 }
@@ -90,7 +91,7 @@ impl<'r> Sender<'r> {
         }
     }
 
-    /// Sends the request once, and returns a response that the client shall get.
+    /// Sends the request once. Returns `Ok` only for a response that should go to the client.
     pub(super) async fn send(&mut self, next: NextSend, plan: &Plan<'_>) -> SendResult {
         match next.purpose {
             Purpose::First | Purpose::SamePath => {}
@@ -126,7 +127,8 @@ impl<'r> Sender<'r> {
         self.waited += pause;
     }
 
-    /// Ends the request. An earlier response says more than that the last target gave none.
+    /// Ends the request. A held response from an earlier attempt takes precedence over the last
+    /// failure, because it is more informative.
     pub(super) fn stop(
         &mut self,
         reason: StopReason,
@@ -143,13 +145,14 @@ impl<'r> Sender<'r> {
         Ok(held.response)
     }
 
-    /// Ends the plan of a request that may wait for a target, unless it has had a response.
+    /// Ends the plan and lets the request wait for a target. If a response is held, it is returned
+    /// instead.
     pub(super) fn stop_for_now(&mut self, failure: SendFailure) -> Result<TargetResponse, GivenUp> {
         self.awaits_target = true;
         self.stop(StopReason::NoOtherTarget, failure)
     }
 
-    /// Records a response. Returns it as a failure if the plan shall decide on a retry.
+    /// Records a response, and returns a failure if the plan has to decide on a retry.
     #[inline]
     pub(super) fn review(
         &mut self,
@@ -157,6 +160,7 @@ impl<'r> Sender<'r> {
         plan: &Plan<'_>,
     ) -> Option<SendFailure> {
         self.exchange.recorder.attempt_ended(Ok(response.head.status().as_u16()));
+
         if let Some(earlier) = self.held.take() {
             retry::discard(earlier.response.lease);
         }
@@ -170,14 +174,15 @@ impl<'r> Sender<'r> {
         self.objection_to(response, plan)
     }
 
-    /// Ends the attempt with a response, and keeps that in case no further attempt brings another.
+    /// Ends the attempt with an error response, which is held in case no retry gets a response.
     pub(super) fn hold(&mut self, response: TargetResponse) {
         self.attempt.respond(self.exchange, &response.head, response.at);
         let held = HeldResponse { attempt: self.attempt.take(), response, waited: self.waited };
         self.held = Some(Box::new(held));
     }
 
-    /// Records the current attempt, and limits its time if it is a trial that a retry can follow.
+    /// Records the start of the current attempt. Shortens its timeouts if the target is on trial
+    /// and a retry is possible.
     #[inline]
     pub(super) fn announce_attempt(&mut self, plan: &Plan<'_>, now: Moment) {
         self.attempt.announce(self.exchange);
@@ -204,8 +209,8 @@ impl<'r> Sender<'r> {
         self.attempt.fail_without_response(error, failure);
     }
 
-    /// The time as the plan needs it. Sending a body again must not earn a request further attempts, so the
-    /// deadline counts from the request head.
+    /// Returns the request's timing for the plan. The deadline is measured from the request head,
+    /// so that resending a body does not gain time for more attempts.
     pub(super) fn timing(&self) -> Timing {
         let now = Instant::now();
         let deadline = self.exchange.head_deadline(self.exchange.begun());
@@ -216,7 +221,7 @@ impl<'r> Sender<'r> {
         }
     }
 
-    /// Whether the request could be sent again after the next send, even if that delivers it.
+    /// Whether the request may be retried even if the next send reaches the target.
     #[inline]
     pub(super) fn is_repeatable(&self, plan: &Plan<'_>) -> bool {
         plan.retries().may_repeat() && self.body.has_copy()
@@ -231,7 +236,7 @@ impl<'r> Sender<'r> {
         &self.attempt.route.payload.upstreams[target]
     }
 
-    /// A path to a target in words, for the log.
+    /// Describes a path to a target for the log.
     pub(super) fn describe(&self, target: usize, path: Option<Path>) -> String {
         let node = match path {
             Some(Path::Direct) => return "direct".to_owned(),
@@ -251,6 +256,7 @@ impl<'r> Sender<'r> {
         if self.scope == Scope::Rule && self.last_delivery != Delivery::Unsent {
             grpc_retry::count_attempt(self.exchange);
         }
+
         self.leave_path();
         self.cut_off_parent = None;
 
@@ -270,7 +276,8 @@ impl<'r> Sender<'r> {
         }
     }
 
-    /// The error for the client. An attempt may end with what an earlier path has shown about its target.
+    /// Returns the error for the client. The failure's cause takes precedence over `last_error`,
+    /// because the plan may end an attempt with the failure of an earlier path.
     fn error_of(&self, failure: &SendFailure) -> Failure {
         error_of_cause(failure.cause).unwrap_or(self.last_error)
     }

@@ -1,6 +1,7 @@
-//! Receives a request body as a whole before a target is chosen, where it is short or the rule asks
-//! for that: a client that sends slowly then occupies no target, the body can be sent again, and its
-//! length is known to targets that need one.
+//! Buffers a request body before a target is chosen, if the body is short or the rule asks for it.
+//!
+//! A slow client then occupies no target, the body can be replayed, and targets that need a
+//! Content-Length receive one.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -18,15 +19,15 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 
-/// For how long more of a body is awaited.
+/// How long to keep buffering a body.
 enum WaitFor {
-    /// Until it is complete.
+    /// Until the body is complete.
     Complete,
-    /// While it arrives without a pause: the client may want to see a response first.
+    /// Until the body pauses, because the client may be waiting for a response.
     Arriving,
 }
 
-/// The body, received as far as that is useful. `asked` is the size that the rule buffers.
+/// Buffers as much of the body as is useful. `asked` is the rule's buffer size for requests.
 pub(crate) async fn take_in(
     body: RequestBody,
     exchange: &Exchange,
@@ -39,13 +40,15 @@ pub(crate) async fn take_in(
         None if exchange.parts.version >= Version::HTTP_2 => WaitFor::Arriving,
         _ => return Ok(body),
     };
+
     let is_stream = grpc::is_call(&exchange.parts);
-    // Such a client sends its body once a target wants it.
+    // A client that sends Expect withholds its body until a target asks for it.
     let waits = asked.is_none() && exchange.parts.headers.contains_key(EXPECT);
     let Some(held) = exchange.worker.shedding.buffers.hold(0).filter(|_| !is_stream && !waits)
     else {
         return Ok(body);
     };
+
     let received = Replay::up_to(&body, limit as usize);
     receive(body, received, held, wait_for).await
 }
@@ -69,10 +72,12 @@ async fn receive(
             let broken = Failure::BadRequest("the request body broke off");
             return Err(body.progress().failure().unwrap_or(broken));
         }
+
         let has_room = received.keep::<BodyError>(&frame);
         if body.is_end_stream() {
             received.keep::<BodyError>(&None);
         }
+
         let data = frame.and_then(|frame| frame.ok()?.into_data().ok());
         if data.is_some_and(|data| !held.grow(data.len() + PIECE_OVERHEAD))
             && !received.is_complete()
@@ -84,10 +89,11 @@ async fn receive(
             break;
         }
     }
+
     Ok(body.repeated(received.holding(held)))
 }
 
 /// Bodies up to this size are received before a target is chosen.
 const SHORT: u64 = 64 << 10;
-/// After which a body of unknown length does not count as short.
+/// The pause after which a body of unknown length is no longer buffered.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use crate::upstream::relays::Relay;
 
-/// How a request gets from this node to its target.
 pub(crate) enum TargetPath {
     Direct,
-    /// Over this node of the target's region.
+    /// Through a relay in the target's region.
     Relay(Arc<Relay>),
-    /// Over this parent of the cache, which may answer without asking the target.
+    /// Through a cache parent, which may answer without asking the target.
     Parent(Arc<Relay>),
-    /// Another node has made it ready for the target, and this one connects to it.
+    /// This node is the relay: another node has prepared the request, and this node connects to the
+    /// target.
     Relayed,
 }
 
 impl TargetPath {
-    /// The relay or the parent.
+    /// Returns the relay or parent that the request goes through, if any.
     #[inline]
     pub(crate) fn node(&self) -> Option<&Arc<Relay>> {
         match self {

@@ -1,7 +1,8 @@
-//! `waitForTarget`: keeps requests while no target of their rule accepts connections or passes its check.
+//! Implements `waitForTarget`, which holds requests while no target of their rule accepts
+//! connections or passes its health check.
 //!
-//! The requests send nothing meanwhile. One task for each rule and thread tests the targets, and then lets the
-//! requests go on one after another.
+//! Waiting requests send nothing. One task per rule and thread tests the targets, and then releases
+//! the requests one after another.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,16 +24,18 @@ use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::transport::body::Progress;
 use crate::transport::failure::Failure;
 
-/// The waiting requests of one rule at one node. That is a tenth of the default of `--max-requests`.
+/// The maximum number of waiting requests per rule and node: a tenth of the default
+/// `--max-requests`.
 const MAX_WAITING: u16 = 10_000;
-/// A request waits again if it finds no target after a passed test, but not without an end.
+/// How often one request may wait. A released request waits again if it still finds no target.
 const MAX_WAITS: u16 = 64;
 const TEST_INTERVAL: Duration = Duration::from_millis(200);
-/// The time between two requests after a wait, as long as all go on within `MAX_RELEASE_TIME`.
+/// The interval between released requests. It is shortened if releasing all requests would exceed
+/// `MAX_RELEASE_TIME`.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_RELEASE_TIME: Duration = Duration::from_secs(3);
 
-/// The waits of one request.
+/// The state that one request keeps across its waits for a target.
 #[derive(Default)]
 pub(super) struct TargetWait {
     deadline: Option<Instant>,
@@ -46,7 +49,7 @@ pub(super) struct TargetWait {
 /// The waiting requests of one rule at this thread.
 #[derive(Default)]
 struct Queue {
-    /// Each request receives the delay after which it goes on.
+    /// One channel per request, which delivers the delay before the request continues.
     requests: Vec<oneshot::Sender<Duration>>,
     has_failed_test: bool,
 }
@@ -66,8 +69,8 @@ pub(super) fn is_certain(route: &ActiveRoute) -> bool {
 }
 
 impl TargetWait {
-    /// Waits until a target is available, and gives the exchange the present targets of its rule. Returns false
-    /// if the request may not wait, or not for so long.
+    /// Waits until a target is available, and updates the exchange with the rule's current targets.
+    /// Returns false if waiting is not allowed or times out.
     pub(super) async fn until_target(
         &mut self,
         exchange: &mut Exchange,
@@ -92,8 +95,9 @@ impl TargetWait {
         true
     }
 
-    /// Waits at a relay until a replica of the target is available. Other requests wait at the client's node,
-    /// but that cannot send a large upload again.
+    /// Waits at a relay until a replica of the target is available.
+    ///
+    /// Requests normally wait at the client's node, but that node cannot resend a large upload.
     pub(super) async fn until_replica(
         &mut self,
         exchange: &Exchange,
@@ -108,7 +112,7 @@ impl TargetWait {
         let tester = Tester::new(exchange, route, Question::Connects);
         let available = async {
             loop {
-                // The jitter spreads the arrivals.
+                // Jitter keeps the waiting requests from reaching the target all at once.
                 sleep(rand::random_range(TEST_INTERVAL..2 * TEST_INTERVAL)).await;
                 if tester.finds_replica(target).await {
                     return Ok(());
@@ -118,7 +122,7 @@ impl TargetWait {
         matches!(timeout_at(deadline, unless_evicted(progress, available)).await, Ok(Ok(())))
     }
 
-    /// Counts a further wait and returns its deadline, if the request may have one.
+    /// Registers another wait and returns its deadline, or `None` if the request may not wait.
     fn begin<'r>(
         &mut self,
         exchange: &Exchange,
@@ -128,6 +132,7 @@ impl TargetWait {
         let head_deadline = exchange.head_deadline(progress.moved());
         let deadline =
             *self.deadline.get_or_insert(head_deadline.min(Instant::now() + limit(route)));
+
         self.count += 1;
         if deadline <= Instant::now() || self.count > MAX_WAITS || exchange.mirrored.is_some() {
             return None;
@@ -151,7 +156,8 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// How long a request may wait. It waits for the first results of a check for roles in any case.
+/// Returns how long a request may wait. Even without `waitForTarget`, a request waits for the first
+/// result of a health check that selects a role.
 fn limit(route: &ActiveRoute) -> Duration {
     let unchecked = route.payload.upstreams.iter().find(|target| target.awaits_role());
     let first_result =
@@ -206,6 +212,7 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
         requests = requests.len(),
         "the wait for a target is over"
     );
+
     let release_time = MAX_RELEASE_TIME.min(RELEASE_INTERVAL * u32::from(waiting_at_node));
     let interval = release_time / requests.len().max(1) as u32;
     for (position, request) in (0..).zip(requests) {
@@ -214,7 +221,8 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
     }
 }
 
-/// The route with the targets that its rule has now. None if the rule is gone, or might not admit the request.
+/// Returns the route with its rule's current targets. Returns `None` if the rule is gone, or has
+/// changed so that it might reject the request.
 fn with_present_targets(worker: &Worker, route: &ActiveRoute) -> Option<Arc<ActiveRoute>> {
     let present = worker.routes.load().route(&route.id)?.clone();
     let admits_the_same = present.rule.hosts == route.rule.hosts

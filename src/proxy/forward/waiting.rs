@@ -1,6 +1,6 @@
 //! Waits for the head of a response until its deadline, and checks the connection meanwhile.
 //!
-//! Time in which the connection to a relay is being opened or is silent is not charged to the target.
+//! Time spent connecting to a relay, or waiting for a silent relay, is not charged to the target.
 
 use std::future::poll_fn;
 use std::task::{Poll, ready};
@@ -19,16 +19,15 @@ use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers::{self, Framing};
 use crate::upstream::pool::Lease;
 
-/// How often a request looks whether its connection was ended for its silence.
+/// How often a request checks whether its connection was closed for being silent.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How often a request looks whether its relay has answered the last PING.
+/// How often a request checks whether its relay has answered the last PING.
 const PING_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long to wait for the head of a response.
 ///
-/// The time of one attempt and of the whole request does not run while the client is still sending:
-/// a long upload is not a slow response. A target that stops reading gets the shortest time that it
-/// may be silent for.
+/// The attempt and request timeouts pause while the client is still sending, because a long upload
+/// is not a slow response. If the target stops reading, the shortest of the timeouts applies.
 pub(super) struct Deadlines<'a> {
     pub(super) per_try: Duration,
     pub(super) idle: Duration,
@@ -38,7 +37,7 @@ pub(super) struct Deadlines<'a> {
 }
 
 impl TargetAttempt<'_> {
-    /// The head of the response, unless it comes too late. Early hints are passed on meanwhile.
+    /// Waits for the response head and forwards early hints meanwhile. Returns `None` on a timeout.
     pub(super) async fn wait_for_head(
         &mut self,
         lease: &mut Lease,
@@ -60,6 +59,7 @@ impl TargetAttempt<'_> {
             if polled.is_ready() {
                 return polled.map(Some);
             }
+
             if self.progress.poll_evicted(lease.is_http2(), cx).is_ready() {
                 return Poll::Ready(Some(Err(ExchangeError::Reset)));
             }
@@ -71,13 +71,15 @@ impl TargetAttempt<'_> {
                 let end = deadlines.next().min(check_at);
                 ready!(timer.poll(end, cx));
                 self.worker.lag.note(end, Instant::now());
-                // The client may have sent more meanwhile, or be about to.
+
+                // The deadline may have moved, because the client's upload extends it.
                 if deadlines.next() <= end {
                     return Poll::Ready(None);
                 }
                 if end < check_at {
                     continue;
                 }
+
                 check_at = Instant::now() + interval;
                 if self.leaves_silent_connection(lease, exchange) {
                     return Poll::Ready(Some(Err(ExchangeError::Ended)));
@@ -87,7 +89,8 @@ impl TargetAttempt<'_> {
         .await
     }
 
-    /// Whether the connection was ended, or the request gives up on it because another way works.
+    /// Whether the connection was closed for being silent, or the request abandons it because an
+    /// alternative works.
     fn leaves_silent_connection(&self, lease: &mut Lease, exchange: &Exchange) -> bool {
         let Some(watch) = lease.watch() else { return false };
         if watch.is_ended() {
@@ -108,7 +111,7 @@ impl TargetAttempt<'_> {
         is_given_up && stream.recall()
     }
 
-    /// Stops the target's time if a connection to the relay has to be opened first.
+    /// Pauses the target's response clock if a connection to the relay has to be opened first.
     #[inline]
     pub(super) fn discount_connecting(&mut self, exchange: &Exchange) {
         if let TargetPath::Relay(relay) = &self.path
@@ -118,13 +121,15 @@ impl TargetAttempt<'_> {
         }
     }
 
-    /// Stops the target's time while the relay is silent, and returns whether it is.
+    /// Pauses the target's response clock while the relay is silent. Returns whether the relay is
+    /// silent.
     fn discount_silence(&mut self, lease: &mut Lease, was_silent: bool) -> bool {
         let is_silent = lease.http2().is_some_and(|stream| stream.misses_ping());
         if is_silent {
             self.wait_for_node();
         } else if was_silent {
-            // The response may come with the first bytes, and then counts as one of the usual duration.
+            // The response may be among the first bytes after the silence. It is then recorded with
+            // the usual latency.
             let target = self.target();
             let usual_ms = target.cell.net_ms()
                 + target.endpoint.learned.behind_relay.milliseconds().unwrap_or(0.0);
@@ -142,7 +147,7 @@ impl Deadlines<'_> {
         if progress.is_complete() {
             exchange.head_deadline(progress.moved()).min(moved + per_try)
         } else if progress.waits_for_client() {
-            // The body has a deadline of its own for a client that stops.
+            // The body enforces its own timeout on a stalled client.
             let next_look = Instant::now() + per_try;
             exchange.deadline.map_or(next_look, |total| total.min(next_look))
         } else {
@@ -151,7 +156,8 @@ impl Deadlines<'_> {
     }
 }
 
-/// Waits for a connection, unless the node needs the memory of the upload that piles up meanwhile.
+/// Awaits `opening`, but fails if the node evicts the request to free the memory of its buffered
+/// upload.
 pub(super) async fn unless_evicted<T>(
     progress: &Progress,
     opening: impl Future<Output = Result<T, Failure>>,

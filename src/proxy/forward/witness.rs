@@ -1,5 +1,5 @@
-//! Errors that a target answers with: who has met them, and whether that client's requests work elsewhere.
-//! `routing/balance/state/witnesses.rs` says what follows.
+//! Identifies which client and path get a target's error responses, and tries such requests
+//! elsewhere. `routing/balance/state/witnesses.rs` draws the conclusions.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,15 +9,18 @@ use tradewind_routing::balance::{Witness, hash};
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRule;
 
-/// Who sees the response to this request. A client is its hash key, or else its address.
+/// Identifies the client and path of a request. The client is identified by its hash key, or else
+/// by its address.
 pub(crate) fn of(exchange: &Exchange) -> Witness {
     let address = || hash::quick(exchange.client_text().as_bytes()).into();
     let path = hash::quick(exchange.parts.uri.path().as_bytes());
     Witness::new(exchange.hash_key.unwrap_or_else(address), path)
 }
 
-/// The targets that a request shall avoid this once, instead of going to `chosen`. Such requests have failed
-/// there for long, and only another target `among` these can show whether the request or the target is broken.
+/// Diverts a request away from `chosen` as a trial, and returns the targets to avoid.
+///
+/// This happens when similar requests have long been failing at `chosen`. Only another target in
+/// `among` can show whether the request or the target is at fault.
 pub(crate) fn avoided_for_trial(
     rule: &ActiveRule,
     exchange: &Exchange,
@@ -28,6 +31,7 @@ pub(crate) fn avoided_for_trial(
     if !stats.doubts.load(Relaxed) || among.len() < 2 || policy.outlier.max_ejected <= 0.0 {
         return None;
     }
+
     let cells = rule.cells();
     let cell = |index: usize| cells.of(&upstreams[index].known.cell);
     let request = of(exchange);
@@ -42,6 +46,7 @@ pub(crate) fn avoided_for_trial(
         cell(*index).would_fail(request) || upstream.weight == 0 || upstream.is_down()
     };
     let useless: Vec<usize> = among.clone().filter(is_useless).collect();
-    // Where it has failed at all targets, one of them may have been repaired since.
+
+    // If the request has failed at every target, any other target may have been repaired since.
     Some(if useless.len() < among.len() { useless } else { vec![chosen] })
 }

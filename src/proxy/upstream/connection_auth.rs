@@ -1,9 +1,10 @@
-//! Connections to targets that belong to one client's connection: it may be authenticated on them.
+//! Keeps target connections with connection-bound authentication private to one client connection.
 //!
-//! NTLM and Negotiate authenticate a connection, not a request (RFC 4559, section 6): the target
-//! takes all that follows on it for the same user. Invariant: a connection on which either side has
-//! used such a scheme is never in the pool, and ends with the connection of its client at the
-//! latest.
+//! NTLM and Negotiate authenticate a connection, not a request (RFC 4559, section 6), so the target
+//! attributes all later requests to the same user.
+//!
+//! Invariant: a connection on which either side has used such a scheme never enters the pool, and
+//! never outlives its client's connection.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -15,19 +16,19 @@ use crate::transport::headers;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http1::connection::Connection;
 
-/// The connections that belong to one client's connection and carry no exchange now.
+/// The idle target connections that are bound to one client connection.
 #[derive(Default)]
 pub(crate) struct BoundConnections(RefCell<Vec<(Endpoint, Box<Connection>)>>);
 
 impl BoundConnections {
     /// Whether there is a connection to this target.
     pub(crate) fn include(&self, target: &Endpoint) -> bool {
-        // The endpoints for single requests share what was learned with that of their target.
+        // An endpoint derived for a single request shares `learned` with its target's endpoint.
         let is_it = |to: &Endpoint| to == target || Arc::ptr_eq(&to.learned, &target.learned);
         self.0.borrow().iter().any(|(to, _)| is_it(to))
     }
 
-    /// The newest connection to this target that can be used.
+    /// Takes the newest usable connection to `target`.
     pub(super) fn take(&self, target: &Endpoint, now: Instant) -> Option<Box<Connection>> {
         let mut kept = self.0.borrow_mut();
         while let Some(newest) = kept.iter().rposition(|(to, _)| to == target) {
@@ -66,8 +67,8 @@ fn is_of_connections(text: &[u8]) -> bool {
     })
 }
 
-/// Connections that a client's connection keeps. Over HTTP/1.1 it needs one for each target; a
-/// client of HTTP/2 could have one for each of its streams.
+/// The maximum number of bound connections per client connection. An HTTP/1.1 client needs one per
+/// target, while an HTTP/2 client could have one per stream.
 const KEPT_MAX: usize = 8;
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
-//! Opens a detour: a tunnel through a relay of a third region, inside which the usual TLS with a relay of
-//! the target's region begins. `listener::detours` is the side of the transit relay.
+//! Opens a detour, which is a tunnel through a transit relay in a third region.
+//!
+//! The tunnel carries the usual TLS session with a relay in the target's region. The transit
+//! relay's side is in `listener::detours`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,21 +21,23 @@ use crate::upstream::stream::Stream;
 use crate::upstream::tls::ClosingTls;
 
 impl Relaying {
-    /// Asks the relay of the region `transit` at the other end of a new connection for a tunnel to
-    /// `region`. Returns it with that relay, and the round trip of the whole way.
+    /// Requests a tunnel to `region` over a new connection to a relay in the region `transit`.
+    ///
+    /// Returns the tunnel, the transit relay's identity, and the round trip of the whole path.
     pub(super) async fn open_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
         (transit, region): (&str, &str),
         purpose: u8,
     ) -> Result<(TlsStream<S>, NodePeer, Duration), Failure> {
-        // With the first protocol alone, a relay of an earlier release would take this node for a
-        // client, and report a failed handshake.
+        // A relay of an older release does not know the tunnel protocol. Without the probe
+        // protocol, it would mistake this node for a client and report a failed handshake.
         let protocols = [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN];
         let (mut stream, relay) = self.handshake(stream, Some(transit), &protocols).await?;
         if stream.get_ref().1.alpn_protocol() != Some(RELAY_TUNNEL_ALPN) {
             return Err(Failure::TlsFailed);
         }
+
         let length = u8::try_from(region.len()).map_err(|_| Failure::ConnectRefused)?;
         let begun = Instant::now();
         let answer = async {
@@ -41,6 +45,7 @@ impl Relaying {
             stream.flush().await?;
             stream.read_u8().await
         };
+
         match answer.await {
             Ok(TUNNEL_OPEN) => Ok((stream, relay, begun.elapsed())),
             Ok(TUNNEL_FULL) => Err(Failure::Overloaded),
@@ -48,8 +53,10 @@ impl Relaying {
         }
     }
 
-    /// A new connection with its round trip, continued through the tunnel if the endpoint is a detour.
-    /// It then fails once the transit relay is revoked.
+    /// Opens the tunnel on a new connection if the endpoint is a detour. Otherwise returns the
+    /// connection and its round trip unchanged.
+    ///
+    /// The tunnel fails once the transit relay is revoked.
     pub(super) async fn enter_detour(
         &self,
         (stream, rtt): (Box<dyn Stream>, Duration),
@@ -58,8 +65,9 @@ impl Relaying {
         let regions =
             endpoint.learned.transit_region.as_deref().zip(endpoint.address.via.as_deref());
         let Some(regions) = regions else { return Ok((stream, rtt)) };
+
         let opening = self.open_tunnel(stream, regions, TUNNEL_FOR_REQUESTS);
-        // Boxed: the state of a TLS handshake is large, and few connections need it.
+        // The future is boxed because a TLS handshake is large and few connections need it.
         let (stream, transit, rtt) = Box::pin(opening).await?;
         Ok((Box::new(RelayStream::new(ClosingTls::new(stream), Arc::new(transit))), rtt))
     }

@@ -1,6 +1,6 @@
 //! Opens connections to targets: DNS, TCP, TLS, and the choice of HTTP version.
 //!
-//! Keeps no connections: `pool` does. `happy_eyeballs` selects one of several addresses.
+//! Open connections are kept by `pool`. `happy_eyeballs` chooses among several addresses.
 
 use std::borrow::Cow;
 use std::io;
@@ -38,20 +38,19 @@ use crate::upstream::tls::{ClosingTls, TargetTls};
 /// The simulated one-way distance to a target, for demonstrations.
 pub type Distance = Arc<dyn Fn(&TargetAddress) -> Duration + Send + Sync>;
 
-/// Opens connections.
 pub(crate) struct Dialer {
     pub(crate) resolver: Resolver,
     pub(crate) distance: Option<Distance>,
     pub(crate) tls: Arc<TargetTls>,
-    /// The limit of file descriptors. New descriptors have the lowest free number (POSIX.1-2024,
-    /// section 2.6): where a connection gets this number or a higher one, all below it are in use.
+    /// The file descriptor limit. A new descriptor gets the lowest free number (POSIX.1-2024,
+    /// section 2.6), so a connection with this number or higher shows that the limit is reached.
     pub(crate) descriptors: RawFd,
-    /// Notified when there are none left, so that all threads close idle connections.
+    /// Notified when file descriptors run out, so that all threads close idle connections.
     pub(crate) room: Arc<Notify>,
     pub(crate) relaying: Relaying,
 }
 
-/// A new connection, by its protocol.
+/// A new connection with its negotiated HTTP version.
 pub(crate) enum Opened {
     /// One exchange at a time.
     Http1(Box<Connection>),
@@ -59,7 +58,7 @@ pub(crate) enum Opened {
     Http2(Box<Multiplexed>),
 }
 
-/// Whether the application at the other end gets a connection.
+/// Whether the target's application sees a connection, or only its kernel does.
 #[derive(Clone, Copy)]
 enum Visibility {
     Seen,
@@ -70,12 +69,12 @@ enum Visibility {
 struct Connected {
     stream: TcpStream,
     address: SocketAddr,
-    /// The duration of connecting: one round trip.
+    /// The duration of the TCP handshake, which is one round trip.
     rtt: Duration,
 }
 
-/// An attempt to connect. If it is dropped after a while, because another address was faster or the
-/// request timed out, the next connections try its address last.
+/// A guard for a pending TCP connection. If a slow attempt is dropped, because another address won
+/// or the request timed out, later connections try its address last.
 struct Attempt<'r> {
     replica: Option<&'r Replica>,
     ip: IpAddr,
@@ -100,8 +99,8 @@ impl Opened {
 }
 
 impl Dialer {
-    /// Opens a connection; also returns the round trip, without DNS and TLS. A connection for a
-    /// tunnel does not negotiate HTTP/2.
+    /// Opens a connection, and returns it with the round-trip time, which excludes DNS and TLS. A
+    /// connection for a tunnel does not negotiate HTTP/2.
     pub(crate) async fn open(
         &self,
         endpoint: &Endpoint,
@@ -119,7 +118,7 @@ impl Dialer {
     /// The addresses of a target, in the order in which to try them.
     pub(crate) async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
         if endpoint.is_relay {
-            // The address policy is for targets.
+            // The address policy applies only to targets, not to relays.
             let ip = endpoint.address.literal().ok_or(Failure::NameUnknown)?;
             return Ok(vec![SocketAddr::new(ip, endpoint.address.port)]);
         }
@@ -135,11 +134,13 @@ impl Dialer {
         let mut addresses = self.addresses(endpoint).await?;
         let mut newer = self.resolver.newer(endpoint, &addresses);
         let distance = self.distance_of(endpoint);
+
         loop {
             // An error means that all remaining addresses have failed.
             let connect = |address| self.connect(endpoint, address, distance, Visibility::Seen);
             let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
             let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
+
             let ip = connected.address.ip();
             if connected.stream.as_raw_fd() >= self.descriptors {
                 return Err(Failure::Overloaded);
@@ -147,10 +148,12 @@ impl Dialer {
             if self.resolver.refuses(&connected.stream, endpoint) {
                 return Err(Failure::AddressRefused);
             }
+
             match self.negotiate(endpoint, connected, for_tunnel).await {
                 Ok(opened) => return Ok(opened),
                 Err(failure) => {
                     endpoint.replica.iter().for_each(|replica| replica.connected(ip, false));
+
                     if addresses.is_empty()
                         && let Some(newer) = newer.take()
                     {
@@ -168,7 +171,7 @@ impl Dialer {
     /// Measures the round trip to the target with a connection that its application does not see.
     pub(crate) async fn reach(&self, endpoint: &Endpoint) -> Result<Duration, Failure> {
         let distance = self.distance_of(endpoint);
-        // A PROXY header and the tunnel of a detour need a whole connection.
+        // Sending a PROXY header or opening a detour needs a fully established connection.
         let visibility = if endpoint.announces || endpoint.is_relay {
             Visibility::Seen
         } else {
@@ -183,13 +186,14 @@ impl Dialer {
         Ok(self.whole_path(endpoint, connected).await?.1)
     }
 
-    /// The stream to the far end of an endpoint, which may be a detour, and the round trip to there.
+    /// Prepares a new TCP connection, and extends it through the tunnel if the endpoint is a
+    /// detour. Returns the stream and its end-to-end round trip.
     async fn whole_path(
         &self,
         endpoint: &Endpoint,
         Connected { mut stream, rtt, .. }: Connected,
     ) -> Result<(Box<dyn Stream>, Duration), Failure> {
-        // Without the option requests are slower, not wrong.
+        // An error is ignored, because it only makes requests slower.
         let _ = stream.set_nodelay(true);
         tcp::enable_quick_keep_alive(&stream);
         if endpoint.announces {
@@ -198,6 +202,7 @@ impl Dialer {
                 .await
                 .map_err(|_| Failure::ConnectRefused)?;
         }
+
         let stream: Box<dyn Stream> = match &self.distance {
             Some(delay) if !delay(&endpoint.address).is_zero() => {
                 let (delay, address) = (delay.clone(), endpoint.address.clone());
@@ -216,7 +221,8 @@ impl Dialer {
         visibility: Visibility,
     ) -> Result<Connected, Failure> {
         if !endpoint.is_relay && self.relaying.elsewhere(&endpoint.address).is_some() {
-            // Another machine may have the address in this region.
+            // The target is in another region's network. Here its address may belong to a different
+            // machine.
             return Err(Failure::AddressRefused);
         }
         if endpoint.is_passed && self.resolver.is_traffic_port(address) {
@@ -229,19 +235,23 @@ impl Dialer {
             // The TCP handshake takes a round trip.
             tokio::time::sleep(delay * 2).await;
         }
+
         let result = match visibility {
             Visibility::Seen => TcpStream::connect(address).await,
             Visibility::Unseen => tcp::connect_unseen(address).await,
         };
         let result = result.map_err(|error| connect_failure(&error));
+
         if let Some(replica) = attempt.replica.take() {
             replica.connected(ip, result.is_ok());
         }
         Ok(Connected { stream: result?, address, rtt: begun.elapsed() })
     }
 
-    /// Connecting takes long on a busy node too, so the kernel has to confirm the distance. Of a detour it sees
-    /// only the first leg.
+    /// Whether the peer is far enough away that large transfers deserve their own connections.
+    ///
+    /// Connecting is also slow on a busy node, so the kernel's round-trip time must confirm the
+    /// distance. On a detour, the kernel measures only the first leg.
     fn is_distant(&self, endpoint: &Endpoint, stream: &dyn Stream, connecting: Duration) -> bool {
         if connecting < DISTANT {
             return false;
@@ -256,7 +266,7 @@ impl Dialer {
         distance.filter(|delay| !delay.is_zero())
     }
 
-    /// Sets up TLS where the target has it, and selects the protocol.
+    /// Performs the TLS handshake if the target uses TLS, and selects the HTTP version.
     async fn negotiate(
         &self,
         endpoint: &Endpoint,
@@ -295,7 +305,9 @@ impl Dialer {
                     (false, true) => Alpn::Http2,
                     (false, false) => Alpn::Any,
                 };
-                // Boxed: the state of a TLS handshake is large, and plain targets do not need it.
+
+                // The future is boxed because a TLS handshake is large and plain targets do not
+                // need it.
                 let handshake = self.tls.connect(stream, endpoint, alpn);
                 let (stream, http2) =
                     Box::pin(handshake).await.map_err(|failure| match failure {
@@ -315,8 +327,7 @@ impl Dialer {
     }
 }
 
-/// The failure for an error of `connect`. A lack of resources of this machine is not the target's
-/// fault.
+/// Classifies a `connect` error. A lack of local resources is not the target's fault.
 fn connect_failure(error: &io::Error) -> Failure {
     const LOCAL: [Errno; 5] =
         [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
@@ -324,7 +335,8 @@ fn connect_failure(error: &io::Error) -> Failure {
     if local { Failure::Overloaded } else { Failure::ConnectRefused }
 }
 
-/// With a shorter round trip, large transfers are not worth connections of their own.
+/// The minimum round trip at which large transfers deserve their own connections.
 const DISTANT: Duration = Duration::from_millis(10);
-/// An attempt that is dropped after this time counts as failed: a round trip is usually shorter.
+/// A connection attempt that is dropped after this time is treated as failed, because a round trip
+/// is usually shorter.
 const SLOW: Duration = Duration::from_millis(100);

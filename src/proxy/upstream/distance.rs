@@ -37,12 +37,13 @@ struct Line {
 }
 
 impl<T> Delayed<T> {
-    /// `delay` is one way: a round trip takes twice as long.
+    /// Wraps `inner` with a fixed one-way delay, so a round trip takes twice as long.
     pub fn new(inner: T, delay: Duration) -> Delayed<T> {
         Delayed::varying(inner, move || delay)
     }
 
-    /// The same with a delay that may change. A very long one stands for a broken link.
+    /// Wraps `inner` with a one-way delay that may change. A very long delay simulates a broken
+    /// link.
     pub(crate) fn varying(
         inner: T,
         delay: impl Fn() -> Duration + Send + Sync + 'static,
@@ -86,7 +87,7 @@ impl Line {
 }
 
 impl<T: AsyncRead + Unpin> Delayed<T> {
-    /// Reads the received bytes, each with the time at which it arrives.
+    /// Reads the available bytes, and queues them with their simulated arrival time.
     fn receive(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let mut space = [0u8; 16 << 10];
         while !self.ended && self.incoming.bytes < IN_FLIGHT_MAX {
@@ -118,12 +119,14 @@ where
         // Bytes in flight are sent even while nothing is written.
         let _ = this.send_due(cx)?;
         this.receive(cx)?;
+
         match this.incoming.due() {
             None if this.ended => Poll::Ready(Ok(())),
             None => Poll::Pending,
             Some(due) => {
                 this.read_timer.as_mut().reset(due);
                 ready!(this.read_timer.as_mut().poll(cx));
+
                 if let Some((_, bytes)) = this.incoming.chunks.front_mut() {
                     let some = bytes.len().min(buffer.remaining());
                     buffer.put_slice(&bytes[..some]);
@@ -140,16 +143,18 @@ where
 }
 
 impl<T: AsyncWrite + Unpin> Delayed<T> {
-    /// Sends the bytes that are due; ready when none are left.
+    /// Sends the bytes that are due. Returns `Ready` once the queue is empty.
     fn send_due(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(due) = self.outgoing.due() {
             self.write_timer.as_mut().reset(due);
             ready!(self.write_timer.as_mut().poll(cx));
+
             if let Some((_, bytes)) = self.outgoing.chunks.front_mut() {
                 let sent = ready!(Pin::new(&mut self.inner).poll_write(cx, bytes))?;
                 if sent == 0 {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
+
                 bytes.advance(sent);
                 self.outgoing.bytes -= sent;
                 if bytes.is_empty() {
@@ -157,6 +162,7 @@ impl<T: AsyncWrite + Unpin> Delayed<T> {
                 }
             }
         }
+
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
         if self.closing {
             ready!(Pin::new(&mut self.inner).poll_shutdown(cx))?;
@@ -176,16 +182,18 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Delayed<T> {
         if this.outgoing.bytes >= IN_FLIGHT_MAX {
             ready!(moved);
         }
+
         let due = Instant::now() + (this.delay)();
         this.outgoing.push(due, Bytes::copy_from_slice(bytes));
-        // Sets the timer for these bytes.
+
+        // This call arms the timer for the new bytes.
         let _ = this.send_due(cx)?;
         Poll::Ready(Ok(bytes.len()))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Bytes in flight count as flushed: the sender of a distant connection does not wait
-        // either.
+        // Bytes in flight are treated as flushed, because a real sender does not wait for their
+        // arrival either.
         let _ = self.get_mut().send_due(cx)?;
         Poll::Ready(Ok(()))
     }
@@ -197,7 +205,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Delayed<T> {
     }
 }
 
-/// Bytes in flight in one direction.
+/// The maximum number of bytes in flight in each direction.
 const IN_FLIGHT_MAX: usize = 4 << 20;
 
 #[cfg(test)]

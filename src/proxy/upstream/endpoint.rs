@@ -1,4 +1,4 @@
-//! The destination of a connection: a target's address, one of its replicas, and the terms of TLS.
+//! The destination of a connection: a target's address, one of its replicas, and its TLS settings.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher, RandomState};
@@ -23,10 +23,11 @@ use crate::upstream::target_paths::TargetPaths;
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// Computed once instead of twice per request. Clients cannot cause collisions.
+    /// The endpoint's hash, cached because each request needs it twice. Clients cannot cause
+    /// collisions.
     hash: u64,
     pub address: Arc<TargetAddress>,
-    /// Present if the address has a host name.
+    /// The replica to connect to, if the address has a host name.
     pub(crate) replica: Option<Arc<Replica>>,
     /// The TLS server name, if it differs from the address's host.
     pub(crate) server_name: Option<Arc<str>>,
@@ -36,74 +37,77 @@ pub struct Endpoint {
     pub(super) http2_only: bool,
     /// Whether the server name comes from the `Host` of a request.
     pub(super) is_named_by_host: bool,
-    /// None if the CAs of the node apply.
+    /// How the target's certificate is verified. `None` uses the node's CAs.
     pub(crate) trust: Option<TargetTrust>,
-    /// Present if the target has `via: fallback`. Connections do not depend on it.
+    /// The fallback path of a target with `via: fallback`. It does not affect connections.
     pub(crate) fallback: Option<Arc<Fallback>>,
-    /// Whether it is a node that passes requests on to targets of its region.
+    /// Whether the endpoint is a relay, which forwards requests to the targets in its region.
     pub(crate) is_relay: bool,
-    /// Whether connections begin with a PROXY header. Only for health checks, which share none.
+    /// Whether connections begin with a PROXY header. Only health checks set this, and their
+    /// connections are never shared.
     pub(crate) announces: bool,
-    /// Whether its connections carry a client's own bytes.
+    /// Whether connections carry a client's raw bytes, as with passthrough and TCP rules.
     pub(crate) is_passed: bool,
-    /// No part of the identity.
+    /// State learned from connections. Equality and hashing ignore it.
     pub learned: Arc<Learned>,
 }
 
-/// The second path to a target that is usually reached directly. It is behind a thin pointer, because each
-/// request moves its endpoint several times.
+/// The second path to a target that is usually reached directly.
+///
+/// The struct lets `Endpoint` hold a thin pointer, because each request moves its endpoint several
+/// times.
 #[derive(Debug)]
 pub(crate) struct Fallback {
     /// The region of the relays.
     pub(crate) region: Arc<str>,
 }
 
-/// What was learned of a target from its connections; shared by all traffic threads.
+/// State learned from the connections to a target, shared by all traffic threads.
 #[derive(Debug, Default)]
 pub struct Learned {
     pub(crate) idle_limit: IdleLimit,
     pub(super) path: PathState,
-    /// The hash of the id of the rule to which the target's idle connections are attributed: the
-    /// last one that was activated with it.
+    /// The hashed id of the most recently activated rule with this target. The target's idle
+    /// connections are attributed to that rule.
     pub(crate) rule: AtomicU64,
     pub paths: TargetPaths,
     pub(crate) tests: SharedTests,
     pub(crate) behind_relay: BehindRelay,
-    /// Present if the endpoint is a parent of the cache.
+    /// The certificates that the peer has presented, if the endpoint is a cache parent.
     pub(super) certificates: Option<Arc<SeenCertificates>>,
-    /// Present if the endpoint is a detour: the region of the relay at its address.
+    /// The region of the transit relay, if the endpoint is a detour.
     pub(super) transit_region: Option<Arc<str>>,
-    /// Few targets need them.
+    /// Round-trip measurements, allocated lazily because few targets need them.
     round_trips: OnceLock<Box<RoundTrips>>,
 }
 
 impl Learned {
-    /// The round trips that decide where the parents of this target are.
+    /// Returns the round trips from which the region of this target's parents is chosen.
     pub(crate) fn round_trips(&self) -> &RoundTrips {
         self.round_trips.get_or_init(Box::default)
     }
 }
 
-/// For how long relays waited for the target lately, as they say.
+/// A moving average of the target's latency as reported by relays.
 #[derive(Debug, Default)]
 pub(crate) struct BehindRelay(AtomicU64);
 
 impl BehindRelay {
-    /// A relay waited for so many milliseconds.
+    /// Adds a relay's reported wait, in milliseconds, to the average.
     pub(crate) fn set(&self, waited: f64) {
         let before = self.milliseconds();
         let now = before.map_or(waited, |before| before + (waited - before) / 8.0);
         self.0.store(now.max(f64::MIN_POSITIVE).to_bits(), Relaxed);
     }
 
-    /// None where no request went over a relay.
+    /// Returns the average, or `None` if no request has gone through a relay.
     pub(crate) fn milliseconds(&self) -> Option<f64> {
         Some(f64::from_bits(self.0.load(Relaxed))).filter(|waited| *waited > 0.0)
     }
 }
 
-/// What tells the targets of rules apart: the address, the TLS server name, whether the target is limited
-/// to HTTP/1.1, its trusted CAs, the region of its fallback, and the replica.
+/// The identity of a target: its address, TLS server name, whether it is limited to HTTP/1.1,
+/// trusted CAs, fallback region and replica.
 pub(crate) type TargetKey = (
     Arc<TargetAddress>,
     Option<Arc<str>>,
@@ -113,11 +117,10 @@ pub(crate) type TargetKey = (
     Option<IpAddr>,
 );
 
-/// Uses a hash that was computed before.
+/// A hasher that passes an endpoint's cached hash through.
 #[derive(Default)]
 pub(super) struct Precomputed(u64);
 
-/// A map by endpoint.
 pub(super) type ByEndpoint<T> = HashMap<Endpoint, T, BuildHasherDefault<Precomputed>>;
 
 impl Endpoint {
@@ -144,7 +147,7 @@ impl Endpoint {
         }
     }
 
-    /// With a name of its own, unless the host is an IP address.
+    /// Creates a test endpoint, with its own unshared `Name` unless the host is an IP address.
     #[cfg(test)]
     pub(crate) fn for_test(scheme: Scheme, host: &str, port: u16) -> Endpoint {
         let address = Arc::new(TargetAddress { scheme, host: host.to_owned(), port, via: None });
@@ -153,19 +156,22 @@ impl Endpoint {
         Endpoint::new(address, None, false).at(replica)
     }
 
-    /// The same at this replica.
+    /// Points the endpoint at `replica`.
     pub(crate) fn at(mut self, replica: Option<Arc<Replica>>) -> Endpoint {
         self.replica = replica;
         self.hash ^= self.ip().map_or(0, keyed_hash);
         self
     }
 
-    /// The endpoint for a request with this host, if that differs. gRPC needs HTTP/2, which a server may
-    /// not prefer. A server with several sites needs the name of the site, which an IP address does not give.
+    /// Returns a variant of this endpoint if a request needs different TLS settings.
+    ///
+    /// gRPC needs HTTP/2, which a server may not prefer. A server with several sites needs `host`
+    /// as the server name, because an IP address does not identify the site.
     pub(crate) fn for_request(&self, host: Option<&str>, is_grpc: bool) -> Option<Box<Endpoint>> {
         if self.address.scheme != Scheme::Https || self.is_relay {
             return None;
         }
+
         let needs_name = match self.server_name.as_deref() {
             Some(name) => name == NAME_OF_HOST,
             None => self.trust == Some(TargetTrust::Any) && self.replica.is_none(),
@@ -184,15 +190,15 @@ impl Endpoint {
         })
     }
 
-    /// The endpoint for a connection that is passed through: the node adds no protocol of its own.
+    /// Returns the endpoint for a client's raw bytes, to which the node adds neither TLS nor HTTP.
     pub(crate) fn for_bytes(&self) -> Box<Endpoint> {
         let address = Arc::new(TargetAddress { scheme: Scheme::Http, ..(*self.address).clone() });
-        // No connection for requests is taken in its place.
+        // The different hash keeps pooled HTTP connections from matching this endpoint.
         Box::new(Endpoint { hash: !self.hash, address, is_passed: true, ..self.clone() })
     }
 
-    /// What to ask for if the handshake has failed in this way: the target may refuse what `for_request`
-    /// has added.
+    /// Returns the endpoint to try after a failed handshake, without a setting that `for_request`
+    /// added and that the target may have refused.
     pub(super) fn after_refusal(&self, failure: Failure) -> Option<Endpoint> {
         match failure {
             Failure::TlsFailed | Failure::TlsCertificate if self.is_named_by_host => {
@@ -216,30 +222,29 @@ impl Endpoint {
         self.address.via.as_ref().or(self.fallback.as_ref().map(|fallback| &fallback.region))
     }
 
-    /// The address of its replica.
+    /// The IP address of the endpoint's replica.
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.replica.as_ref()?.ip
     }
 
-    /// False for a replica that its name no longer has.
+    /// Returns false if the host name no longer resolves to this replica.
     pub(crate) fn is_current(&self) -> bool {
         self.replica.as_deref().is_none_or(Replica::is_current)
     }
 
-    /// How many endpoints its target stands for at present.
+    /// The current number of replicas of the target, which is at least one.
     pub(crate) fn replica_count(&self) -> usize {
         self.replica.as_ref().map_or(1, |replica| replica.name.replicas().len().max(1))
     }
 
-    /// A relay of this region.
     pub(super) fn of_relay(at: SocketAddr, region: Arc<str>) -> Endpoint {
         let (host, port) = (at.ip().to_string(), at.port());
         let address = TargetAddress { scheme: Scheme::Https, host, port, via: Some(region) };
         Endpoint { is_relay: true, ..Endpoint::new(Arc::new(address), None, false) }
     }
 
-    /// A parent of this region. It shares no connection with another endpoint of the same address, so
-    /// that `certificates` has every node that answers its requests.
+    /// Creates the endpoint of a parent. It shares no connections with other endpoints at the same
+    /// address, so that `certificates` records every node that answers its requests.
     pub(super) fn of_parent(
         at: SocketAddr,
         region: &str,
@@ -249,8 +254,8 @@ impl Endpoint {
         Endpoint::of_own_connections(at, region, learned)
     }
 
-    /// A detour to `region` through the relay of `transit_region` at this address. It shares no connection with
-    /// an earlier one, whose relay may be about to stop.
+    /// Creates a detour to `region` through the transit relay at `at`. It shares no connections
+    /// with earlier detours, whose relay may be about to stop.
     pub(super) fn of_detour(at: SocketAddr, transit_region: &str, region: &str) -> Endpoint {
         let learned = Learned { transit_region: Some(transit_region.into()), ..Learned::default() };
         Endpoint::of_own_connections(at, region, learned)
@@ -258,7 +263,8 @@ impl Endpoint {
 
     fn of_own_connections(at: SocketAddr, region: &str, learned: Learned) -> Endpoint {
         let (address, learned) = (Endpoint::of_relay(at, region.into()).address, Arc::new(learned));
-        // Connections to relays do not use the server name.
+
+        // Connections to relays ignore the server name, so a random name makes the endpoint unique.
         let unique = format!("{:032x}", rand::random::<u128>());
         Endpoint { is_relay: true, learned, ..Endpoint::new(address, Some(unique.into()), false) }
     }
@@ -268,8 +274,8 @@ impl Endpoint {
         self.address.scheme != Scheme::Http && !for_tunnel && !self.http1_only
     }
 
-    /// The Host for requests without one. It contains the TLS server name: the target may refuse
-    /// another host (RFC 9110, section 7.4).
+    /// Returns the Host for requests that have none. It uses the TLS server name, because the
+    /// target may refuse any other host (RFC 9110, section 7.4).
     pub(crate) fn authority(&self) -> String {
         match self.fixed_name() {
             Some(name) => format!("{name}:{}", self.address.port),
@@ -277,12 +283,12 @@ impl Endpoint {
         }
     }
 
-    /// The Host with `hostHeader: target`.
+    /// Returns the Host to send if the rule has `hostHeader: target`.
     pub(crate) fn own_host(&self) -> String {
         self.without_default_port(self.authority())
     }
 
-    /// Removes a default port, as clients do: some servers compare the text with their virtual hosts.
+    /// Removes a default port, as clients do, because some servers match virtual hosts literally.
     pub(crate) fn without_default_port(&self, host: String) -> String {
         let port = if self.address.scheme == Scheme::Https { ":443" } else { ":80" };
         host.strip_suffix(port).map(str::to_owned).unwrap_or(host)
@@ -298,7 +304,7 @@ impl Endpoint {
     }
 }
 
-/// A hash of what comes from clients or from DNS.
+/// Hashes untrusted input from clients or DNS with a random key.
 fn keyed_hash(value: impl Hash) -> u64 {
     static KEYS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEYS.hash_one(value)
@@ -325,7 +331,7 @@ impl Hash for Endpoint {
 
 impl Hasher for Precomputed {
     fn write(&mut self, bytes: &[u8]) {
-        // Only for keys that are not endpoints.
+        // Endpoints call `write_u64`, so only other keys get here.
         for byte in bytes {
             self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
         }

@@ -1,10 +1,8 @@
-//! Connects to a host name with several addresses: the order of attempts, and the first successful
-//! one (RFC 8305, sections 4 and 5).
+//! Races connections to the addresses of a host name (RFC 8305, sections 4 and 5).
 //!
-//! The next address is tried once the previous attempt has failed, or concurrently when that has
-//! had no result for a while: an unresponsive address would otherwise use the whole timeout. After
-//! the last address the name may be resolved again. This module neither resolves names nor uses
-//! connections.
+//! The next address is tried when the previous attempt fails, or concurrently after a short delay.
+//! Otherwise an unresponsive address would use up the whole timeout. After the last address, the
+//! name may be resolved again. This module neither resolves names nor uses connections.
 
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
@@ -14,17 +12,21 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// The order in which connection number `turn` tries the addresses. The resolver returns the
-/// preferred address family first (RFC 6724). Within a family connections are distributed
-/// round-robin; the families alternate, so that one without connectivity costs one attempt.
+/// Orders the addresses for connection number `turn`.
+///
+/// The resolver returns the preferred address family first (RFC 6724). Connections rotate through
+/// the addresses of each family. The families alternate, so that an unreachable family costs only
+/// one attempt.
 pub fn order(addresses: &[IpAddr], turn: usize) -> Vec<IpAddr> {
     let [first, _, ..] = addresses else { return addresses.to_vec() };
+
     let (mut preferred, mut other): (Vec<IpAddr>, Vec<IpAddr>) =
         addresses.iter().partition(|ip| ip.is_ipv4() == first.is_ipv4());
     for family in [&mut preferred, &mut other] {
         let turn = turn % family.len().max(1);
         family.rotate_left(turn);
     }
+
     let mut ordered = Vec::with_capacity(addresses.len());
     let mut other = other.into_iter();
     for ip in preferred {
@@ -35,9 +37,10 @@ pub fn order(addresses: &[IpAddr], turn: usize) -> Vec<IpAddr> {
     ordered
 }
 
-/// Returns the first successful connection, else the error of the last attempt, if there was any.
-/// `addresses` keeps those that have not failed, in their order, for a caller that cannot use the
-/// connection. `more` resolves further addresses; it is set to `None` once it has been awaited.
+/// Returns the first connection that succeeds, or else the last error, if any attempt was made.
+///
+/// Addresses that have not failed remain in `addresses`, in order, in case the caller cannot use
+/// the connection. `more` resolves further addresses, and is set to `None` once it has completed.
 pub async fn first<A: Copy, T, E, F, M>(
     addresses: &mut Vec<A>,
     more: &mut Option<Pin<Box<M>>>,
@@ -53,10 +56,12 @@ where
         addresses.clear();
         return connect(only).await.map_err(Some);
     }
+
     let mut waiting = std::mem::take(addresses).into_iter();
     let mut running: Vec<(A, Pin<Box<F>>)> = Vec::new();
     let mut stagger = pin!(sleep(STAGGER));
     let (mut last, mut resolving) = (None, false);
+
     let outcome = poll_fn(|cx| {
         loop {
             let (mut index, mut next) = (0, running.is_empty());
@@ -71,6 +76,7 @@ where
                     Err(failure) => (last, next) = (Some(failure), true),
                 }
             }
+
             if waiting.len() == 0 && more.is_none() {
                 let over = running.is_empty();
                 return if over { Poll::Ready(Err(last.take())) } else { Poll::Pending };
@@ -78,6 +84,7 @@ where
             if !next && !resolving && stagger.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
+
             if waiting.len() == 0
                 && let Some(more_addresses) = more
             {
@@ -85,11 +92,13 @@ where
                 waiting = ready!(more_addresses.as_mut().poll(cx)).into_iter();
                 *more = None;
             }
+
             resolving = false;
             stagger.as_mut().reset(Instant::now() + STAGGER);
             running.extend(waiting.next().map(|address| (address, Box::pin(connect(address)))));
         }
     });
+
     let outcome = outcome.await;
     addresses.extend(running.into_iter().map(|(address, _)| address).chain(waiting));
     outcome

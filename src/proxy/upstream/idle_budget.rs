@@ -1,8 +1,8 @@
 //! How many idle connections to targets a traffic thread keeps, and which of them it closes first.
 //!
-//! Each thread has an equal share of the node's limit, so that threads need no coordination. Cost: a
-//! few additions per request on counters that only this thread writes. A thread that is over its
-//! share looks through its idle connections once, and closes a batch of them.
+//! Each thread has an equal share of the node's limit, so threads need no coordination. A request
+//! costs a few additions to counters that only its thread writes. A thread that exceeds its share
+//! scans its idle connections once and closes a batch of them.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -12,28 +12,29 @@ use std::time::Duration;
 
 use tradewind_platform::telemetry::request_metrics::Tally;
 
-/// The most connections that are closed in addition to those over the limit, so that the next ones
-/// need no search. Closing them delays the requests of the thread by less than a millisecond.
+/// The maximum number of extra connections that an eviction closes, so that the next scan is not
+/// needed at once. Closing them delays the thread's requests by less than a millisecond.
 const MAX_BATCH: usize = 32;
 
-/// The most idle connections of one thread.
+/// The limit on one thread's idle connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaxIdle {
-    /// So many, whatever the load is.
+    /// A fixed limit, regardless of load.
     Fixed(usize),
-    /// So many more than the thread has had concurrent exchanges lately. The connections of a busy
-    /// target are needed again soon, however many they are.
+    /// This many connections above the thread's recent peak of concurrent exchanges. A busy target
+    /// will soon need all of its connections again.
     AbovePeak(usize),
 }
 
 /// Counts the idle connections and the exchanges of one thread.
 pub(crate) struct IdleBudget {
     max: MaxIdle,
-    /// Holds the number of idle connections.
+    /// The thread's metrics, which hold the number of idle connections.
     tally: Arc<Tally>,
     exchanges: Cell<usize>,
-    /// The most concurrent exchanges in the current period, and in that and the one before it.
+    /// The peak of concurrent exchanges in the current period.
     period_peak: Cell<usize>,
+    /// The peak of concurrent exchanges in the current and the previous period.
     peak: Cell<usize>,
 }
 
@@ -42,19 +43,18 @@ pub(super) struct IdleGuard(Rc<IdleBudget>);
 
 /// An idle connection that could be closed.
 pub(super) struct Candidate {
-    /// Identifies the rule that uses its target.
+    /// The hashed id of the rule that uses the connection's target.
     pub(super) rule: u64,
     pub(super) idle: Duration,
 }
 
 impl IdleBudget {
-    /// The budget of the thread that writes to this tally.
     pub(crate) fn new(max: MaxIdle, tally: Arc<Tally>) -> Rc<IdleBudget> {
         let zero = Cell::default;
         Rc::new(IdleBudget { max, tally, exchanges: zero(), period_peak: zero(), peak: zero() })
     }
 
-    /// A budget without a limit, which no metric shows.
+    /// Creates a budget that has no limit and appears in no metric.
     pub(crate) fn unlimited() -> Rc<IdleBudget> {
         IdleBudget::new(MaxIdle::Fixed(usize::MAX), Arc::default())
     }
@@ -78,38 +78,41 @@ impl IdleBudget {
         self.exchanges.set(self.exchanges.get() - 1);
     }
 
-    /// Forgets the peak of the period before the one that ends now.
+    /// Starts a new period, and keeps only the peak of the period that has just ended.
     pub(super) fn begin_period(&self) {
         self.peak.set(self.period_peak.replace(self.exchanges.get()));
     }
 
-    /// Whether there are too many idle connections.
     pub(super) fn is_exceeded(&self) -> bool {
         self.tally.idle_target_connections.get() > self.limit() as u64
     }
 
-    /// Decides for each of the thread's idle connections whether it is closed, and counts those.
+    /// Returns for each candidate whether to close it, and counts the evictions.
     ///
-    /// The least useful connection is the one with the largest product of its idle time and the
-    /// number of its rule's idle connections. By idle time alone, a rule with very many targets would
-    /// displace all others. By number alone, unused connections would displace those of a busy rule.
+    /// Connections are ranked by their idle time multiplied by their rule's number of idle
+    /// connections, and the highest are closed. By idle time alone, a rule with very many targets
+    /// would displace all other rules. By number alone, unused connections would displace the
+    /// connections of a busy rule.
     pub(super) fn choose_evicted(&self, candidates: &[Candidate]) -> Vec<bool> {
         let mut evicted = vec![false; candidates.len()];
         let limit = self.limit();
         if candidates.len() <= limit {
             return evicted;
         }
+
         let mut of_rule = HashMap::<u64, u128>::new();
         for candidate in candidates {
             *of_rule.entry(candidate.rule).or_default() += 1;
         }
         let cost = |candidate: &Candidate| candidate.idle.as_nanos() * of_rule[&candidate.rule];
         let mut costs: Vec<(u128, usize)> = candidates.iter().map(cost).zip(0..).collect();
+
         let kept = limit - (limit / 8).min(MAX_BATCH);
         costs.select_nth_unstable(kept);
         for (_, index) in &costs[kept..] {
             evicted[*index] = true;
         }
+
         self.tally.evicted_target_connections.add((costs.len() - kept) as u64);
         evicted
     }

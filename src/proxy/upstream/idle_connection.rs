@@ -1,4 +1,4 @@
-//! An HTTP/1.1 connection that waits in the pool, and what it shows of its target's idle limit.
+//! An idle HTTP/1.1 connection in the pool. Checking it reveals the target's idle timeout.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,6 @@ use crate::upstream::idle_limit::IdleLimit;
 /// How long a connection may be idle: less than the keep-alive timeout of common servers.
 pub(super) const IDLE_AGE: Duration = Duration::from_secs(55);
 
-/// A connection without an exchange.
 pub(super) struct IdleConnection {
     pub(super) connection: Box<Connection>,
     since: Instant,
@@ -21,24 +20,25 @@ impl IdleConnection {
         IdleConnection { connection, since: Instant::now(), _counted: counted }
     }
 
-    /// For how long it has been idle.
     pub(super) fn idle_time(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.since)
     }
 
-    /// Whether a request that is sent now arrives before the target may close the connection.
-    /// `repeatable`: the request may be sent again if it does not.
+    /// Whether a request sent now should arrive before the target closes the connection.
+    /// `repeatable` is whether the request may be retried otherwise.
     pub(super) fn is_safe(&self, limit: &IdleLimit, repeatable: bool, now: Instant) -> bool {
         self.connection.has_announced_limit()
             || limit.allows(self.idle_time(now), self.connection.round_trip, repeatable)
     }
 
-    /// Whether the connection can still be used. Records in `limit` whether the target has kept it.
+    /// Returns whether the connection is still usable, and records in `limit` whether the target
+    /// has closed it.
     pub(super) fn check(&mut self, limit: &IdleLimit, now: Instant) -> bool {
         let idle = self.idle_time(now);
         if idle >= IDLE_AGE || !self.connection.may_be_reused(now) {
             return false;
         }
+
         let is_open = self.connection.is_ready();
         if is_open {
             limit.survived(idle);

@@ -1,71 +1,77 @@
-//! How long a target keeps a connection that carries nothing.
+//! Learns how long a target keeps an idle connection open.
 //!
-//! A request that is sent while the target closes the connection fails. One that must not be sent
-//! again therefore uses only connections that have been idle for less time than others have survived.
-//! What survives shows while connections are kept, so that a restart of the target is forgotten soon.
+//! A request fails if the target closes the connection just as it is sent. A request that cannot be
+//! retried therefore uses a connection only if other connections have survived a longer idle time.
+//! Pooled connections keep updating the estimate, so it soon recovers from a restart of the target.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
-/// What is known of one target; shared by all traffic threads.
+/// The estimate of one target's idle timeout, shared by all traffic threads.
 #[derive(Debug, Default)]
 pub(crate) struct IdleLimit {
-    /// The longest time that a connection has survived, in ms.
+    /// The longest idle time that a connection has survived, in milliseconds.
     survived: AtomicU32,
-    /// What a rule says, in ms; 0 where none does.
+    /// The idle timeout that a rule configures, in milliseconds, or 0 if there is none.
     stated: AtomicU32,
-    /// Whether the target has closed a connection sooner than every target is expected to.
+    /// Whether the target has closed a connection within the idle time that is assumed safe for all
+    /// targets.
     closes_early: AtomicBool,
 }
 
-/// The round trip of a connection. For the target, a connection is idle that much longer than for
-/// this node: from when it sends a response until the next request arrives.
+/// The round-trip time of a connection.
+///
+/// The target sees a connection idle for one round trip longer than this node does: from sending a
+/// response until the next request arrives.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoundTrip {
-    /// The time of the TCP handshake. It misses the distance behind a tunnel or a TCP proxy.
+    /// The duration of the TCP handshake. It excludes any distance behind a tunnel or TCP proxy.
     pub(crate) connect: Duration,
-    /// The shortest time until a response, which includes that distance.
+    /// The shortest response time so far, which covers the whole distance to the target.
     fastest_response: Duration,
 }
 
 impl IdleLimit {
-    /// A rule says after how long the target closes idle connections, or nothing.
+    /// Sets or clears the idle timeout that a rule configures for the target.
     pub(crate) fn state(&self, limit: Option<Duration>) {
         self.stated.store(limit.map_or(0, millis), Relaxed);
     }
 
-    /// Whether a request may use a connection that was idle for so long. `repeatable`: it may be
-    /// sent again.
+    /// Whether a request may use a connection that has been idle for `idle`. `repeatable` is
+    /// whether the request may be retried.
     pub(crate) fn allows(&self, idle: Duration, round_trip: RoundTrip, repeatable: bool) -> bool {
         let stated = self.stated.load(Relaxed);
         if stated > 0 {
             return millis(idle + round_trip.connect) + MARGIN.min(stated / 2) < stated;
         }
+
         if repeatable {
             return true;
         }
+
         let arrives = millis(idle + round_trip.longest());
         let is_expected_open = millis(idle) <= BUSY_IDLE || arrives <= UNPROVEN;
         is_expected_open && !self.closes_early.load(Relaxed)
             || arrives <= self.survived.load(Relaxed) / 10 * 9
     }
 
-    /// A connection is still open after this idle time.
+    /// Records that a connection was still open after this idle time.
     pub(crate) fn survived(&self, idle: Duration) {
         let idle = millis(idle);
-        // Mostly it says nothing new, and all threads read it.
+        // The value rarely changes and all threads read it, so needless writes are avoided.
         if idle > self.survived.load(Relaxed) {
             self.survived.fetch_max(idle, Relaxed);
         }
     }
 
-    /// The target has closed a connection within this idle time.
+    /// Records that the target has closed a connection within this idle time.
     pub(crate) fn closed(&self, idle: Duration) {
         let idle = millis(idle);
         if idle <= self.survived.load(Relaxed) {
             self.survived.fetch_min(idle / 2, Relaxed);
         }
+
         if idle <= UNPROVEN {
             self.closes_early.store(true, Relaxed);
         }
@@ -73,7 +79,6 @@ impl IdleLimit {
 }
 
 impl RoundTrip {
-    /// The round trip of a connection whose TCP handshake took this long.
     pub(crate) fn new(connect: Duration) -> RoundTrip {
         RoundTrip { connect, fastest_response: MAX_HIDDEN_ROUND_TRIP }
     }
@@ -83,7 +88,7 @@ impl RoundTrip {
         self.fastest_response = self.fastest_response.min(after);
     }
 
-    /// The longest that the round trip to the target may be.
+    /// Returns an upper bound on the round trip to the target.
     fn longest(self) -> Duration {
         self.connect.max(self.fastest_response)
     }
@@ -93,12 +98,14 @@ fn millis(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// What every target is expected to keep, in ms: a quarter of the shortest usual limit.
+/// The idle time that is assumed safe for every target, in milliseconds. It is a quarter of the
+/// shortest common timeout.
 const UNPROVEN: u32 = 250;
-/// The idle time in ms that is expected to be safe at any distance, so that a busy client of a far
-/// or slow target needs no new connections.
+/// The idle time that is assumed safe at any distance, in milliseconds. It lets a busy client of a
+/// distant or slow target reuse its connections.
 const BUSY_IDLE: u32 = 100;
-/// How long before a stated limit the last request arrives, in ms; half of a shorter limit.
+/// How long before a configured timeout a request must arrive, in milliseconds. The margin is
+/// capped at half of the timeout.
 const MARGIN: u32 = 1_000;
 /// A response that takes longer than this shows a slow target, not a distant one.
 const MAX_HIDDEN_ROUND_TRIP: Duration = Duration::from_millis(500);

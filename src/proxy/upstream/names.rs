@@ -1,9 +1,9 @@
 //! The host name of a target and its replicas, shared by all threads. `resolve` sends the queries.
 //!
-//! The replicas are the IPv4 addresses in the last response of the resolver, or else its IPv6 addresses, so
-//! that all nodes agree on them. DNS does not say which two addresses are one host. A replica therefore
-//! falls back to an IPv6 address only while no other replica shows that IPv4 works. A failed query changes
-//! no address.
+//! The replicas are the IPv4 addresses of the last DNS response, or its IPv6 addresses if it has no
+//! IPv4 ones, so that all nodes agree on them. DNS does not reveal which IPv4 and IPv6 addresses
+//! belong to the same host. A replica therefore falls back to IPv6 only while no other replica
+//! proves that IPv4 works. A failed query leaves the addresses unchanged.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,36 +24,36 @@ use crate::upstream::happy_eyeballs;
 /// A host and a port. The address policy depends on both.
 pub(crate) type NameKey = (Arc<str>, u16);
 
-/// What is known about a name.
+/// A target's host name with its DNS state.
 #[derive(Debug)]
 pub(crate) struct Name {
     pub(crate) key: NameKey,
     state: watch::Sender<State>,
-    /// The resolver says that the name has no address any more.
+    /// Whether the resolver reports that the name no longer has an address.
     is_gone: AtomicBool,
     changes: Arc<NameChanges>,
-    /// While it is in use, it is resolved at multiples of `REFRESH` after this random moment. That spreads
+    /// A random start for the name's refresh schedule, which repeats every `REFRESH`. It spreads
     /// the queries of many names over time.
     phase: Instant,
-    /// Whether a task waits for the next such moment.
+    /// Whether a task is waiting for the name's next refresh.
     is_scheduled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last successful response, the preferred family first, and its time.
+    /// The addresses of the last successful response, with the preferred family first.
     found: Vec<IpAddr>,
     answered: Option<Instant>,
-    /// The allowed addresses of both families, in order.
+    /// The allowed addresses of the replicas' family, sorted. `fallbacks` holds the other family.
     replicas: Arc<[IpAddr]>,
     fallbacks: Vec<IpAddr>,
     /// The replicas that have accepted their last connection.
     working: BTreeSet<IpAddr>,
-    /// The queries that have failed since `answered`.
+    /// The number of failed queries since the last successful response.
     failures: u32,
     /// When the query in progress began.
     asked: Option<Instant>,
-    /// The earliest time to resolve the name again; none before the first query has ended.
+    /// The earliest time to resolve the name again. `None` until the first query has ended.
     due: Option<Instant>,
 }
 
@@ -68,9 +68,9 @@ pub(crate) struct NameChanges {
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) name: Arc<Name>,
-    /// None stands for any of them, until the name has been resolved.
+    /// The replica's address. `None` represents any replica until the name has been resolved.
     pub(crate) ip: Option<IpAddr>,
-    /// The address to which connecting has failed last, and until when it is tried after the others.
+    /// The address of the last failed connection, and until when that address is tried last.
     avoided: Mutex<Option<(IpAddr, Instant)>>,
 }
 
@@ -96,34 +96,37 @@ impl Name {
         })
     }
 
-    /// Empty until the name has been resolved to an address that may be connected to.
+    /// Returns the replicas' addresses. The list is empty until the name resolves to an allowed
+    /// address.
     pub(crate) fn replicas(&self) -> Arc<[IpAddr]> {
         self.state.borrow().replicas.clone()
     }
 
-    /// Whether its replicas are only the last ones that it had. They are then a last resort.
+    /// Whether the name no longer has an address. Its last known replicas are then used only as a
+    /// last resort.
     pub(crate) fn is_gone(&self) -> bool {
         self.is_gone.load(Relaxed)
     }
 
-    /// Whether it had addresses, and the resolver now denies them or has failed more than once.
+    /// Whether the name once resolved, but is now unknown to the resolver or has failed repeatedly.
     pub(crate) fn is_lost(&self) -> bool {
         self.is_gone() || self.state.borrow().failures > 1
     }
 
-    /// Whether there is a response younger than this.
+    /// Whether the last successful response is younger than `than`.
     pub(super) fn is_younger(&self, than: Duration) -> bool {
         self.state.borrow().answered.is_some_and(|at| at.elapsed() < than)
     }
 
-    /// When to resolve it next, if it is in use; none if no query has ended yet.
+    /// Returns the time of the name's next refresh, or `None` if no query has ended yet.
     fn next_query(&self) -> Option<Instant> {
         let earliest = self.state.borrow().due?.max(Instant::now());
         let periods = (earliest - self.phase).div_duration_f64(REFRESH).ceil();
         Some(self.phase + REFRESH.mul_f64(periods))
     }
 
-    /// Waits for the time of its next query, which is `first` for a new name. None if a task does already.
+    /// Returns a future that waits until the next query is due, which is at `first` for a new name.
+    /// Returns `None` if another task is already waiting.
     pub(super) fn schedule(
         self: &Arc<Name>,
         first: Instant,
@@ -131,22 +134,26 @@ impl Name {
         if self.is_scheduled.swap(true, Relaxed) {
             return None;
         }
+
         let name = self.clone();
         Some(async move {
             // A slow failure of the query in progress postpones the next one.
             let _ = name.state.subscribe().wait_for(|state| state.asked.is_none()).await;
             let due = name.next_query().unwrap_or(first);
-            // A name is watched for as long as it exists, so waiting must not keep it.
+
+            // A name is watched for as long as it exists, so this wait must not keep it alive.
             let weak = Arc::downgrade(&name);
             drop(name);
             tokio::time::sleep_until(due).await;
+
             let name = weak.upgrade()?;
             name.is_scheduled.store(false, Relaxed);
             Some(name)
         })
     }
 
-    /// When the query in progress began. Without one, the caller has to send it.
+    /// Claims the next query. Returns the start time of a query that is already running, or `None`
+    /// if the caller must send the query.
     pub(super) fn claim_query(&self, now: Instant) -> Option<Instant> {
         let mut running = None;
         self.state.send_if_modified(|state| {
@@ -157,15 +164,17 @@ impl Name {
         running
     }
 
-    /// Waits until a query has ended, and no other one is in progress.
+    /// Waits until at least one query has ended and none is in progress.
     pub(crate) async fn settled(&self) {
         let is_settled = |state: &State| state.asked.is_none() && state.due.is_some();
-        // The sender is alive.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.state.subscribe().wait_for(is_settled).await;
     }
 
-    /// Ends a query. A slow failure is likely to repeat, so a name may use only a fifth of the time of one
-    /// resolver thread.
+    /// Records the result of a query.
+    ///
+    /// A slow failure is likely to repeat. The next query is therefore delayed, so that the name
+    /// occupies a resolver thread for at most a fifth of the time.
     pub(crate) fn answer(
         &self,
         found: io::Result<Vec<IpAddr>>,
@@ -179,6 +188,7 @@ impl Name {
                 Err(error) => {
                     state.due = Some(now + MIN_PAUSE.max((now - begun) * 4));
                     state.failures += u32::from(state.answered.is_some());
+
                     let is_gone = dns::system::is_unknown_name(&error) && state.answered.is_some();
                     if is_gone && !self.is_gone.swap(true, Relaxed) {
                         let name = &*self.key.0;
@@ -191,14 +201,17 @@ impl Name {
                     return;
                 }
             };
+
             self.is_gone.store(false, Relaxed);
             state.failures = 0;
+
             let allowed: BTreeSet<_> = found.iter().copied().filter(|ip| is_allowed(*ip)).collect();
             let has_ipv4 = allowed.iter().any(IpAddr::is_ipv4);
             let replicas: Vec<_>;
             (replicas, state.fallbacks) = allowed.iter().partition(|ip| ip.is_ipv4() == has_ipv4);
             state.working.retain(|ip| allowed.contains(ip));
             (state.found, state.answered, state.due) = (found, Some(now), Some(begun + MIN_PAUSE));
+
             if *state.replicas != replicas {
                 state.replicas = replicas.into();
                 self.changes.changed.locked().insert(self.key.clone());
@@ -209,7 +222,8 @@ impl Name {
 }
 
 impl State {
-    /// The IPv6 address that may stand in for a replica.
+    /// Returns the IPv6 fallback address of a replica, unless another replica proves that IPv4
+    /// works.
     fn fallback(&self, replica: IpAddr) -> Option<IpAddr> {
         let rank = self.replicas.binary_search(&replica).ok()?;
         let fallback = self.fallbacks[rank.checked_rem(self.fallbacks.len())?];
@@ -222,14 +236,14 @@ impl Replica {
         Arc::new(Replica { name, ip, avoided: Mutex::default() })
     }
 
-    /// Whether it is what the name stands for at present.
+    /// Whether the name still resolves to this replica.
     pub(crate) fn is_current(&self) -> bool {
         let replicas = &self.name.state.borrow().replicas;
         self.ip.map_or(replicas.is_empty(), |ip| replicas.binary_search(&ip).is_ok())
     }
 
-    /// The addresses in the order in which a connection tries them. A request may have chosen a replica
-    /// just before its name lost it; any other one then stands in.
+    /// Returns the addresses to try, in order. If the replica has left DNS since the request chose
+    /// it, the name's current addresses are used instead.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
         let state = &*self.name.state.borrow();
         let mut addresses = match self.ip.map(|ip| (ip, state.replicas.binary_search(&ip))) {
@@ -237,26 +251,31 @@ impl Replica {
             Some((_, Err(rank))) => happy_eyeballs::order(&state.found, rank),
             None => happy_eyeballs::order(&state.found, 0),
         };
+
         if state.replicas.len() == 1 {
-            // Both addresses are one host, so the preference of the resolver applies (RFC 6724).
+            // With a single replica both addresses belong to one host, so the resolver's preference
+            // applies (RFC 6724).
             addresses.sort_by_key(|ip| ip.is_ipv4() != state.found[0].is_ipv4());
         }
+
         if let Some((avoided, _)) = self.avoided.locked().filter(|it| Instant::now() < it.1) {
             addresses.sort_by_key(|ip| *ip == avoided);
         }
         addresses
     }
 
-    /// Whether a connection to this other address may still stand in for it.
+    /// Whether `ip` is still this replica's fallback address.
     pub(super) fn falls_back_to(&self, ip: IpAddr) -> bool {
         self.ip.is_some_and(|own| self.name.state.borrow().fallback(own) == Some(ip))
     }
 
-    /// Records whether an address has accepted a connection. If not, the next ones try it last.
+    /// Records whether `ip` has accepted a connection. After a failure, later connections try that
+    /// address last.
     pub(super) fn connected(&self, ip: IpAddr, is_accepted: bool) {
         if !is_accepted {
             *self.avoided.locked() = Some((ip, Instant::now() + AVOIDED));
         }
+
         self.name.state.send_if_modified(|state| {
             if is_accepted && state.replicas.contains(&ip) {
                 state.working.insert(ip);
@@ -270,7 +289,7 @@ impl Replica {
 
 /// The time between the queries for a name that is in use.
 const REFRESH: Duration = Duration::from_secs(5);
-/// The least time between one of those and a query that a connection has needed.
+/// The minimum time between any query for a name and its next periodic refresh.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// How long an address is tried last after connecting to it has failed.
 const AVOIDED: Duration = Duration::from_secs(30);

@@ -1,4 +1,5 @@
-//! The parents of the cache, as traffic threads see them: relays that answer the misses of other nodes.
+//! The traffic threads' view of cache parents, which are relays that serve other nodes' cache
+//! misses.
 //!
 //! The control side (`node/traffic/parents.rs`) publishes the table and sets the state of each parent.
 //! Traffic threads only note their requests and failures.
@@ -28,19 +29,18 @@ pub struct Parents(BTreeMap<String, Vec<Arc<Parent>>>);
 pub struct Parent {
     pub node: NodeId,
     pub region: String,
-    /// Its address and state.
     pub relay: Arc<Relay>,
-    /// The nodes that have answered at its address.
+    /// The certificates of the nodes that have answered at the parent's address.
     pub certificates: Arc<SeenCertificates>,
-    /// The hash of its name.
+    /// The hash of the parent's node id.
     identity: u64,
-    /// When it last answered a probe or a request, in nanoseconds of the clock.
+    /// When the parent last answered a probe or request, as a `Moment` in nanoseconds.
     answered: AtomicU64,
     /// Whether a request has asked for a probe since `take_suspected`.
     is_suspected: AtomicBool,
     /// Wakes the prober.
     wake: Arc<Notify>,
-    /// Whether the control side has replaced it, so that it gets no more requests.
+    /// Whether the control side has replaced this parent, so that it gets no more requests.
     is_retired: AtomicBool,
 }
 
@@ -53,7 +53,6 @@ impl Parents {
         parents
     }
 
-    /// Whether no region has parents.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -63,12 +62,13 @@ impl Parents {
         self.0.keys().map(String::as_str)
     }
 
-    /// The parent with this path, if it may get requests.
+    /// Returns the parent with this path, if it is in service.
     pub(crate) fn in_service(&self, path: Path) -> Option<&Arc<Parent>> {
         self.0.values().flatten().find(|parent| parent.relay.path == path && parent.is_in_service())
     }
 
-    /// The parents of a region that get the misses of a key, in the order in which they are tried.
+    /// Returns the region's parents for the cache misses of `key`, in the order in which they are
+    /// tried.
     pub(crate) fn for_key(
         &self,
         region: &str,
@@ -82,13 +82,14 @@ impl Parents {
 }
 
 impl Parent {
-    /// A parent whose prober waits for `wake`.
+    /// Creates a parent. `wake` is notified when a request asks for a probe.
     pub fn new(node: NodeId, region: String, address: SocketAddr, wake: Arc<Notify>) -> Parent {
         let certificates = Arc::<SeenCertificates>::default();
         let endpoint = Endpoint::of_parent(address, &region, certificates.clone());
         let identity = hash::identity(node.as_str().as_bytes());
         let mut relay = Relay::new(node.as_str().into(), endpoint, address);
         relay.path = Path::Parent(identity);
+
         Parent {
             relay: Arc::new(relay),
             identity,
@@ -102,22 +103,21 @@ impl Parent {
         }
     }
 
-    /// Whether it may get requests.
     pub(crate) fn is_in_service(&self) -> bool {
         self.relay.is_reachable() && !self.relay.is_draining() && !self.is_retired.load(SeqCst)
     }
 
-    /// No request that begins from now on uses it, even with a table that was loaded earlier.
+    /// Takes the parent out of service, even for new requests that use an older table.
     pub fn retire(&self) {
         self.is_retired.store(true, SeqCst);
     }
 
-    /// It has answered a probe or a request.
+    /// Records that the parent has answered a probe or a request.
     pub fn note_answer(&self, now: Moment) {
         self.answered.fetch_max(now.as_nanos(), Relaxed);
     }
 
-    /// Whether it has answered a probe or a request after this moment.
+    /// Whether the parent has answered a probe or a request after `moment`.
     pub fn has_answered_since(&self, moment: Moment) -> bool {
         self.answered.load(Relaxed) > moment.as_nanos()
     }

@@ -1,8 +1,9 @@
-//! Whether the network path to an endpoint was lost, for the connections of all traffic threads.
+//! Tracks outages of the network path to an endpoint, across the connections of all traffic
+//! threads.
 //!
-//! After a repair, the kernel may take many seconds to retransmit the old bytes of a connection, and new
-//! requests would wait behind them. So a connection that has received nothing since a loss gets no
-//! further request. One that still receives has shown that it works, and stays in use.
+//! After an outage, the kernel may take many seconds to retransmit a connection's old bytes, and
+//! new requests would queue behind them. A connection is therefore reused only if it has received
+//! data since the last outage.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -11,22 +12,22 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use crate::upstream::endpoint::Learned;
 
-/// From so many missed acknowledgements on, more than a single packet has been lost.
+/// The number of missed acknowledgements that indicates an outage rather than one lost packet.
 pub(super) const LOST_AFTER_MISSES: u32 = 2;
 
-/// What is known about the path to one endpoint.
+/// The shared state of the network path to one endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct PathState {
     losses: AtomicU32,
-    /// Whether it leads to a relay that fails its probes.
+    /// Whether the endpoint is a relay that fails its probes.
     is_down: AtomicBool,
 }
 
-/// The path as one connection sees it.
+/// One connection's view of the network path to its endpoint.
 #[derive(Clone, Default)]
 pub(crate) struct Path {
     learned: Arc<Learned>,
-    /// The number of losses when the connection last received something.
+    /// The path's loss count when the connection last received data.
     survived: Cell<u32>,
 }
 
@@ -50,9 +51,10 @@ impl Path {
         self.survived.set(self.learned.path.losses.load(Relaxed));
     }
 
-    /// Records that the packets of the connection get no answer.
+    /// Reports the path as lost, because the connection's packets are not acknowledged.
     pub(super) fn report_loss(&self) {
-        // The other victims of a known loss must not discredit the connections since its repair.
+        // Reporting a known loss again would also disqualify the connections opened since the
+        // recovery.
         if !self.is_lost() {
             self.learned.path.losses.fetch_add(1, Relaxed);
         }
@@ -63,7 +65,7 @@ impl Path {
         self.survived.get() != self.learned.path.losses.load(Relaxed)
     }
 
-    /// Whether that is so, and the relay still fails its probes.
+    /// Whether the path is lost for this connection, and the relay still fails its probes.
     pub(super) fn is_down(&self) -> bool {
         self.is_lost() && self.fails_probes()
     }
@@ -73,7 +75,8 @@ impl Path {
         self.learned.path.is_down.load(Relaxed)
     }
 
-    /// Whether a transit relay acknowledges the packets, and not the other end.
+    /// Whether the path is a detour, where the transit relay rather than the far end acknowledges
+    /// packets.
     pub(super) fn is_detour(&self) -> bool {
         self.learned.transit_region.is_some()
     }

@@ -25,7 +25,8 @@ impl PathToTarget<'_> {
         self.target.learned.paths.update(|it| it.failed(self.subject, self.path(), evidence, now));
     }
 
-    /// Logs that requests avoid the path, unless that is known. `evidence` says in words what has happened.
+    /// Logs that requests avoid the path, unless this has already been logged. `evidence` describes
+    /// the failure.
     pub(crate) fn log_failure(&self, evidence: &str, now: Moment) {
         if !self.target.learned.paths.update(|it| it.claim_log(self.subject, self.path(), now)) {
             return;
@@ -49,6 +50,7 @@ impl PathToTarget<'_> {
         if !paths.has_failures() {
             return;
         }
+
         let was_logged = paths.update(|it| it.reached(self.subject, self.path(), now));
         if !was_logged {
             return;

@@ -1,11 +1,15 @@
 //! The connection pool of a traffic thread: last in, first out.
 //!
-//! Threads share no connections. Those that a client may be authenticated on are in `connection_auth`.
-//! Invariants: an HTTP/1.1 connection with unread or unsent bytes is never reused; idle
-//! connections stay within the `idle_budget`, none longer than `IDLE_AGE` or than the target
-//! announces. An HTTP/2 connection carries as many exchanges as the target allows. Only one is
-//! opened at a time, so that a burst does not open one per request. Connections to relays are
-//! opened in `background`, and `bulk` keeps requests away from large transfers.
+//! Threads share no connections. Connections bound to an authenticated client are kept in
+//! `connection_auth`. `background` opens connections to relays, and `bulk` keeps requests away from
+//! large transfers.
+//!
+//! Invariants:
+//! - An HTTP/1.1 connection with unread or unsent bytes is never reused.
+//! - Idle connections stay within the `idle_budget`, `IDLE_AGE` and the target's announced timeout.
+//! - An HTTP/2 connection carries as many exchanges as the target allows.
+//! - HTTP/2 connections to a target are opened one at a time, so that a burst does not open one per
+//!   request.
 
 mod background;
 mod bulk;
@@ -58,11 +62,11 @@ pub(crate) struct Pool {
 /// The state of a target that may speak HTTP/2.
 #[derive(Default)]
 struct SharedState {
-    /// The last connection is preferred.
+    /// The HTTP/2 connections, of which the last is preferred.
     connections: Vec<Rc<Multiplexed>>,
-    /// Held while a connection is opened.
+    /// A lock that is held while a connection is being opened.
     opening: Arc<Mutex<()>>,
-    /// Held while spare connections are opened. No request waits for those.
+    /// A separate lock for opening spare connections, so that no request waits for a spare.
     opening_spares: Arc<Mutex<()>>,
     /// Whether the target has negotiated HTTP/1.1.
     http1: bool,
@@ -73,7 +77,7 @@ pub(crate) struct Lease {
     carrier: Carrier,
     /// Whether the connection was used before, so that the target may have closed it.
     pub(crate) reused: bool,
-    /// For how long it was idle before.
+    /// How long the connection was idle before this lease.
     idle: Duration,
     /// Whether the connection must not be reused.
     spoilt: bool,
@@ -104,8 +108,8 @@ impl Pool {
         })
     }
 
-    /// Returns the most recently used connection to the target that can be reused, if there is one.
-    /// `repeatable`: the request may be sent again if the target closes the connection meanwhile.
+    /// Leases the most recently used connection to the target that can be reused. `repeatable` is
+    /// whether the request may be retried if the target closes the connection.
     pub(crate) fn kept(
         self: &Rc<Self>,
         to: &Endpoint,
@@ -118,16 +122,20 @@ impl Pool {
         {
             return Some(self.lease_shared(connection, to));
         }
+
         let limit = &to.learned.idle_limit;
         let mut kept = self.idle.borrow_mut();
         let kept = kept.get_mut(to)?;
+
         let mut is_known_safe = kept.last()?.is_safe(limit, repeatable, now);
         if !is_known_safe {
             // The oldest connection that is still open may prove that the target keeps them longer.
             let oldest_open = kept.iter_mut().position(|idle| idle.check(limit, now));
             kept.drain(..oldest_open.unwrap_or(kept.len()));
         }
-        // If the newest is not safe, none is: those before it have been idle for longer.
+
+        // If the newest connection is not safe, none is, because the others have been idle for
+        // longer.
         while let Some(mut idle) = kept.pop_if(|idle| {
             std::mem::take(&mut is_known_safe) || idle.is_safe(limit, repeatable, now)
         }) {
@@ -141,7 +149,7 @@ impl Pool {
         None
     }
 
-    /// Whether an HTTP/2 connection has room for a request at once.
+    /// Whether a pooled HTTP/2 connection can take a request right now.
     pub(crate) fn has_shared(&self, to: &Endpoint) -> bool {
         self.with_capacity(to).is_some()
     }
@@ -158,8 +166,8 @@ impl Pool {
         Some(lease)
     }
 
-    /// Opens a connection for a request that authenticates it; also returns the round trip. It speaks
-    /// HTTP/1.1 if the target does, since over HTTP/2 such authentication does not work.
+    /// Opens a connection for NTLM or Negotiate, and returns it with its round trip. HTTP/1.1 is
+    /// preferred, because connection-bound authentication does not work over HTTP/2.
     pub(crate) async fn open_for_connection_auth(
         self: &Rc<Self>,
         to: &Endpoint,
@@ -169,12 +177,13 @@ impl Pool {
         if !for_tunnel && matches!(opened, Err(Failure::NoUpgrade)) {
             opened = self.dial(to, false).await;
         }
+
         let (opened, rtt) = opened?;
         Ok((self.lease(Carrier::apart(opened), false, to), Some(rtt)))
     }
 
-    /// Opens a connection; also returns the round trip, or `None` where another request has opened
-    /// the connection in the meantime.
+    /// Opens a connection, and returns it with its round trip. The round trip is `None` if another
+    /// request has meanwhile opened a connection that can be shared.
     pub(crate) async fn open(
         self: &Rc<Self>,
         to: &Endpoint,
@@ -185,10 +194,12 @@ impl Pool {
         if opening.is_some()
             && let Some(connection) = self.with_capacity_soon(to).await
         {
-            // Released first, so that the next connection can be opened ahead.
+            // The lock is released first, so that `lease_shared` can open the next connection in
+            // advance.
             drop(opening);
             return Ok((self.lease_shared(connection, to), None));
         }
+
         match opening {
             Some(opening) if to.is_relay => self.open_in_background(to, opening).await,
             _ => self.open_new(to, for_tunnel).await,
@@ -205,6 +216,7 @@ impl Pool {
         if to.is_named_by_host {
             self.make_room_for_name(to);
         }
+
         let carrier = match opened {
             Opened::Http1(connection) => {
                 if to.may_be_shared(for_tunnel) {
@@ -214,8 +226,10 @@ impl Pool {
             }
             Opened::Http2(connection) => Carrier::http2(self.share(to, *connection)),
         };
+
         let mut lease = self.lease(carrier, false, to);
-        // A connection that did not become a tunnel is not reused: later requests may use HTTP/2.
+        // A connection for a tunnel was limited to HTTP/1.1. It is not reused, so that later
+        // requests can use HTTP/2.
         lease.spoilt = for_tunnel && !to.http1_only && to.address.scheme == Scheme::Https;
         Ok((lease, Some(rtt)))
     }
@@ -232,8 +246,8 @@ impl Pool {
         Ok((lease, Some(rtt)))
     }
 
-    /// Opens a connection for a health check, independent of pooled ones: their faults say nothing
-    /// about the target.
+    /// Opens a fresh connection for a health check, because the failure of a pooled connection
+    /// proves nothing about the target.
     pub(crate) async fn open_apart(self: &Rc<Self>, to: &Endpoint) -> Result<Lease, Failure> {
         let (opened, _) = self.dialer.open(to, false).await?;
         Ok(self.lease(Carrier::apart(opened), false, to))
@@ -244,7 +258,8 @@ impl Pool {
         self.dialer.addresses(to).await
     }
 
-    /// Opens a connection; closes idle ones first if there are no file descriptors left.
+    /// Opens a connection. If file descriptors have run out, closes the idle connections and tries
+    /// again.
     async fn dial(&self, to: &Endpoint, for_tunnel: bool) -> Result<(Opened, Duration), Failure> {
         let mut opened = self.dialer.open(to, for_tunnel).await;
         if matches!(opened, Err(Failure::Overloaded)) {
@@ -253,6 +268,7 @@ impl Pool {
             }
             opened = self.dialer.open(to, for_tunnel).await;
         }
+
         opened.inspect(|(connection, _)| {
             let remote = connection.remote();
             self.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
@@ -270,20 +286,22 @@ impl Pool {
         self.dialer.reach(to).await
     }
 
-    /// Waits until no other request opens a connection to the target; `None` where it speaks
-    /// HTTP/1.1, so that each request needs a connection.
+    /// Acquires the lock for opening a connection to the target. Returns `None` for an HTTP/1.1
+    /// target, where each request needs its own connection.
     async fn wait_to_open(&self, to: &Endpoint) -> Option<OwnedMutexGuard<()>> {
         let speaks_http1 = || self.shared.borrow().get(to).is_some_and(|known| known.http1);
         if speaks_http1() {
             return None;
         }
+
         let opening = self.shared.borrow_mut().entry(to.clone()).or_default().opening.clone();
         let held = opening.lock_owned().await;
         Some(held).filter(|_| !speaks_http1())
     }
 
     fn share(self: &Rc<Self>, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
-        // Connections to relays are few, and a new one takes several round trips between regions.
+        // Connections to relays are exempt from the idle budget. They are few, and reopening one
+        // takes several round trips between regions.
         if !to.is_relay {
             connection.count_in(self.budget.clone());
         }
@@ -294,7 +312,8 @@ impl Pool {
         let known = shared.entry(to.clone()).or_default();
         known.http1 = false;
         known.connections.retain(|other| other.is_good());
-        // A spare comes last in the choice, because its congestion window is still small.
+
+        // A spare has the lowest preference, because its congestion window is still small.
         let position = if connection.is_spare { 0 } else { known.connections.len() };
         known.connections.insert(position, connection.clone());
         connection
@@ -305,8 +324,8 @@ impl Pool {
         shared.get(to)?.least_occupied().cloned()
     }
 
-    /// The same; waits for the settings of a new connection, which say how many exchanges it
-    /// carries.
+    /// Returns an HTTP/2 connection with capacity. If there is none, first waits for a new
+    /// connection's SETTINGS, which state its stream limit.
     async fn with_capacity_soon(&self, to: &Endpoint) -> Option<Rc<Multiplexed>> {
         let found = self.with_capacity(to);
         if found.is_none()
@@ -319,11 +338,12 @@ impl Pool {
         found
     }
 
-    /// The connection whose settings are worth waiting for. There is none if another connection has
-    /// a limit of one exchange, or if the settings did not arrive for long.
+    /// Returns the newest connection whose SETTINGS are worth waiting for. Returns `None` if any
+    /// connection allows only one stream, or its SETTINGS are overdue.
     fn without_settings(&self, to: &Endpoint) -> Option<Rc<Multiplexed>> {
         let shared = self.shared.borrow();
         let good = shared.get(to)?.connections.iter().filter(|it| it.is_good());
+
         let mut newest = None;
         for connection in good {
             match connection.max_streams() {
@@ -376,8 +396,8 @@ impl Carrier {
         }
     }
 
-    /// Sends the rest of a request in a task of its own until it is sent or times out; `counted` is
-    /// dropped then.
+    /// Finishes sending the request in a separate task, and drops the guard `counted` on completion
+    /// or timeout.
     pub(crate) fn finish_in_background(
         self,
         timeouts: BodyTimeouts,
@@ -392,7 +412,6 @@ impl Carrier {
 }
 
 impl Lease {
-    /// Whether the exchange uses HTTP/2.
     pub(crate) fn is_http2(&self) -> bool {
         matches!(self.carrier, Carrier::Http2(_))
     }
@@ -411,7 +430,6 @@ impl Lease {
         }
     }
 
-    /// Begins an exchange over HTTP/2.
     pub(crate) fn begin_http2(&mut self, request: Request<RequestBody>) {
         if let Carrier::Http2(exchange) = &mut self.carrier {
             exchange.ask(request);
@@ -448,12 +466,10 @@ impl Lease {
         }
     }
 
-    /// The exchange, if it uses HTTP/2.
     pub(crate) fn http2(&mut self) -> Option<&mut Exchange> {
         if let Carrier::Http2(exchange) = &mut self.carrier { Some(exchange) } else { None }
     }
 
-    /// The next frame of the response's body.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -466,7 +482,6 @@ impl Lease {
         }
     }
 
-    /// The size of the rest of the response's body.
     pub(crate) fn size_hint(&self) -> SizeHint {
         let left = match &self.carrier {
             Carrier::Http1(connection) => connection.left(),
@@ -477,7 +492,6 @@ impl Lease {
         left.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 
-    /// Whether the response's body is complete.
     pub(crate) fn is_end_stream(&self) -> bool {
         match &self.carrier {
             Carrier::Http2(exchange) => exchange.is_end_stream(),
@@ -485,8 +499,8 @@ impl Lease {
         }
     }
 
-    /// Sends the rest of the request in a task of its own, so that it continues while the client
-    /// does not read the response.
+    /// Sends the rest of the request in a separate task, so that the upload continues while the
+    /// client is not reading the response.
     pub(crate) fn send_in_background(&mut self) {
         let sending = matches!(&self.carrier, Carrier::Http1(connection) if !connection.is_sent());
         if sending && let Carrier::Http1(connection) = self.take() {
@@ -494,8 +508,8 @@ impl Lease {
         }
     }
 
-    /// Keeps the connection for this client from now on: either side has used authentication that applies
-    /// to the connection.
+    /// Binds the connection to `client`, because either side has used connection-bound
+    /// authentication.
     pub(crate) fn belongs_to(&mut self, client: &Rc<BoundConnections>) {
         self.owner = Some(client.clone());
     }
@@ -507,7 +521,7 @@ impl Lease {
         }
     }
 
-    /// The target has closed the connection while it was idle, or is assumed to have.
+    /// Records that the target has presumably closed the connection while it was idle.
     pub(crate) fn closed_while_idle(&self) {
         self.endpoint.learned.idle_limit.closed(self.idle);
     }
@@ -521,9 +535,10 @@ impl Lease {
         }
     }
 
-    /// Ends an exchange with a complete response, and returns its connection to the pool if nothing
-    /// is left of the exchange. Otherwise returns the rest of the request, which ends when it is
-    /// dropped.
+    /// Ends an exchange whose response is complete, and pools the connection if it can be reused.
+    ///
+    /// If the request is still being sent, returns its carrier instead. Dropping the carrier
+    /// cancels the upload.
     pub(crate) fn give_back(&mut self) -> Option<Carrier> {
         let connection = match self.take() {
             Carrier::Http1(connection) => connection,
@@ -536,6 +551,7 @@ impl Lease {
             }
             Carrier::Http2(_) | Carrier::Over => return None,
         };
+
         if !self.spoilt && connection.is_clean() {
             connection.remote.watch.release();
             match &self.owner {
@@ -552,7 +568,7 @@ impl Lease {
         connection.send_hello(hello).await
     }
 
-    /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
+    /// Converts an HTTP/1.1 connection into a tunnel's stream and the bytes already read from it.
     pub(crate) fn into_stream(mut self) -> Option<(Box<Watched>, Bytes)> {
         match self.take() {
             Carrier::Http1(connection) => Some(connection.into_parts()),
@@ -567,10 +583,12 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // An HTTP/2 connection becomes idle with the end of its last exchange.
+        // The carrier is dropped before the budget is enforced, because an HTTP/2 connection
+        // becomes idle when its last exchange ends.
         if let Carrier::Http1(mut connection) = self.take() {
             connection.abandon();
         }
+
         self.pool.budget.exchange_ended();
         self.pool.enforce_budget();
     }
@@ -578,5 +596,5 @@ impl Drop for Lease {
 
 /// How long a burst waits for a target's settings before it opens more connections.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for other threads to close their idle connections.
+/// How long to wait for other threads to close their idle connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);

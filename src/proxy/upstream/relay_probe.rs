@@ -1,8 +1,8 @@
 //! Sends one probe to a relay. `engine::relays::health` decides when, and `listener::relay_probes` answers.
 //!
-//! A probe needs an answer from the process of the relay, so it fails where only the kernel still
-//! accepts connections. Relays of releases without the protocol for probes get a PING of HTTP/2, which
-//! they neither log nor count. Only the padded protocol has large probes.
+//! The relay's process must answer, so a probe fails if only the kernel still accepts connections.
+//! Older relays without the probe protocol get an HTTP/2 PING, which they neither log nor count.
+//! Only the padded protocol supports large probes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,16 +22,17 @@ use crate::transport::node_identity::{
 };
 use crate::upstream::relays::{Link, Relaying};
 
-/// The answer to a probe with the connection for the next one, or why there is no answer.
+/// A probe's answer and the connection to reuse for the next probe, or the failure.
 pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
 
 /// A connection that carries only probes.
 pub struct ProbeConnection {
     relay: NodePeer,
     protocol: Protocol,
-    /// That of the last probe.
+    /// The round-trip time of the last probe.
     pub round_trip: Duration,
-    /// Whether the last probe has opened it, because the other side had closed the one before.
+    /// Whether the last probe had to open this connection because the previous one was no longer
+    /// usable.
     pub is_replacement: bool,
 }
 
@@ -57,7 +58,7 @@ pub async fn probe(
     probe_over(relaying, region, size, kept, relaying.link_to(region, address)).await
 }
 
-/// The same through a detour, whose relay in the region `transit_region` has this address.
+/// Probes a relay through a detour. `address` belongs to the transit relay in `transit_region`.
 pub async fn probe_detour(
     relaying: &Relaying,
     region: &str,
@@ -82,7 +83,9 @@ async fn probe_over(
     new_link: impl Future<Output = Result<Box<dyn Link>, Failure>>,
 ) -> ProbeResult {
     let is_replacement = kept.is_some();
-    // The relay may have a new certificate, if the one of this connection is no longer valid.
+
+    // A connection whose certificate is no longer valid is replaced, because the relay may have a
+    // new certificate.
     if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
         match (ProbeConnection { is_replacement: false, ..kept }).ask(size).await {
             // The relay may have closed the connection, for example in a hand-over.
@@ -90,6 +93,7 @@ async fn probe_over(
             result => return result,
         }
     }
+
     let opening = async { ProbeConnection::open(relaying, region, new_link.await?).await };
     let opened = timeout(CONNECT_TIMEOUT, opening).await.map_err(|_| Failure::ConnectTimeout)??;
     ProbeConnection { is_replacement, ..opened }.ask(size).await
@@ -107,6 +111,7 @@ impl ProbeConnection {
     ) -> Result<ProbeConnection, Failure> {
         let protocols = [RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN];
         let (stream, relay) = relaying.handshake(stream, Some(region), &protocols).await?;
+
         let protocol = match stream.get_ref().1.alpn_protocol() {
             Some(RELAY_PADDED_PROBE_ALPN) => Protocol::Padded(Box::new(stream)),
             Some(RELAY_PROBE_ALPN) => Protocol::SingleBytes(Box::new(stream)),
@@ -122,16 +127,19 @@ impl ProbeConnection {
 
     async fn ask(mut self, size: ProbeSize) -> ProbeResult {
         let node = NodeId::parse(&self.relay.name).ok_or(Failure::TlsCertificate)?;
+
         let begun = Instant::now();
         let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange(size)).await;
         let is_draining = answered.map_err(|_| Failure::ResponseTimeout)??;
         self.round_trip = begun.elapsed();
+
         Ok((ProbeAnswer { node, is_draining }, self))
     }
 }
 
 impl Protocol {
-    /// Sends a probe and waits for the answer. Returns whether the relay is draining, if it says.
+    /// Sends a probe and waits for the answer. Returns whether the relay is draining, or `None` if
+    /// the protocol cannot report that.
     async fn exchange(&mut self, size: ProbeSize) -> Result<Option<bool>, Failure> {
         match self {
             Protocol::Padded(stream) => {
@@ -151,7 +159,8 @@ impl Protocol {
     }
 }
 
-/// Sends a probe whose answer has so much padding. Returns whether the relay is draining.
+/// Sends a probe and reads an answer with `padding` extra bytes. Returns whether the relay is
+/// draining.
 async fn send(
     stream: &mut TlsStream<Box<dyn Link>>,
     probe: &[u8],
@@ -167,11 +176,13 @@ async fn send(
     Ok(answer[0] == PROBE_DRAINING)
 }
 
-/// Fills a packet of Ethernet's size, and exceeds that size where both ends use jumbo frames.
+/// The padding of a large probe. It fills an Ethernet packet, and exceeds that size if both ends
+/// use jumbo frames.
 const LARGE_PADDING: u16 = 1_500;
-/// The probe of the protocol without padding. Relays answer any value.
+/// The byte that the unpadded protocol sends as a probe. Relays answer any value.
 const PROBE: u8 = b'?';
-/// For TCP and TLS: two round trips between continents and one lost packet, or the four of a detour.
+/// The timeout for TCP and TLS. It allows two intercontinental round trips and one lost packet, or
+/// the four round trips of a detour.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For the answer: one round trip, and one lost packet.
+/// The timeout for a probe's answer. It allows one round trip and one lost packet.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

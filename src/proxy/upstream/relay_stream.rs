@@ -1,7 +1,7 @@
 //! The connection to a relay, which fails once the certificate of the relay is revoked.
 //!
-//! Requests, tunnels and the pool see that as any other broken connection, so none of them needs to
-//! know of revocations.
+//! A revocation looks like any other broken connection, so requests, tunnels and the pool need not
+//! handle it.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -15,7 +15,6 @@ use tokio::net::TcpStream;
 use crate::transport::node_identity::NodePeer;
 use crate::upstream::stream::Stream;
 
-/// A connection to a relay.
 pub(super) struct RelayStream<T> {
     inner: T,
     /// Resolves when the relay is revoked; `None` after that.
@@ -28,13 +27,15 @@ impl<T: Unpin> RelayStream<T> {
         RelayStream { inner, revocation: Some(revocation) }
     }
 
-    /// The connection, unless the relay was revoked. A revocation wakes the task.
+    /// Returns the inner stream, or an error if the relay has been revoked. A later revocation
+    /// wakes the task.
     fn checked(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut T>> {
         if let Some(revocation) = &mut self.revocation
             && revocation.as_mut().poll(cx).is_pending()
         {
             return Ok(Pin::new(&mut self.inner));
         }
+
         self.revocation = None;
         Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the relay was revoked"))
     }

@@ -1,9 +1,10 @@
 //! Relays: nodes of other regions, which pass requests on to targets that only their region reaches.
 //!
-//! Which requests use one is decided in `routing::plan`. The state of a relay is decided in
-//! `engine::relays::health`: traffic threads only read it, and note their requests and failures.
-//! Invariant: a relay shows the certificate of a node of its region, so that no other program gets
-//! requests.
+//! `routing::plan` decides which requests use a relay, and `engine::relays::health` decides each
+//! relay's state. Traffic threads only read that state and record their requests and failures.
+//!
+//! Invariant: a relay must present a node certificate of its region, so that no other program
+//! receives requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,24 +41,25 @@ use crate::upstream::tls::ClosingTls;
 /// What traffic threads need to relay requests.
 #[derive(Clone, Default)]
 pub struct Relaying {
-    /// Of this node.
+    /// This node's region.
     pub region: Arc<str>,
     pub relays: Arc<ArcSwap<Relays>>,
-    /// The relays that answer the misses of the cache.
+    /// The parents that serve this node's cache misses.
     pub parents: Arc<ArcSwap<Parents>>,
     /// The purges that this node has applied, which it compares with those of parents and children.
     pub purges: PurgeProgress,
-    /// Takes the purges of clients to the fleet.
+    /// The queue that forwards clients' purges to the fleet.
     pub purge_queue: Option<Arc<PurgeQueue>>,
-    /// None: the node has no certificate, and neither sends requests to relays nor is one.
+    /// This node's certificate. Without one, the node neither uses relays nor acts as one.
     pub identity: Option<Arc<dyn NodeIdentity>>,
-    /// Where other nodes send requests.
+    /// The addresses at which this node accepts relayed requests.
     pub listen: Vec<SocketAddr>,
-    /// Whether this node is taken out of service, which it says in its answers to probes.
+    /// Whether this node is being taken out of service. Its answers to probes report this.
     pub is_draining: Arc<AtomicBool>,
-    /// The tunnels that it carries for each other node. None if it neither carries nor takes detours.
+    /// The number of tunnels that this node carries for each other node. `None` if this node
+    /// neither carries nor uses detours.
     pub tunnels: Option<Arc<Mutex<BTreeMap<String, usize>>>>,
-    /// For probes and tunnels in demonstrations.
+    /// The simulated distance for probes and tunnels in demonstrations.
     pub distance: Option<Distance>,
 }
 
@@ -66,34 +68,35 @@ pub(crate) trait Link: Stream + Send {}
 
 impl<T: Stream + Send> Link for T {}
 
-/// The relays that this node knows, by region. The detours to a region follow its relays.
+/// The relays that this node knows, by region. Each list has the relays first, then the detours.
 #[derive(Default)]
 pub struct Relays(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
 
 /// One relay, or a detour that leads to one.
 pub struct Relay {
-    /// The name of the node; its address where that is not known.
+    /// The relay's node name, or its address if the name is unknown.
     pub node: Box<str>,
     pub endpoint: Endpoint,
-    /// Of a detour, it is that of the transit relay.
+    /// The address to connect to. For a detour, this is the transit relay's address.
     pub address: SocketAddr,
-    /// Present if it is a detour.
+    /// The transit relay, if this is a detour.
     pub through: Option<Middle>,
-    /// Identifies it to plans, and in the `PathHealth` of targets.
+    /// The relay's identity in plans and in the `PathHealth` of targets.
     pub path: Path,
-    /// Whether it has shown that it obeys the `Expiry` of writes. Relays up to 0.5.0 do not.
+    /// Whether the relay is known to obey the `Expiry` of writes. Relays up to 0.5.0 do not.
     pub(crate) drops_late_writes: AtomicBool,
-    /// Whether it is a detour that requests try first.
+    /// Whether this is a detour that requests try first.
     is_taken: AtomicBool,
     /// A random number, from which each thread derives its own order of relays.
     seed: u64,
     /// The discriminant of a `RelayState`.
     state: AtomicU8,
-    /// Whether it got a request since `take_requested`.
+    /// Whether the relay has been sent a request since the last `take_requested`.
     requested: AtomicBool,
-    /// Whether another node asked for a tunnel to it since `take_tunnelled`.
+    /// Whether another node has asked for a tunnel to this relay since the last `take_tunnelled`.
     tunnelled: AtomicBool,
-    /// Whether a request failed at it since `take_failed`. It is unreachable while this is set.
+    /// Whether a request to this relay has failed since the last `take_failed`. The relay is
+    /// treated as unreachable while this is set.
     failed: AtomicBool,
 }
 
@@ -103,12 +106,12 @@ pub struct Middle {
     pub node: String,
     pub region: String,
     pub address: SocketAddr,
-    /// A detour with another number shares no connection with this one.
+    /// The detour's generation. Detours of different generations share no connections.
     pub generation: u32,
 }
 
 impl Relaying {
-    /// The region of a target that this node reaches over relays only.
+    /// Returns the target's region if this node can reach the target only through relays.
     pub(crate) fn elsewhere<'a>(&self, target: &'a TargetAddress) -> Option<&'a str> {
         target.via.as_deref().filter(|_| !target.is_reached_from(&self.region))
     }
@@ -131,10 +134,12 @@ impl Relaying {
         if let Some(delay) = &delay {
             tokio::time::sleep(delay() * 2).await;
         }
+
         let stream = TcpStream::connect(at).await.map_err(|_| Failure::ConnectRefused)?;
-        // Without the option it is slower, not wrong.
+        // An error is ignored, because it only makes the connection slower.
         let _ = stream.set_nodelay(true);
         tcp::enable_quick_keep_alive(&stream);
+
         Ok(match delay {
             Some(delay) => Box::new(Delayed::varying(stream, delay)),
             None => Box::new(stream),
@@ -151,6 +156,7 @@ impl Relaying {
         let alpn = if for_tunnel { RELAY_HTTP1_ALPN } else { RELAY_ALPN };
         let region = endpoint.address.via.as_deref();
         let (stream, relay) = self.handshake(stream, region, &[alpn]).await?;
+
         let relay = Arc::new(relay);
         if let Some(certificates) = &endpoint.learned.certificates {
             certificates.add(&relay);
@@ -158,7 +164,8 @@ impl Relaying {
         Ok(Box::new(RelayStream::new(ClosingTls::new(stream), relay)))
     }
 
-    /// Sets up TLS and one of these protocols with a node whose certificate names this region.
+    /// Performs a TLS handshake with a node. Fails unless the node's certificate names `region` and
+    /// one of `protocols` is negotiated.
     pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -168,17 +175,20 @@ impl Relaying {
         // A provisional node has no certificate yet.
         let identity = self.identity.as_deref().filter(|identity| identity.has_certificate());
         let identity = identity.ok_or(Failure::TlsCertificate)?;
+
         let connector = TlsConnector::from(Arc::new(client_config(identity, protocols)));
-        // Certificates tell who their holders are; the name is not compared.
+        // The certificate itself identifies the node, so the server name is not verified.
         let name = ServerName::try_from("tradewind").map_err(|_| Failure::Internal)?;
         let stream = connector.connect(name, stream).await.map_err(|why| {
             tracing::debug!(%why, "no TLS with a relay");
             Failure::TlsFailed
         })?;
+
         let session = stream.get_ref().1;
         let peer = identity.peer(session.peer_certificates().unwrap_or_default());
         let relay = peer.filter(|peer| Some(&*peer.region) == region);
         let relay = relay.ok_or(Failure::TlsCertificate)?;
+
         if !session.alpn_protocol().is_some_and(|alpn| protocols.contains(&alpn)) {
             return Err(Failure::TlsFailed);
         }
@@ -187,7 +197,8 @@ impl Relaying {
 }
 
 impl Relays {
-    /// These relays, each with its region and name. What is known of them is kept from `before`.
+    /// Builds the table from tuples of region, node name and address. Relays that are also in
+    /// `before` keep their state.
     pub fn new(
         nodes: impl IntoIterator<Item = (String, String, SocketAddr)>,
         before: &Relays,
@@ -200,6 +211,7 @@ impl Relays {
             let known = before.0.get(&region).into_iter().flatten().find(same).cloned();
             let relay =
                 known.unwrap_or_else(|| Arc::new(Relay::new(node.into(), endpoint, address)));
+
             let of_region = relays.0.entry(region).or_default();
             if !of_region.iter().any(|other| other.endpoint == relay.endpoint) {
                 of_region.push(relay);
@@ -208,7 +220,8 @@ impl Relays {
         relays
     }
 
-    /// Adds a detour to the relay `node` of a region. What is known of it is kept from `before`.
+    /// Adds a detour to the relay `node` in `region`. A detour that is also in `before` keeps its
+    /// state.
     pub fn add_detour(
         &mut self,
         region: &str,
@@ -224,6 +237,7 @@ impl Relays {
             let path = Path::Detour(through.address, through.generation);
             Arc::new(Relay { path, through: Some(through), ..relay })
         });
+
         let of_region = self.0.entry(region.into()).or_default();
         of_region.push(detour);
         &of_region[of_region.len() - 1]
@@ -234,7 +248,7 @@ impl Relays {
         self.0.get(region).map_or(&[], Vec::as_slice)
     }
 
-    /// How many relays there are in a region.
+    /// Counts the relays of a region, excluding detours.
     pub fn count(&self, region: &str) -> usize {
         self.of_region(region).iter().filter(|relay| !relay.is_detour()).count()
     }
@@ -244,16 +258,18 @@ impl Relays {
         self.0.iter().flat_map(|(region, all)| all.iter().map(move |relay| (&**region, relay)))
     }
 
-    /// The relays of a region in the order in which a thread tries them: by their state, and then in an
-    /// order that depends on `turn` (rendezvous hashing). So threads spread over the relays, and each
-    /// stays with its relay and its connections while other relays come and go.
-    /// The detour that is taken comes first, and the others follow the reachable relays.
+    /// Returns a region's relays and detours in the order in which a thread tries them.
+    ///
+    /// Relays are sorted by state, and then by rendezvous hashing on `turn`. Threads therefore
+    /// spread over the relays, and each keeps its relay and connections while other relays come and
+    /// go. The detour in use comes first, and other detours follow the reachable relays.
     pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<&Arc<Relay>> {
         let (direct, detours) = self.of_region(region).split_at(self.count(region));
         let mut ordered: Vec<_> = direct.iter().collect();
         let weight = |relay: &Relay| (relay.seed ^ turn as u64).wrapping_mul(HASH_MULTIPLIER);
-        // Cached, because another thread may change a state during the sort.
+        // The keys are cached because another thread may change a state during the sort.
         ordered.sort_by_cached_key(|relay| (relay.state(), weight(relay)));
+
         if !detours.is_empty() {
             ordered.extend(detours);
             ordered.sort_by_cached_key(|relay| (!relay.is_reachable(), !relay.is_taken()));
@@ -263,12 +279,11 @@ impl Relays {
 }
 
 impl Relay {
-    /// The path through this relay, or the direct one.
+    /// Returns the path through `via`, or the direct path for `None`.
     pub(crate) fn path_of(via: Option<&Relay>) -> Path {
         via.map_or(Path::Direct, |relay| relay.path)
     }
 
-    /// A relay of which nothing is known yet.
     pub(crate) fn new(node: Box<str>, endpoint: Endpoint, address: SocketAddr) -> Relay {
         Relay {
             node,
@@ -290,7 +305,7 @@ impl Relay {
         self.through.is_some()
     }
 
-    /// Whether it is a detour that requests try first.
+    /// Whether this is a detour that requests try first.
     pub fn is_taken(&self) -> bool {
         self.is_taken.load(Relaxed)
     }
@@ -299,22 +314,23 @@ impl Relay {
         self.is_taken.store(is_taken, Relaxed);
     }
 
-    /// False from a failed request or probe until a probe succeeds.
+    /// Whether the relay is reachable. After a failed request or probe, this is false until a probe
+    /// succeeds.
     pub fn is_reachable(&self) -> bool {
         self.state() != RelayState::Unreachable
     }
 
-    /// Whether the prober has found it unreachable; a failed request alone is not enough for that.
+    /// Whether the prober has found the relay unreachable. A failed request alone does not set
+    /// this.
     pub(crate) fn has_failed_probe(&self) -> bool {
         state_of(self.state.load(Relaxed)) == RelayState::Unreachable
     }
 
-    /// Whether it is reachable, but taken out of service.
+    /// Whether the relay is reachable but is being taken out of service.
     pub fn is_draining(&self) -> bool {
         self.state() == RelayState::Draining
     }
 
-    /// A request is sent to it.
     pub(crate) fn note_request(&self) {
         // Reading first keeps the cache line shared between the threads.
         if !self.requested.load(Relaxed) {
@@ -322,34 +338,34 @@ impl Relay {
         }
     }
 
-    /// Another node asks for a tunnel to it.
+    /// Records that another node has asked for a tunnel to this relay.
     pub(crate) fn note_tunnel(&self) {
         self.tunnelled.store(true, Relaxed);
     }
 
-    /// A request has failed between this node and the relay. All threads avoid it from now on.
+    /// Records a failure between this node and the relay, so that all threads avoid the relay.
     pub(crate) fn note_failure(&self) {
         if self.is_reachable() {
             self.failed.store(true, Relaxed);
         }
     }
 
-    /// Whether it got a request since the last call.
+    /// Whether the relay has been sent a request since the last call.
     pub fn take_requested(&self) -> bool {
         self.requested.swap(false, Relaxed)
     }
 
-    /// Whether another node asked for a tunnel to it since the last call.
+    /// Whether another node has asked for a tunnel to this relay since the last call.
     pub fn take_tunnelled(&self) -> bool {
         self.tunnelled.swap(false, Relaxed)
     }
 
-    /// Whether a request failed since the last call. The caller has to set the state then.
+    /// Whether a request has failed since the last call. If so, the caller must update the relay's
+    /// state.
     pub fn take_failed(&self) -> bool {
         self.failed.swap(false, Relaxed)
     }
 
-    /// Sets the state, and returns the one that was set before.
     pub fn replace_state(&self, state: RelayState) -> RelayState {
         self.endpoint.learned.path.set_down(state == RelayState::Unreachable);
         state_of(self.state.swap(state as u8, Relaxed))

@@ -12,13 +12,15 @@ use crate::upstream::silence::ConnectionWatch;
 /// The other end of a connection.
 #[derive(Clone, Default)]
 pub(crate) struct Remote {
-    /// Its replica and its own address, if those differ.
+    /// The intended replica and the address actually connected to, if that is not the replica's own
+    /// address.
     pub(crate) stands_in: Option<(Arc<Replica>, IpAddr)>,
-    /// Whether it is a node that passes requests on, and tells its own failures from those of targets.
+    /// Whether the peer is a relay, which distinguishes its own failures from its targets'
+    /// failures.
     pub(crate) is_relay: bool,
     /// Whether a lost packet delays the other streams of an HTTP/2 connection noticeably.
     pub(crate) is_distant: bool,
-    /// Whether the TCP connection spans the whole distance, unlike that of a detour.
+    /// Whether the TCP connection reaches all the way to the peer, which is not so on a detour.
     pub(crate) is_end_to_end: bool,
     /// The certificate that this node has shown, if the connection leads to a relay.
     pub(crate) own_certificate: Option<OwnCertificate>,

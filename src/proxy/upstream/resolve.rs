@@ -26,9 +26,9 @@ use crate::upstream::names::Name;
 /// The addresses to which a node may connect.
 #[derive(Clone, Debug, Default)]
 pub struct AddressPolicy {
-    /// Loopback networks with targets.
+    /// Loopback networks in which targets are allowed.
     pub loopback: Vec<Network>,
-    /// Single targets on the loopback, outside those networks.
+    /// Individual loopback addresses that are allowed in addition to `loopback`.
     pub local_targets: LocalTargets,
     /// The node's control ports, which are never targets.
     pub own: Vec<SocketAddr>,
@@ -40,7 +40,8 @@ pub struct AddressPolicy {
 /// Addresses on the loopback that the operator has named as targets.
 pub type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 
-/// Sends the queries of one thread. A name has at most one query at a time, in all threads.
+/// Sends the DNS queries of one thread. Across all threads, each name has at most one query in
+/// progress.
 #[derive(Clone)]
 pub(crate) struct Resolver {
     policy: Arc<AddressPolicy>,
@@ -53,7 +54,6 @@ pub(crate) struct Resolver {
 pub(crate) type Query = fn(String) -> Pin<Box<dyn Future<Output = io::Result<Vec<IpAddr>>>>>;
 
 impl AddressPolicy {
-    /// Whether this address may be connected to.
     pub fn allows(&self, address: SocketAddr) -> bool {
         // An IPv4-mapped IPv6 address leads to the same socket as the IPv4 address.
         let ip = address.ip().to_canonical();
@@ -74,8 +74,10 @@ impl AddressPolicy {
     }
 }
 
-/// Whether a connection to `port` leads to one of these listeners of this machine. For one that listens on
-/// all addresses, that shows only once the connection is open: both ends have the same address.
+/// Whether a connection to `port` has reached one of this machine's `listeners`.
+///
+/// For a wildcard listener, this shows only once the connection is open, because both ends then
+/// have the same address.
 fn leads_to(listeners: &[SocketAddr], stream: &TcpStream, port: u16) -> bool {
     listeners.iter().filter(|own| own.port() == port).any(|own| {
         let (Ok(here), Ok(there)) = (stream.local_addr(), stream.peer_addr()) else { return false };
@@ -85,7 +87,10 @@ fn leads_to(listeners: &[SocketAddr], stream: &TcpStream, port: u16) -> bool {
     })
 }
 
-/// Asks the routing table, and sends nothing: the source for an address of this machine is that address.
+/// Whether `address` belongs to this machine.
+///
+/// Connecting a UDP socket consults the routing table without sending anything. A local address is
+/// its own source address.
 fn is_this_machine(address: SocketAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -94,10 +99,11 @@ fn is_this_machine(address: SocketAddr) -> bool {
         socket.connect(address)?;
         socket.local_addr()
     };
+
     address.ip().is_loopback() || source().is_ok_and(|source| source.ip() == address.ip())
 }
 
-/// Keys are fetched only from addresses that a target may have, also after a redirect.
+/// Restricts key fetches, including their redirects, to addresses that are allowed for targets.
 impl AddressFilter for AddressPolicy {
     fn allows(&self, address: SocketAddr) -> bool {
         AddressPolicy::allows(self, address)
@@ -109,7 +115,6 @@ impl Resolver {
         Resolver { policy, query: |name| Box::pin(system_query(name)), traffic_ports: Vec::new() }
     }
 
-    /// The resolver of a node that takes traffic at these addresses.
     pub(crate) fn with_traffic_ports(self, traffic_ports: Vec<SocketAddr>) -> Resolver {
         Resolver { traffic_ports, ..self }
     }
@@ -125,8 +130,10 @@ impl Resolver {
         leads_to(&self.policy.own, stream, to.address.port)
     }
 
-    /// Whether this is a traffic port of this node. A connection that is passed through has no `Via` header
-    /// that would end such a loop, and a TCP port continues the loop as soon as it accepts.
+    /// Whether `address` is a traffic port of this node.
+    ///
+    /// A passthrough connection has no `Via` header to detect a loop, and a TCP port continues the
+    /// loop as soon as it accepts.
     pub(crate) fn is_traffic_port(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         self.traffic_ports.iter().filter(|own| own.port() == address.port()).any(|own| {
@@ -145,6 +152,7 @@ impl Resolver {
                 replica.addresses()
             }
         };
+
         let allowed = self.allowed(addresses, to.address.port);
         if allowed.is_empty() { Err(Failure::AddressRefused) } else { Ok(allowed) }
     }
@@ -170,7 +178,8 @@ impl Resolver {
         }))
     }
 
-    /// Resolves each of these names once more, at its own time. New ones follow each other closely.
+    /// Schedules the next query for each name. The first queries of new names are a millisecond
+    /// apart.
     pub(crate) fn refresh<'n>(&self, names: impl IntoIterator<Item = &'n Arc<Name>>) {
         let now = Instant::now();
         let mut scheduled = 0;
@@ -186,11 +195,12 @@ impl Resolver {
         }
     }
 
-    /// Resolves a name unless its last response is younger than this.
+    /// Resolves a name unless its last response is younger than `max_age`.
     async fn look_up(&self, name: &Arc<Name>, max_age: Duration) -> Result<(), Failure> {
         if name.is_younger(max_age) {
             return Ok(());
         }
+
         let begun = self.start_query(name);
         if name.is_younger(STALE) {
             // Without a response in time the previous addresses are used.
@@ -198,10 +208,11 @@ impl Resolver {
         } else {
             name.settled().await;
         }
+
         if name.is_younger(STALE) { Ok(()) } else { Err(Failure::NameUnknown) }
     }
 
-    /// Starts a query unless one is in progress, and returns when that began.
+    /// Starts a query unless one is in progress, and returns the query's start time.
     fn start_query(&self, name: &Arc<Name>) -> Instant {
         let now = Instant::now();
         name.claim_query(now).unwrap_or_else(|| {
@@ -221,6 +232,7 @@ async fn system_query(name: String) -> io::Result<Vec<IpAddr>> {
         // The test itself answers for this name.
         return Err(io::ErrorKind::TimedOut.into());
     }
+
     let found = dns::system::look_up(&name, 0).await?;
     Ok(found.iter().map(|address| address.ip()).take(ADDRESSES_MAX).collect())
 }
@@ -231,11 +243,12 @@ const FRESH: Duration = Duration::from_secs(10);
 const STALE: Duration = Duration::from_secs(600);
 /// How long a request waits for a new response if there is an old one.
 const STALE_WAIT: Duration = Duration::from_millis(250);
-/// The first queries of many names are spread over this time. A starting node waits twice as long.
+/// The period over which the first queries of new names are spread. A starting node waits twice as
+/// long for the results.
 const FIRST_QUERIES_MS: u64 = 500;
-/// Addresses of one name that are used.
+/// The maximum number of addresses that are kept for one name.
 const ADDRESSES_MAX: usize = 256;
-/// Addresses to try for one connection.
+/// The maximum number of addresses that one connection tries.
 const ATTEMPTS_MAX: usize = 16;
 /// A name that was resolved within this time is not resolved again after a failed connection.
 const RECENT: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The round trips that decide which region has the parents of a target.
+//! Stores the round-trip times from which the region of a target's parents is chosen.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,7 +11,8 @@ use tradewind_routing::cache::parents::Distances;
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
     over_regions: Mutex<Distances>,
-    /// When the round trip from this node expires, and its value. Locked while it is measured.
+    /// The cached round trip from this node, with its expiry time. The lock is held during a
+    /// measurement.
     own: tokio::sync::Mutex<Option<(Moment, Option<Duration>)>>,
 }
 
@@ -21,8 +22,10 @@ impl RoundTrips {
         self.over_regions.locked()
     }
 
-    /// The round trip from this node; `None` if the endpoint is unreachable. A recent result is reused,
-    /// so all nodes that ask a parent receive the same number, and the target sees few connections.
+    /// Returns the round trip from this node, or `None` if the endpoint is unreachable.
+    ///
+    /// A recent result is reused, so that all nodes that ask a parent receive the same value and
+    /// the target sees few connections.
     pub(crate) async fn own(
         &self,
         now: Moment,
@@ -34,6 +37,7 @@ impl RoundTrips {
         {
             return round_trip;
         }
+
         let round_trip = measure.await;
         let lifetime = if round_trip.is_some() { RESULT_LIFETIME } else { FAILURE_LIFETIME };
         *own = Some((now + lifetime, round_trip));
@@ -43,5 +47,5 @@ impl RoundTrips {
 
 /// How long a measured round trip is reused.
 const RESULT_LIFETIME: Duration = Duration::from_secs(50);
-/// How long an endpoint counts as unreachable.
+/// How long a failed measurement is reused.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(10);

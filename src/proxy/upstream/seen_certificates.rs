@@ -1,7 +1,7 @@
 //! The nodes that have presented their certificates at the address of one parent.
 //!
-//! When one of them is revoked, the cache drops what the parent has delivered. The name in the list of
-//! parents is not enough for that: another node of the region may answer at the address, and a
+//! When any of these nodes is revoked, the cache drops the parent's responses. The parent's listed
+//! name is not enough to detect this: another node of the region may answer at the address, and a
 //! compromised node could state any name in its responses.
 
 use std::fmt;
@@ -11,15 +11,16 @@ use tradewind_model::lock::Locked;
 
 use crate::transport::node_identity::NodePeer;
 
-/// Nodes that are remembered for one address. Behind a load balancer, their names change over time.
+/// The maximum number of nodes per address. Behind a load balancer, the nodes change over time.
 const MAX_NODES: usize = 256;
 
-/// The oldest certificate of each node. A revocation of a later one also applies to it.
+/// The first certificate seen from each node. Revoking a node's later certificate also revokes the
+/// first.
 #[derive(Default)]
 pub struct SeenCertificates(Mutex<Vec<Arc<NodePeer>>>);
 
 impl SeenCertificates {
-    /// A connection to this node was opened.
+    /// Records the node at the other end of a new connection.
     pub(super) fn add(&self, node: &Arc<NodePeer>) {
         let mut seen = self.lock();
         if seen.len() <= MAX_NODES && !seen.iter().any(|known| known.name == node.name) {
@@ -27,12 +28,11 @@ impl SeenCertificates {
         }
     }
 
-    /// Whether no connection was opened.
     pub fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
-    /// False if one of the nodes was revoked, or if there were too many to know.
+    /// Whether all nodes seen are still trusted. Also false if there were too many nodes to track.
     pub fn are_valid(&self) -> bool {
         let seen = self.lock();
         seen.len() <= MAX_NODES && seen.iter().all(|node| (node.counts)())

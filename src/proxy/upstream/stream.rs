@@ -7,21 +7,22 @@ use tradewind_platform::net::tcp;
 
 /// The byte stream of a connection to a target.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
-    /// Makes the drop of the stream reset the connection instead of closing it (RFC 9293, section
+    /// Makes dropping the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).
     fn reset_on_drop(&mut self) {}
 
-    /// See [`tcp::missed_acknowledgements`]. It takes several system calls.
+    /// Returns [`tcp::missed_acknowledgements`] for the socket, which takes several system calls.
     fn missed_acknowledgements(&self) -> Option<u32> {
         None
     }
 
-    /// The socket below all layers, such as TLS. It is only for asking the kernel.
+    /// Returns the TCP socket beneath TLS and other layers. It is only for kernel queries, not for
+    /// I/O.
     fn carrier(&self) -> Option<&TcpStream> {
         None
     }
 
-    /// The socket, if the stream passes bytes to and from it as they are.
+    /// Returns the TCP socket if no layer transforms the bytes, so that it can be used for I/O.
     fn socket(&self) -> Option<&TcpStream> {
         None
     }

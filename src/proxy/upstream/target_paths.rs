@@ -1,4 +1,5 @@
-//! The `PathHealth` of one target, shared by all threads. They take no lock while all paths work.
+//! The `PathHealth` of one target, shared by all threads. Requests take no lock while all paths
+//! work.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -12,18 +13,18 @@ use tradewind_routing::path_health::{Blockage, Evidence, Path, PathHealth, PathS
 #[derive(Debug, Default)]
 pub struct TargetPaths {
     health: Mutex<PathHealth>,
-    // Invariant: `update` keeps these two equal to what `health` says.
+    // Invariant: `update` keeps both flags consistent with `health`.
     has_failures: AtomicBool,
     avoids_direct: AtomicBool,
 }
 
 impl TargetPaths {
-    /// Whether the last attempt says nothing about the target, because it ended at the relays.
+    /// Whether the last attempt failed at the relays, and so reveals nothing about the target.
     pub fn is_blocked(&self) -> bool {
         self.has_failures() && self.health.locked().blockage.is_some()
     }
 
-    /// Whether all relays have refused the last attempt, and that is recent.
+    /// Whether all relays have recently refused the last attempt.
     pub fn is_refused(&self, now: Moment) -> bool {
         self.has_failures() && self.health.locked().is_refused(now)
     }
@@ -50,7 +51,8 @@ impl TargetPaths {
         self.health.locked().avoided(subject, now)
     }
 
-    /// Avoids the direct path. Returns whether that is new, so that the caller has to begin its probes.
+    /// Marks the direct path as avoided. Returns true if it was not avoided before, in which case
+    /// the caller must start probing it.
     pub(crate) fn suspect_direct(&self, now: Moment) -> bool {
         self.update(|health| {
             let is_new = !health.avoids_direct();
@@ -59,14 +61,14 @@ impl TargetPaths {
         })
     }
 
-    /// A request takes this relay, perhaps as its trial.
+    /// Records that a request is using `relay`, which may be that relay's trial.
     pub(crate) fn begin_request(&self, relay: Path, now: Moment) {
         if self.has_failures() {
             self.update(|health| health.begin_request(relay, now));
         }
     }
 
-    /// Records whether an attempt has ended at the relays.
+    /// Records why the last attempt failed at the relays, or `None` if it got past them.
     pub(crate) fn set_blockage(&self, blockage: Option<Blockage>) {
         if blockage.is_some() || self.has_failures() {
             self.update(|health| health.blockage = blockage);

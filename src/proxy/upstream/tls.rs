@@ -1,7 +1,7 @@
 //! TLS with targets: the trusted certificate authorities and the node's client certificate.
 //!
-//! Certificates of targets are verified: with the public root certificates, or the
-//! configured authorities instead of them. The filter `targetTls` replaces both for its rule.
+//! A target's certificate is verified against the configured CAs, or else the public roots. The
+//! filter `targetTls` overrides both for its rule.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +30,7 @@ use crate::upstream::stream::Stream;
 /// The TLS configuration for targets, which can be reloaded from its files.
 pub struct TargetTls {
     files: ClientFiles,
-    /// When the refusal of a certificate was logged, by the name of the target.
+    /// When a TLS problem was last logged, by target name.
     logged: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -43,7 +43,6 @@ impl TargetTls {
         ClientFiles::new(authorities, identity).map(TargetTls::of)
     }
 
-    /// With files that were read already.
     pub fn of(files: ClientFiles) -> TargetTls {
         TargetTls { files, logged: Mutex::default() }
     }
@@ -53,13 +52,13 @@ impl TargetTls {
         self.files.reload()
     }
 
-    /// For fetching the keys of issuers. One node may use both a public and a private issuer.
+    /// Returns the TLS configuration for fetching the keys of token issuers. A node may use both
+    /// public and private issuers.
     pub fn issuer_config(&self) -> Arc<ClientConfig> {
         self.files.current().issuers.clone()
     }
 
-    /// Performs the handshake with a target; also returns
-    /// whether HTTP/2 was negotiated.
+    /// Performs the TLS handshake with a target, and also returns whether HTTP/2 was negotiated.
     pub(crate) async fn connect<T>(
         &self,
         stream: T,
@@ -75,6 +74,7 @@ impl TargetTls {
             self.log_refusal(name, &why.to_string());
             Failure::TlsCertificate
         })?;
+
         let handshake = TlsConnector::from(config).connect(server, stream);
         let stream = handshake.await.map_err(|error| {
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
@@ -96,14 +96,17 @@ impl TargetTls {
                 }
             }
         })?;
+
         let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok((stream, http2))
     }
 
-    /// Whether to log a problem with this name: at most once a minute for each.
+    /// Returns whether a problem with `name` may be logged now, which is at most once a minute per
+    /// name.
     fn is_news(&self, name: &str) -> bool {
         let mut logged = self.logged.locked();
         logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
+
         let is_news = logged.len() < LOGGED_NAMES && !logged.contains_key(name);
         if is_news {
             logged.insert(name.to_string(), Instant::now());
@@ -111,7 +114,6 @@ impl TargetTls {
         is_news
     }
 
-    /// Logs why there is no TLS connection to a target.
     fn log_failure(&self, name: &str, why: &io::Error) {
         if self.is_news(name) {
             tracing::warn!(
@@ -123,7 +125,6 @@ impl TargetTls {
         }
     }
 
-    /// Logs why the certificate of a target is not accepted.
     fn log_refusal(&self, name: &str, why: &str) {
         if self.is_news(name) {
             tracing::warn!(
@@ -169,7 +170,7 @@ impl<T: Stream> Drop for ClosingTls<T> {
     fn drop(&mut self) {
         if !self.is_reset {
             let mut cx = Context::from_waker(Waker::noop());
-            // The alert may have been sent before, or the connection be closed.
+            // An error only means that the alert was already sent or the connection is closed.
             let _ = Pin::new(&mut self.stream).poll_shutdown(&mut cx);
         }
     }
@@ -193,7 +194,7 @@ impl std::fmt::Debug for TargetTls {
     }
 }
 
-/// Between two log messages about certificates that were refused.
+/// The minimum time between two log messages about the same target.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Names that are logged in that time.
+/// The maximum number of targets that are logged per `LOG_INTERVAL`.
 const LOGGED_NAMES: usize = 64;

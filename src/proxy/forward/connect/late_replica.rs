@@ -1,7 +1,8 @@
-//! While the connection to a replica is late, connects to other replicas of its name too (RFC 8305).
+//! Races a slow connection to a replica against other replicas of the same host name (RFC 8305).
 //!
-//! Only TCP is raced, with probes that applications do not see: handshakes would add load to replicas that
-//! are late because of their load. Losing is no failure, but has the replica compared with the others.
+//! Only TCP is raced, with probes that applications do not see. TLS handshakes would add load to
+//! replicas that are already slow because of load. Losing the race is not a failure, but starts a
+//! comparison of the replica with the others.
 
 use std::future::Ready;
 use std::pin::Pin;
@@ -15,15 +16,15 @@ use crate::compare::{Question, Tester};
 use crate::forward::sender::Sender;
 use crate::upstream::happy_eyeballs::{self, STAGGER};
 
-/// The replicas that one attempt connects to besides its own.
+/// The maximum number of other replicas that one attempt races.
 const MAX_OTHERS: usize = 8;
-/// A connection takes a round trip for TCP, and up to two for TLS.
+/// The round trips needed to connect: one for TCP, and up to two for TLS.
 const ROUND_TRIPS: f64 = 3.0;
-/// After this time, TCP repeats a SYN (RFC 6298, section 2.1).
+/// The time after which TCP retransmits a SYN (RFC 6298, section 2.1).
 const SYN_REPEAT: Duration = Duration::from_secs(1);
 
 impl Sender<'_> {
-    /// Another replica that accepts connections while the request's own does not.
+    /// Returns another replica that accepts a connection before the chosen replica does.
     pub(super) async fn faster_replica(&self, tried: &[usize], limit: Instant) -> Option<usize> {
         let time_left = limit.saturating_duration_since(Instant::now());
         let head_start = self.head_start(limit)?.min(time_left / 2);
@@ -43,6 +44,7 @@ impl Sender<'_> {
             let mut no_more = None::<Pin<Box<Ready<_>>>>;
             happy_eyeballs::first(&mut self.other_replicas(tried), &mut no_more, connect).await
         };
+
         let winner = tokio::select! {
             biased;
             Ok(_) = only_handshake_is_late, if has_tls => return None,
@@ -56,12 +58,15 @@ impl Sender<'_> {
         Some(winner)
     }
 
-    /// For how long only the chosen replica is tried. A bound request waits for a comparison if it can, and
-    /// in any case one lost packet shall not cost it the session.
+    /// Returns how long the chosen replica is tried alone, or `None` if there must be no race.
+    ///
+    /// A request that is bound to its replica waits for a comparison instead, if possible.
+    /// Otherwise it waits long enough that one lost packet does not cost the client its session.
     fn head_start(&self, limit: Instant) -> Option<Duration> {
         let exchange = self.exchange;
         let cell = &self.attempt.target().cell;
         let usual = STAGGER + Duration::from_secs_f64(ROUND_TRIPS * cell.net_ms() / 1e3);
+
         let is_bound = exchange.hash_key.is_some() || exchange.replica_tag.0 > 0;
         if !is_bound || !cell.has_worked(exchange.worker.clock.now()) {
             return Some(usual);
@@ -69,11 +74,12 @@ impl Sender<'_> {
         if self.may_outwait(limit) { None } else { Some(usual + SYN_REPEAT) }
     }
 
-    /// In the order in which the rule's policy would choose them.
+    /// Returns the replicas to race, in the order in which the rule's policy would choose them.
     fn other_replicas(&self, tried: &[usize]) -> Vec<usize> {
         let own = self.attempt.index;
         let mut taken = [tried, &[own]].concat();
         let mut others = Vec::new();
+
         while others.len() < MAX_OTHERS
             && let Some(next) = self.pick_replica(own, &taken)
             && !taken.contains(&next)

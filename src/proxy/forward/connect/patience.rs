@@ -1,6 +1,7 @@
-//! Waits for a late connection, or for the answer to a hello, until a comparison shows something better.
+//! Keeps waiting for a slow connection or TLS handshake until a comparison finds a better option.
 //!
-//! The comparison begins before the limit, so that a request leaves a dead target right at that limit.
+//! The comparison starts before the timeout, so that a request can leave a dead target as soon as
+//! the timeout expires.
 
 use std::time::Duration;
 
@@ -17,22 +18,22 @@ use crate::exchange::grpc;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
 
-/// How long a comparison takes in which a near suspect fails.
+/// How long a comparison takes if the suspected target is nearby and fails its tests.
 const COMPARISON_TIME: Duration = Duration::from_millis(1_500);
-/// How much longer it may take if it shares its tests.
+/// The extra time that a comparison may take if it shares its tests with other comparisons.
 const COMPARISON_MARGIN: Duration = Duration::from_millis(750);
-/// The least time between the comparisons of one request.
+/// The minimum time between two comparisons for one request.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a request has stopped waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitEnd {
-    /// The limit is over, and no comparison was needed or possible.
+    /// The timeout has expired, and no comparison was needed or possible.
     Timeout,
-    /// A fresh connection works, so only that of the request is stuck.
+    /// A fresh connection works, so only the request's connection is stuck.
     NewConnection,
     OtherPath(Path),
-    /// The target with this index is just as good for the request, and has room.
+    /// The target with this index suits the request equally well, and has spare capacity.
     FasterTarget(usize),
     /// The target fails on all paths, while another one works.
     LostComparison,
@@ -40,7 +41,8 @@ pub(crate) enum WaitEnd {
 }
 
 impl Sender<'_> {
-    /// Whether the request may wait beyond this moment for a comparison, and has the time for that.
+    /// Whether the request is allowed to wait beyond `limit` for a comparison, and has enough time
+    /// left.
     pub(crate) fn may_outwait(&self, limit: Instant) -> bool {
         let attempt = &self.attempt;
         let deadline = self.exchange.head_deadline(attempt.progress.moved());
@@ -51,7 +53,8 @@ impl Sender<'_> {
             && deadline > limit + COMPARISON_MARGIN
     }
 
-    /// Returns when the request shall stop waiting for what it has begun then, and never before the limit.
+    /// Runs comparisons until the request should give up the wait that started at `begun`. Never
+    /// completes before `limit`.
     pub(crate) async fn outwait(
         &self,
         question: Question,
@@ -60,6 +63,7 @@ impl Sender<'_> {
         plan: &Plan<'_>,
     ) -> WaitEnd {
         sleep_until(limit - COMPARISON_TIME).await;
+
         let tester = Tester::new(self.exchange, self.attempt.route, question);
         let comparing = async {
             loop {
@@ -85,7 +89,8 @@ impl Sender<'_> {
         end
     }
 
-    /// Waits after a relay has reported that the target accepts no connection, as if it were this node's.
+    /// Handles a connect timeout that a relay has reported like a local one, by waiting for a
+    /// comparison.
     pub(crate) async fn outwait_report(
         &mut self,
         failure: SendFailure,
@@ -102,7 +107,7 @@ impl Sender<'_> {
         self.explain_timeout(failure, end)
     }
 
-    /// Gives a timeout the blame that follows from the end of its wait.
+    /// Sets the blame for a timeout according to why the wait has ended.
     pub(crate) fn explain_timeout(&mut self, timeout: SendFailure, end: WaitEnd) -> SendFailure {
         let blame = match end {
             WaitEnd::LostComparison if timeout.cause == Cause::ConnectTimeout => Blame::Replica,
@@ -129,7 +134,7 @@ impl Sender<'_> {
         SendFailure { blame, ..timeout }
     }
 
-    /// Whether the request could go to another target just as well.
+    /// Whether the target `other` is untried and suits the request as well as the current target.
     pub(crate) fn is_free_to_take(&self, other: usize, plan: &Plan<'_>) -> bool {
         let own = self.attempt.index;
         self.binding(own) == Binding::Free
@@ -138,6 +143,7 @@ impl Sender<'_> {
             && !plan.tried().contains(&other)
     }
 
+    /// Runs one comparison. Returns `None` if the request should keep waiting.
     async fn compare_once(
         &self,
         tester: &Tester,
@@ -179,7 +185,8 @@ impl Sender<'_> {
         }
     }
 
-    /// A relay compares only replicas. The node that has sent the request knows its other ways.
+    /// Completes when a relay should leave the decision to the node that sent the request. A relay
+    /// compares only replicas, while the sending node knows the other paths and targets.
     async fn until_sender_decides(&self, begun: Instant, limit: Instant) {
         let has_siblings = self.attempt.upstream().has_siblings;
         sleep_until(if has_siblings { limit + COMPARISON_MARGIN } else { limit }).await;

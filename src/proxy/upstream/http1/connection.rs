@@ -1,8 +1,9 @@
 //! An HTTP/1.1 connection to a target, polled by the task that waits for the response.
 //!
-//! An idle connection has no task, no channel and no buffer: heads are read into a buffer that all
-//! connections of a thread share, and copied out of it. Invariant: `is_ready` is false while
-//! anything of the last exchange is left.
+//! An idle connection has no task, channel or buffer. Heads are read into a per-thread buffer and
+//! copied out of it.
+//!
+//! Invariant: `is_ready` is false until the last exchange is complete.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -42,37 +43,34 @@ pub(crate) struct Connection<B = RequestBody> {
     decoder: Decoder,
     /// Bytes that were read and not parsed yet.
     unread: Bytes,
-    /// Bytes of `unread` that contain no complete head.
+    /// How many bytes of `unread` have been searched without finding the end of a head.
     scanned: usize,
-    /// Interim responses of this exchange.
+    /// The number of interim (1xx) responses in this exchange.
     interim: u8,
     /// Whether the method is HEAD, so that the response has no body.
     to_head: bool,
-    /// Whether the target has yet to answer what was sent last.
+    /// Whether the target has yet to answer the last request or hello.
     is_unanswered: bool,
     /// Whether the target keeps the connection open.
     keeps: bool,
     /// How long and how often the connection may be reused.
     reuse_limits: ReuseLimits,
-    /// The round trip to the target.
     pub(crate) round_trip: RoundTrip,
     pub(crate) remote: Remote,
-    /// Bytes of a body to read at once.
+    /// How many bytes of a body to read at once.
     read_size: usize,
-    /// The error of the sending direction, to be returned by the response's body.
+    /// An error from sending the request, which the response body returns next.
     broken: Option<ExchangeError>,
-    /// The task that reads the response, while another one sends the request.
+    /// The task that reads the response while another task sends the request.
     reader: Option<Waker>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
-    /// A new connection for tests.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn new(stream: Box<dyn Stream>) -> Connection<B> {
         Connection::to(stream, Remote::default(), Duration::ZERO)
     }
 
-    /// A new connection to an address with this round trip.
     pub(crate) fn to(stream: Box<dyn Stream>, remote: Remote, rtt: Duration) -> Connection<B> {
         Connection {
             stream,
@@ -106,7 +104,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             && !self.remote.watch.is_ended()
     }
 
-    /// Whether the target has announced for how long it keeps the connection.
+    /// Whether the target has announced a keep-alive timeout.
     pub(crate) fn has_announced_limit(&self) -> bool {
         self.reuse_limits.are_announced()
     }
@@ -117,14 +115,17 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         if !self.is_clean() {
             return false;
         }
+
         let mut space = [0; 1];
         if let Some(socket) = self.stream.socket() {
             // Unlike a poll, this takes no lock to register a waker.
             return socket.try_read(&mut space).is_err_and(|it| it.kind() == ErrorKind::WouldBlock);
         }
+
         let mut buffer = ReadBuf::new(&mut space);
         let read = poll_fn(|cx| Pin::new(&mut self.stream).poll_read(cx, &mut buffer));
-        // Without the cooperative budget of this task, which would also make the read pending.
+        // An exhausted cooperative budget would also make the read pending, so the budget is
+        // disabled.
         let read = pin!(unconstrained(read));
         read.poll(&mut Context::from_waker(Waker::noop())).is_pending()
     }
@@ -139,6 +140,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         body: B,
     ) {
         self.outgoing.begin(head, framing, body);
+
         // The connection is not reused unless the response allows it.
         (self.to_head, self.keeps, self.decoder) = (to_head, false, Decoder::UntilClose);
         self.interim = 0;
@@ -146,8 +148,10 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         self.remote.watch.wrote();
     }
 
-    /// Prepares the drop of a connection whose exchange is not complete. After an orderly close, the kernel
-    /// would go on delivering a request that has been repeated or reported as failed.
+    /// Decides whether dropping this connection in the middle of an exchange must reset it.
+    ///
+    /// After an orderly close, the kernel would keep delivering a request that has already been
+    /// retried or reported as failed.
     pub(crate) fn abandon(&mut self) {
         if self.remote.watch.is_ended() {
             return self.stream.reset_on_drop();
@@ -155,11 +159,13 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         if !self.is_unanswered {
             return;
         }
+
         let misses = self.stream.missed_acknowledgements();
         if misses >= Some(LOST_AFTER_MISSES) {
             self.remote.path.report_loss();
         }
-        // A resumable upload keeps what has arrived before its client broke off.
+
+        // An orderly close lets a resumable upload keep the bytes sent before the client broke off.
         let waits_for_client = !self.outgoing.is_over() && !self.outgoing.is_partly_sent();
         // The transit relay of a detour may hold bytes that it has acknowledged.
         if self.remote.is_relay || misses.is_some_and(|it| it > 0 || !waits_for_client) {
@@ -167,12 +173,12 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
     }
 
-    /// Whether the connection is the reason why there is no response.
+    /// Whether a broken connection, rather than a slow target, explains the missing response.
     pub(crate) fn is_stuck(&self) -> bool {
         self.remote.path.is_down() || self.stream.missed_acknowledgements() > Some(0)
     }
 
-    /// Lets the body of the request that has just begun be spliced, in clear text.
+    /// Enables splicing for the current request's body, if the connection is plain TCP.
     pub(crate) fn splice_request(&mut self, upload: Box<SplicedUpload>) {
         if self.stream.socket().is_some() {
             self.outgoing.spliced = Some(upload);
@@ -189,13 +195,15 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         self.outgoing.is_over()
     }
 
-    /// Counts the progress of the request.
+    /// Returns a counter that increases whenever sending the request makes progress.
     pub(super) fn progress(&self) -> u64 {
         self.outgoing.progress()
     }
 
-    /// Sends the request and waits for the response head. `on_hints` receives the fields of each
-    /// 103 (Early Hints). The connection keeps none, because its next exchange is another client's.
+    /// Sends the request and waits for the response head.
+    ///
+    /// `on_hints` receives the fields of each 103 (Early Hints). The connection does not store
+    /// hints, because its next exchange belongs to another client.
     pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
@@ -205,8 +213,9 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         if let Poll::Ready(Err(ExchangeError::Request)) = sent {
             return Poll::Ready(Err(ExchangeError::Request));
         }
-        // A target that closes the connection may have sent a response before. It is read first: a
-        // closed connection is always readable, if only for its end.
+
+        // A target may respond and then close the connection, so the response takes precedence over
+        // a write error. A closed connection is always readable, if only for EOF.
         match (self.poll_response(cx, on_hints), sent) {
             (Poll::Pending, Poll::Ready(Err(broken))) if !self.outgoing.is_partly_sent() => {
                 Poll::Ready(Err(broken))
@@ -215,13 +224,14 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
     }
 
-    /// Sends the rest of the request; ready once it is sent.
+    /// Sends the rest of the request. Returns `Ready` once sending has finished or failed.
     pub(super) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Err(broken) = ready!(self.outgoing.poll(&mut self.stream, cx)) else {
             return Poll::Ready(());
         };
+
         if matches!(broken, ExchangeError::Request) {
-            // Tells the target and the reader of the response that the request is incomplete.
+            // Both the target and the response's reader must learn that the request is incomplete.
             let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
             self.broken = Some(broken);
             if let Some(reader) = self.reader.take() {
@@ -240,6 +250,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             if let Some(response) = self.parse_head(on_hints)? {
                 return Poll::Ready(Ok(response));
             }
+
             let unread = &mut self.unread;
             let length = ready!(HEAD_BUFFER.with_borrow_mut(|shared| {
                 let mut buffer = ReadBuf::new(shared);
@@ -271,11 +282,13 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             if self.scanned > 0 && !has_head_end(&self.unread[scanned..]) {
                 break;
             }
+
             let before = self.unread.len();
             let parsed = response::head(&mut self.unread, self.to_head);
             if before - self.unread.len() > RESPONSE_HEAD_BYTES {
                 return Err(ExchangeError::HeadTooLarge);
             }
+
             match parsed.ok_or(ExchangeError::Malformed)? {
                 Parsed::Partial => break,
                 Parsed::TooLarge => return Err(ExchangeError::HeadTooLarge),
@@ -289,6 +302,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 Parsed::Head(head) => {
                     (self.keeps, self.decoder, self.scanned) = (head.keeps, head.body, 0);
                     self.is_unanswered = false;
+
                     self.remote.path.confirm();
                     self.remote.watch.read();
                     self.reuse_limits.response(
@@ -300,6 +314,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 }
             }
         }
+
         self.scanned = self.unread.len();
         if self.scanned >= RESPONSE_HEAD_BYTES {
             Err(ExchangeError::HeadTooLarge)
@@ -308,12 +323,11 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
     }
 
-    /// The size of the rest of the response's body, if it is known.
+    /// The number of response body bytes that remain, if known.
     pub(crate) fn left(&self) -> Option<u64> {
         self.decoder.left()
     }
 
-    /// The next frame of the response's body.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -322,6 +336,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             if let Some(broken) = self.broken.take() {
                 return Poll::Ready(Some(Err(broken)));
             }
+
             match self.decoder.step(&mut self.unread) {
                 Ok(Step::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Ok(Step::Trailers(fields)) => {
@@ -331,6 +346,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 Ok(Step::More) => {}
                 Err(_) => return Poll::Ready(Some(Err(ExchangeError::Malformed))),
             }
+
             match self.poll_read(cx) {
                 Poll::Ready(Ok(true)) => {}
                 Poll::Ready(Ok(false)) if self.decoder.close() => return Poll::Ready(None),
@@ -346,7 +362,8 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
     }
 
-    /// Splices the next part of the response's body if it can, and returns the placeholder.
+    /// Splices the next part of the response body if possible, and returns a placeholder of the
+    /// same length.
     pub(crate) fn splice_response(
         &mut self,
         to: &Downloads,
@@ -356,6 +373,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         if *left < MIN_SPLICED_BYTES || !self.unread.is_empty() || self.broken.is_some() {
             return None;
         }
+
         let placeholder = to.read(self.stream.socket()?, *left, cx)?;
         *left -= placeholder.len() as u64;
         self.remote.watch.read();
@@ -363,11 +381,12 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         Some(placeholder)
     }
 
-    /// Reads more of the body once all read bytes are parsed; false at the end of the connection.
+    /// Reads more of the body after `unread` has been consumed. Returns false at EOF.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
         let left = self.decoder.left().and_then(|left| usize::try_from(left).ok());
         let capacity = left.map_or(self.read_size, |left| left.min(self.read_size));
         let mut bytes = BytesMut::with_capacity(capacity);
+
         let length = match pin!(self.stream.read_buf(&mut bytes)).poll(cx)? {
             Poll::Ready(length) => length,
             Poll::Pending if self.remote.watch.poll_ended(cx) => {
@@ -383,31 +402,32 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         } else if length < self.read_size / 2 {
             self.read_size = (self.read_size / 2).max(READ_SIZE_MIN);
         }
+
         // Bytes that wait for a slow client must not keep a mostly empty buffer allocated.
         let sparse = length < bytes.capacity() / 2;
         self.unread = if sparse { Bytes::copy_from_slice(&bytes) } else { bytes.freeze() };
         Poll::Ready(Ok(length > 0))
     }
 
-    /// Sends the first bytes of a tunnel, and waits for those of the target, which `into_parts` returns.
-    /// Returns false if the connection ends before.
+    /// Sends a tunnel's first bytes and waits for the target's answer, which `into_parts` returns.
+    /// Returns false if the connection ends without an answer.
     pub(crate) async fn send_hello(&mut self, hello: &[u8]) -> bool {
         self.is_unanswered = true;
         self.remote.watch.wrote();
         self.decoder = Decoder::UntilClose;
+
         if self.stream.write_all(hello).await.is_err() || self.stream.flush().await.is_err() {
             return false;
         }
         !self.unread.is_empty() || poll_fn(|cx| self.poll_read(cx)).await.unwrap_or(false)
     }
 
-    /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
+    /// Converts the connection into a tunnel's stream and the bytes already read from it.
     pub(crate) fn into_parts(self) -> (Box<Watched>, Bytes) {
         (Box::new(Watched::new(self.stream, self.remote.watch)), self.unread)
     }
 }
 
-/// Whether the bytes contain the end of a head.
 fn has_head_end(bytes: &[u8]) -> bool {
     let mut rest = bytes;
     while let Some(at) = rest.iter().position(|byte| *byte == b'\n') {
@@ -420,15 +440,15 @@ fn has_head_end(bytes: &[u8]) -> bool {
 }
 
 thread_local! {
-    /// The shared buffer for response heads, and the bytes of bodies that arrive with them.
+    /// The shared buffer for response heads and any body bytes that arrive with them.
     static HEAD_BUFFER: RefCell<Box<[u8]>> =
         RefCell::new(vec![0; HEAD_BUFFER_BYTES].into_boxed_slice());
 }
 
-/// Bytes at the end of a head without the last one: they may have been scanned before.
+/// How many bytes are scanned again, because a head's final CR LF CR LF may span two reads.
 const HEAD_END: usize = 3;
 const HEAD_BUFFER_BYTES: usize = 16 << 10;
-/// Bytes of a body to read at once, at first; doubled while the buffer is filled.
+/// The initial read size for a body. The size doubles whenever a read fills the buffer.
 const READ_SIZE_MIN: usize = 8 << 10;
 const READ_SIZE_MAX: usize = 64 << 10;
 

@@ -1,7 +1,7 @@
 //! Decodes response bodies incrementally (RFC 9112, sections 6.3 and 7.1).
 //!
-//! Does no IO and keeps no data of the body. Strict: a line ends with CR LF, and a chunk size
-//! consists of hexadecimal digits. Bytes behind the body are not consumed.
+//! The decoder does no I/O and buffers no body data. It is strict: lines end with CR LF, and chunk
+//! sizes are hexadecimal digits. Bytes after the body are not consumed.
 
 use bytes::{Buf, Bytes};
 use http::HeaderMap;
@@ -11,20 +11,18 @@ use super::fields;
 /// The framing of a body, and its state.
 #[derive(Debug)]
 pub(super) enum Decoder {
-    /// Bytes left of a body with a length.
+    /// A body of known length, with the number of bytes that remain.
     Length(u64),
-    /// A chunked body.
     Chunked(Chunked),
     /// A body that ends when the target closes the connection.
     UntilClose,
 }
 
-/// The result of decoding a part of the bytes.
+/// The result of one decoding step.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A part of the body.
     Data(Bytes),
-    /// The trailers behind the last chunk.
+    /// The trailers after the last chunk.
     Trailers(HeaderMap),
     /// The body is complete.
     End,
@@ -32,7 +30,6 @@ pub(super) enum Step {
     More,
 }
 
-/// The body is malformed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
@@ -42,9 +39,9 @@ pub(super) struct Chunked {
     state: State,
     /// The chunk size while it is parsed, then the bytes left of the chunk.
     left: u64,
-    /// Bytes of all chunk extensions.
+    /// The total size of the chunk extensions so far, in bytes.
     extensions: usize,
-    /// The trailers that were read.
+    /// The raw trailer bytes read so far.
     trailers: Vec<u8>,
 }
 
@@ -52,21 +49,21 @@ pub(super) struct Chunked {
 enum State {
     /// Before the first digit of a chunk size.
     Size,
-    /// Behind so many digits.
+    /// Within a chunk size, with the number of digits read.
     Digits(usize),
-    /// Behind so much whitespace that follows the size.
+    /// Within the whitespace after a chunk size, with the number of bytes read.
     Whitespace(usize),
     /// Within a chunk extension.
     Extension,
     /// Before the LF that ends the size.
     SizeEnd,
     Data,
-    /// Before the CR, and before the LF, behind a chunk.
+    /// Before the CR that follows a chunk's data.
     DataCr,
     DataLf,
     Trailers,
     Over,
-    /// Behind invalid framing, which is reported after the data before it.
+    /// After invalid framing. The error is reported once the preceding data has been returned.
     Malformed,
 }
 
@@ -74,7 +71,6 @@ impl Decoder {
     /// An empty body.
     pub(super) const NOTHING: Decoder = Decoder::Length(0);
 
-    /// A chunked body of which nothing was read.
     pub(super) fn chunked() -> Decoder {
         let trailers = Vec::new();
         Decoder::Chunked(Chunked { state: State::Size, left: 0, extensions: 0, trailers })
@@ -89,7 +85,7 @@ impl Decoder {
         }
     }
 
-    /// The size of the rest, if it is known.
+    /// The number of body bytes that remain, if known.
     pub(super) fn left(&self) -> Option<u64> {
         match self {
             Decoder::Length(left) => Some(*left),
@@ -106,7 +102,7 @@ impl Decoder {
         self.is_over()
     }
 
-    /// Decodes and consumes a part of the bytes.
+    /// Decodes and consumes the next part of `bytes`.
     pub(super) fn step(&mut self, bytes: &mut Bytes) -> Result<Step, Malformed> {
         match self {
             Decoder::Length(0) => Ok(Step::End),
@@ -141,8 +137,8 @@ impl Chunked {
         }
     }
 
-    /// The data of the next chunk. Small chunks that were read together are joined, because passing a piece on
-    /// costs about the same at any size.
+    /// Takes the data of the next chunk. Small chunks from the same read are joined, because
+    /// forwarding a piece costs about the same at any size.
     fn data(&mut self, bytes: &mut Bytes) -> Bytes {
         let first = bytes.split_to(self.count_data(bytes.len()));
         self.skip_framing(bytes);
@@ -194,6 +190,7 @@ impl Chunked {
                 self.left = left | digit;
                 if before < DIGITS_MAX { Ok(State::Digits(before + 1)) } else { Err(Malformed) }
             }
+
             (State::Digits(_) | State::Whitespace(_) | State::Extension, b'\r') => {
                 Ok(State::SizeEnd)
             }
@@ -206,6 +203,7 @@ impl Chunked {
                 self.extensions += 1;
                 Ok(State::Extension)
             }
+
             (State::SizeEnd, b'\n') if self.left == 0 => Ok(State::Trailers),
             (State::SizeEnd, b'\n') => Ok(State::Data),
             (State::DataCr, b'\r') => Ok(State::DataLf),
@@ -220,6 +218,7 @@ impl Chunked {
             if self.trailers.len() == TRAILER_BYTES_MAX {
                 return Err(Malformed);
             }
+
             self.trailers.push(bytes.get_u8());
             if self.trailers == b"\r\n" || self.trailers.ends_with(b"\r\n\r\n") {
                 let whole = Bytes::from(std::mem::take(&mut self.trailers));
@@ -236,16 +235,15 @@ fn take(bytes: &mut Bytes, left: &mut u64) -> Bytes {
     if most == bytes.len() { std::mem::take(bytes) } else { bytes.split_to(most) }
 }
 
-/// A smaller chunk is copied to join it with its neighbours.
+/// Chunks below this size are joined with their neighbours by copying.
 const SMALL_CHUNK: usize = 4 << 10;
 const MAX_JOINED_BYTES: usize = 16 << 10;
-/// Bytes of all chunk extensions of a body, which are ignored.
+/// The limit on the total size of a body's chunk extensions, whose content is ignored.
 const EXTENSION_BYTES_MAX: usize = 16 << 10;
-/// Whitespace behind a chunk size: some servers pad sizes to a fixed width.
+/// The limit on whitespace after a chunk size. Some servers pad sizes to a fixed width.
 const WHITESPACE_MAX: usize = 32;
-/// Digits of a chunk size, including leading zeros.
+/// The limit on digits in a chunk size, including leading zeros.
 const DIGITS_MAX: usize = 32;
-/// Bytes of all trailers.
 const TRAILER_BYTES_MAX: usize = 16 << 10;
 
 #[cfg(test)]

@@ -6,18 +6,18 @@ use httparse::{Header, Status};
 
 use crate::transport::headers::MOST_FIELDS;
 
-/// Parses trailers with the empty line behind them; `None` where they are malformed.
+/// Parses trailers, including their final empty line. Returns `None` if they are malformed.
 pub(super) fn fields(bytes: &Bytes) -> Option<HeaderMap> {
     let mut space = vec![httparse::EMPTY_HEADER; room_for_fields(bytes)];
     match httparse::parse_headers(bytes, &mut space) {
-        // httparse also accepts two bare LF as the end, behind which other parsers would read a
-        // response.
+        // httparse also stops at two bare LFs. That is rejected, because other parsers would read
+        // the remaining bytes as another response.
         Ok(Status::Complete((length, fields))) if length == bytes.len() => map(fields, bytes),
         _ => None,
     }
 }
 
-/// The space that httparse needs for the fields: each has a line.
+/// Returns how many header slots httparse needs, assuming one field per line.
 pub(super) fn room_for_fields(bytes: &[u8]) -> usize {
     bytes.iter().filter(|byte| **byte == b'\n').count().min(MOST_FIELDS)
 }
@@ -33,6 +33,6 @@ pub(super) fn map(fields: &[Header<'_>], bytes: &Bytes) -> Option<HeaderMap> {
     Some(map)
 }
 
-/// Fields that a response gets on its way to the client: X-Request-Id and Connection. Without room
-/// for them the map would grow with most responses.
+/// Spare capacity for X-Request-Id and Connection, which the proxy adds to a response. Without it,
+/// most header maps would have to grow.
 const ADDED_FIELDS: usize = 2;

@@ -1,19 +1,19 @@
 //! The keep-alive limits that a target announces in its responses.
 //!
-//! `Keep-Alive: timeout=5, max=100` (RFC 2068, section 19.7.1.1; Node.js, Apache and others send
-//! it). A request that is sent while the target closes the connection fails where it must not be
-//! retried, so the last one is sent well before the timeout.
+//! Node.js, Apache and others send `Keep-Alive: timeout=5, max=100` (RFC 2068, section 19.7.1.1). A
+//! request that cannot be retried fails if the target closes the connection just as it is sent.
+//! Reuse therefore stops well before the timeout.
 
 use std::time::{Duration, Instant};
 
 use httparse::Header;
 
-/// The limits in a response.
+/// The parameters of a response's Keep-Alive header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeepAlive {
     /// How long the target keeps an idle connection.
     pub(super) timeout: Option<Duration>,
-    /// The number of requests: in total for some servers, from now on for others.
+    /// The request limit. Some servers state the total, and others the remainder.
     pub(super) max: Option<u32>,
 }
 
@@ -24,7 +24,7 @@ pub(super) struct ReuseLimits {
     usable: Option<Duration>,
     until: Option<Instant>,
     requests: u32,
-    /// Whether all received bytes were read, so that the next ones arrive when they are read.
+    /// Whether the socket was drained, so that the next read happens as soon as its bytes arrive.
     all_read: bool,
 }
 
@@ -33,24 +33,26 @@ impl KeepAlive {
     pub(super) fn of(fields: &[Header<'_>]) -> KeepAlive {
         let mut limits = KeepAlive::default();
         let fields = fields.iter().filter(|field| field.name.eq_ignore_ascii_case("keep-alive"));
+
         for part in fields.flat_map(|field| field.value.split(|byte| *byte == b',')) {
             let Some((name, value)) = str::from_utf8(part).ok().and_then(|it| it.split_once('='))
             else {
                 continue;
             };
             let Ok(value) = value.trim().trim_matches('"').parse::<u32>() else { continue };
+
             if name.trim().eq_ignore_ascii_case("timeout") {
                 limits.timeout = Some(Duration::from_secs(value.into()));
             } else if name.trim().eq_ignore_ascii_case("max") {
                 limits.max = Some(value);
             }
         }
+
         limits
     }
 }
 
 impl ReuseLimits {
-    /// No limits.
     pub(super) const UNLIMITED: ReuseLimits =
         ReuseLimits { usable: None, until: None, requests: u32::MAX, all_read: false };
 
@@ -59,13 +61,14 @@ impl ReuseLimits {
         self.usable.is_some()
     }
 
-    /// Whether the limits allow another request.
     pub(super) fn allow_reuse(&self, now: Instant) -> bool {
         self.requests > 0 && self.until.is_none_or(|until| now < until)
     }
 
-    /// Records a response head. The target's timeout begins when it has sent its response, and must
-    /// not elapse before the next request arrives: together that is a round trip.
+    /// Updates the limits from a response head.
+    ///
+    /// One round trip is subtracted from the target's timeout, which runs from sending the response
+    /// until the next request arrives.
     pub(super) fn response(
         &mut self,
         announced: Option<KeepAlive>,
@@ -82,12 +85,14 @@ impl ReuseLimits {
                 self.requests = self.requests.min(max.saturating_sub(1));
             }
         }
+
         self.all_read = true;
         self.read(now);
     }
 
-    /// Records a read of the response. The timeout restarts only if all earlier bytes were read: a
-    /// slow client may have left bytes unread while it ran.
+    /// Records a read of the response, and restarts the timeout if the socket had been drained.
+    /// Otherwise the bytes may have waited for a slow client while the target's timeout was
+    /// running.
     pub(super) fn read(&mut self, now: impl FnOnce() -> Instant) {
         if let Some(usable) = self.usable.filter(|_| self.all_read) {
             self.until = Some(now() + usable);
@@ -101,8 +106,8 @@ impl ReuseLimits {
     }
 }
 
-/// How long before the target's timeout the last request is sent; half of a shorter timeout. Covers
-/// a busy target and retransmissions.
+/// How long before the target's timeout reuse stops, to allow for a busy target and
+/// retransmissions. At most half of the timeout is given up.
 const MARGIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

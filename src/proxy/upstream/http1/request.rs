@@ -20,48 +20,49 @@ use crate::upstream::stream::Stream;
 /// The framing of a request's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BodyFraming {
-    /// No body, and no field for it.
+    /// No body and no framing header.
     Nothing,
-    /// Content-Length.
+    /// A body with this Content-Length.
     Length(u64),
-    /// Chunks, and the names of the framing trailers.
+    /// A chunked body, with the names of its announced trailers.
     Chunks(Vec<HeaderName>),
 }
 
-/// A request while it is sent.
+/// A request that is being written.
 pub(super) struct Outgoing<B> {
     /// The head, the line before a chunk, or the end of a chunked body.
     text: Vec<u8>,
     /// Bytes of `text` that were written.
     written: usize,
-    /// A piece of the body.
+    /// The unwritten part of the current body frame.
     data: Bytes,
-    /// The line end behind a chunk.
+    /// The unwritten part of the CR LF after a chunk.
     end: &'static [u8],
     body: Option<(B, BodyFraming)>,
-    /// Present while a body is sent whose frames may be placeholders for bytes in a pipe.
+    /// The splice state, while the body's frames may be placeholders for bytes in a pipe.
     pub(super) spliced: Option<Box<SplicedUpload>>,
-    /// Counts writes and frames of the body; 0 as long as nothing was sent.
+    /// The number of writes and polled body frames. Zero means that nothing has been sent.
     progress: u64,
     /// Whether the connection has sent everything, including bytes that TLS buffers.
     flushed: bool,
 }
 
 impl BodyFraming {
-    /// The framing for this body, where the client sent these fields.
+    /// Chooses the framing for `body`. `received` holds the client's header fields.
     pub(crate) fn of(
         body: &impl Body,
         received: &HeaderMap,
         presence: HeaderPresence,
     ) -> BodyFraming {
         if body.is_end_stream() {
-            // A length of 0 is framing where the client framing a length.
+            // A length of 0 is announced only if the client announced a length.
             return if presence.content_length {
                 BodyFraming::Length(0)
             } else {
                 BodyFraming::Nothing
             };
         }
+
         match body.size_hint().exact() {
             Some(length) => BodyFraming::Length(length),
             None => BodyFraming::Chunks(headers::names_of_trailers(received)),
@@ -91,7 +92,7 @@ impl BodyFraming {
 pub(crate) fn line(method: &Method, uri: &Uri, out: &mut Vec<u8>) {
     out.extend_from_slice(method.as_str().as_bytes());
     out.push(b' ');
-    // Never in absolute form: the target is the origin (RFC 9112, section 3.2.1).
+    // The absolute form is never used, because the target is the origin (RFC 9112, section 3.2.1).
     out.extend_from_slice(uri.path().as_bytes());
     if let Some(query) = uri.query() {
         out.push(b'?');
@@ -100,7 +101,7 @@ pub(crate) fn line(method: &Method, uri: &Uri, out: &mut Vec<u8>) {
     out.extend_from_slice(b" HTTP/1.1\r\n");
 }
 
-/// Writes header fields, except those of the framing, which `BodyFraming` writes.
+/// Writes all header fields except the framing fields, which `BodyFraming` writes.
 pub(crate) fn fields(headers: &HeaderMap, out: &mut Vec<u8>) {
     for (name, value) in headers {
         if name != CONTENT_LENGTH && name != TRANSFER_ENCODING && name != TRAILER {
@@ -129,6 +130,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         head(&mut self.text);
         framing.write(&mut self.text);
         self.text.extend_from_slice(b"\r\n");
+
         (self.written, self.progress, self.flushed) = (0, 0, false);
         self.body = (!body.is_end_stream()).then_some((body, framing));
     }
@@ -143,22 +145,22 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         self.body.as_ref().map(|(body, _)| body)
     }
 
-    /// Counts the progress of sending.
+    /// Returns a counter that increases whenever sending makes progress.
     pub(super) fn progress(&self) -> u64 {
         self.progress
     }
 
-    /// Whether the target has received a part of the request, and the rest is ready to be sent.
-    /// Otherwise the client has to send more, or there is nothing yet that the target could respond
-    /// to.
+    /// Whether part of the request has been sent and more is ready to send. False if nothing has
+    /// been sent yet, or if sending is waiting for the client.
     pub(super) fn is_partly_sent(&self) -> bool {
         let needs_client = self.is_held() || (self.body.is_some() && self.has_no_data());
         self.progress > 0 && !self.flushed && !needs_client
     }
 
-    /// Whether the last framing bytes are held back until the client's stream has ended. Over
-    /// HTTP/2 the next frame may still make the request malformed, which must not be forwarded
-    /// completely then (RFC 9113, section 8.1.1).
+    /// Whether the body's last bytes are being held back until the client's stream ends.
+    ///
+    /// In HTTP/2, the next frame may still make the request malformed. A malformed request must not
+    /// be forwarded completely (RFC 9113, section 8.1.1).
     fn is_held(&self) -> bool {
         matches!(self.body, Some((_, BodyFraming::Length(0))))
     }
@@ -192,6 +194,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             } else {
                 Poll::Ready(())
             };
+
             if !self.is_held() && (self.written < self.text.len() || !self.has_no_data()) {
                 ready!(self.write(to, cx))?;
                 continue;
@@ -199,9 +202,10 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             if more.is_ready() && self.body.is_some() {
                 continue;
             }
-            // TLS may buffer bytes, which must be sent also while the client pauses. An error is
-            // returned only at the end of the body: until then the target may send a response that
-            // explains it.
+
+            // Bytes buffered by TLS must be flushed even while the client pauses. A flush error is
+            // returned only at the end of the body, because the target may still send a response
+            // that explains it.
             let flushed = Pin::new(&mut *to).poll_flush(cx);
             ready!(more);
             ready!(flushed).map_err(|_| ExchangeError::Ended)?;
@@ -215,7 +219,8 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     fn next_piece(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, ExchangeError> {
         let Some((body, framing)) = &mut self.body else { return Ok(Poll::Ready(())) };
         let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
-            // Not while `take_unsent` may return the body: its next reader would get placeholders.
+            // Splicing must not start while `take_unsent` can return the body, because its next
+            // reader would receive placeholders.
             if let (Some(spliced), BodyFraming::Length(left)) = (&self.spliced, framing)
                 && self.progress > 0
             {
@@ -223,13 +228,16 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             }
             return Ok(Poll::Pending);
         };
+
         // Once polled, the body cannot be returned by `take_unsent`.
         self.progress += 1;
         let frame = next.transpose().map_err(|_| ExchangeError::Request)?;
+
         if self.written == self.text.len() {
             self.text.clear();
             self.written = 0;
         }
+
         let ended = match frame.map(Frame::into_data) {
             None => {
                 end(framing, None, &mut self.text)?;
@@ -251,6 +259,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
                     }
                     _ => {}
                 }
+
                 let is_placeholder = match &mut self.spliced {
                     Some(spliced) => spliced.receive(&data)?,
                     None => false,
@@ -262,6 +271,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
                 matches!(framing, BodyFraming::Length(0)) && body.is_end_stream()
             }
         };
+
         if ended {
             self.body = None;
         }
@@ -282,6 +292,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             self.progress += 1;
             return Poll::Ready(Ok(()));
         }
+
         let written = if self.has_no_data() {
             Pin::new(to).poll_write(cx, text)
         } else {
@@ -293,6 +304,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             return Poll::Ready(Err(ExchangeError::Ended));
         }
         self.progress += 1;
+
         let of_text = written.min(self.text.len() - self.written);
         self.written += of_text;
         written -= of_text;
@@ -303,7 +315,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     }
 }
 
-/// Writes the end of a body; fails if the body is shorter than framing.
+/// Writes the end of a body. Fails if the body is shorter than announced.
 fn end(
     framing: &BodyFraming,
     trailers: Option<HeaderMap>,
@@ -314,7 +326,7 @@ fn end(
         BodyFraming::Length(_) => Err(ExchangeError::Request),
         BodyFraming::Chunks(names) => {
             out.extend_from_slice(b"0\r\n");
-            // Recipients may ignore trailers that were not framing (RFC 9110, section 6.5.1).
+            // Recipients may ignore trailers that were not announced (RFC 9110, section 6.5.1).
             let trailers = trailers.iter().flatten();
             for (name, value) in trailers.filter(|(name, _)| names.contains(name)) {
                 out.add(name, value);

@@ -17,7 +17,6 @@ use super::keep_alive::KeepAlive;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 
-/// A parsed head.
 pub(super) struct Head {
     pub(super) response: Response<HeaderPresence>,
     pub(super) body: Decoder,
@@ -27,10 +26,9 @@ pub(super) struct Head {
     pub(super) keep_alive: Option<KeepAlive>,
 }
 
-/// The result of parsing.
 pub(super) enum Parsed {
-    /// An interim response, which is skipped; the final one follows. With the fields of a 103 (Early
-    /// Hints, RFC 8297).
+    /// An interim response, which precedes the final response. Holds the fields if it is a 103
+    /// (Early Hints, RFC 8297).
     Interim(Option<Box<HeaderMap>>),
     Head(Box<Head>),
     /// The head is incomplete.
@@ -39,24 +37,27 @@ pub(super) enum Parsed {
     TooLarge,
 }
 
-/// Parses and consumes a head; `None` where it is malformed.
+/// Parses and consumes a response head. Returns `None` if the head is malformed.
 pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
     let mut usual = [const { MaybeUninit::<Header<'_>>::uninit() }; USUAL_FIELDS];
     let mut all = Vec::new();
     let mut parsed = httparse::Response::new(&mut []);
     let config = httparse::ParserConfig::default();
+
     let mut read = config.parse_response_with_uninit_headers(&mut parsed, bytes, &mut usual);
     if read == Err(Error::TooManyHeaders) {
         all.resize(room_for_fields(bytes), MaybeUninit::uninit());
         parsed = httparse::Response::new(&mut []);
         read = config.parse_response_with_uninit_headers(&mut parsed, bytes, &mut all);
     }
+
     let length = match read {
         Ok(Status::Complete(length)) => length,
         Ok(Status::Partial) => return Some(Parsed::Partial),
         Err(Error::TooManyHeaders) => return Some(Parsed::TooLarge),
         Err(_) => return None,
     };
+
     let status = StatusCode::from_u16(parsed.code?).ok()?;
     if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
         let hints =
@@ -64,9 +65,11 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
         bytes.advance(length);
         return Some(Parsed::Interim(hints.map(Box::new)));
     }
+
     let fields = map(parsed.headers, bytes)?;
     let presence = HeaderPresence::of(&fields);
     let keep_alive = presence.hop_by_hop.then(|| KeepAlive::of(parsed.headers));
+
     let mut response = Response::new(presence);
     *response.status_mut() = status;
     let newest = parsed.version == Some(1);
@@ -77,21 +80,25 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
         response.extensions_mut().insert(reason);
     }
     *response.headers_mut() = fields;
+
     let body = body(&response, to_head)?;
     let keeps = keeps(&response, &body);
     bytes.advance(length);
     Some(Parsed::Head(Box::new(Head { response, body, keeps, keep_alive })))
 }
 
-/// The framing of the body (RFC 9112, section 6.3); `None` where it is ambiguous.
+/// Chooses the decoder for the body (RFC 9112, section 6.3). Returns `None` if the framing is
+/// ambiguous.
 fn body(response: &Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
     let (status, headers, presence) = (response.status(), response.headers(), response.body());
+
     let never = status.is_informational()
         || status == StatusCode::NO_CONTENT
         || status == StatusCode::NOT_MODIFIED;
     if never || to_head {
         return Some(Decoder::NOTHING);
     }
+
     if presence.transfer_encoding {
         // HTTP/1.0 has no chunks, and other codings were not requested (section 6.1).
         let chunked = response.version() == Version::HTTP_11 && headers::is_only_chunked(headers);
@@ -109,10 +116,12 @@ fn keeps(response: &Response<HeaderPresence>, body: &Decoder) -> bool {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS || matches!(body, Decoder::UntilClose) {
         return false;
     }
+
     // With two framings the position of the next response is uncertain (section 6.1).
     if presence.transfer_encoding && presence.content_length {
         return false;
     }
+
     if !presence.connection {
         return response.version() == Version::HTTP_11;
     }
@@ -120,7 +129,7 @@ fn keeps(response: &Response<HeaderPresence>, body: &Decoder) -> bool {
     !says("close") && (response.version() == Version::HTTP_11 || says("keep-alive"))
 }
 
-/// Header fields that are parsed without allocating memory.
+/// How many header fields can be parsed without allocating.
 const USUAL_FIELDS: usize = 100;
 
 #[cfg(test)]

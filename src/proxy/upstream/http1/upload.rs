@@ -1,10 +1,9 @@
-//! Sends the rest of a request in a task of its own: many clients read the response only once their
-//! whole request is sent.
+//! Sends the rest of a request in a separate task, because many clients read the response only
+//! after sending their whole request.
 //!
-//! The reader of the response and this task share the connection, one direction each. Dropping the
-//! reader before the response is complete ends both. After a complete response the rest of the
-//! request is still sent for as long as it makes progress; only then does it have a deadline of its
-//! own.
+//! This task writes to the connection while the response's reader reads from it. Dropping the
+//! reader before the response is complete ends both. After a complete response, the upload gets its
+//! own deadline and continues for as long as it makes progress.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -24,7 +23,7 @@ pub(crate) struct Upload {
     sending: Sending,
 }
 
-/// Aborts the task when it is dropped.
+/// A guard that aborts the sending task when dropped.
 struct Sending(AbortHandle);
 
 impl Upload {
@@ -38,7 +37,7 @@ impl Upload {
         Upload { connection, sending: Sending(sending.abort_handle()) }
     }
 
-    /// Gives access to the response.
+    /// Borrows the connection in order to read the response.
     pub(crate) fn with<R>(&self, read: impl FnOnce(&mut Connection) -> R) -> R {
         read(&mut self.connection.borrow_mut())
     }
@@ -50,19 +49,21 @@ impl Upload {
         connection.map_err(|connection| Upload { connection, sending })
     }
 
-    /// Sends the rest of the request after a complete response, and drops `counted` then. If this
-    /// times out the connection is closed.
+    /// Finishes sending the request after a complete response, and then drops the guard `counted`.
+    /// A timeout closes the connection.
     pub(crate) fn finish_in_background(
         self,
         timeouts: BodyTimeouts,
         counted: impl Sized + 'static,
     ) {
         let Upload { connection, sending } = self;
-        // The task below sends from here on.
+        // The new task takes over the sending.
         drop(sending);
+
         spawn_local(async move {
             let mut progress = connection.borrow().progress();
             let mut timer = pin!(sleep_until(timeouts.deadline(Instant::now())));
+
             poll_fn(|cx| {
                 let mut connection = connection.borrow_mut();
                 if connection.poll_send(cx).is_ready() {
@@ -73,6 +74,7 @@ impl Upload {
                 {
                     return Poll::Ready(());
                 }
+
                 if progress != connection.progress() {
                     progress = connection.progress();
                     timer.as_mut().reset(timeouts.deadline(Instant::now()));
@@ -80,6 +82,7 @@ impl Upload {
                 timer.as_mut().poll(cx)
             })
             .await;
+
             drop((connection, counted));
         });
     }

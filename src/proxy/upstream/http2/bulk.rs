@@ -1,9 +1,11 @@
-//! Whether large transfers occupy a connection to a distant peer.
+//! Detects when large transfers occupy a connection to a distant peer.
 //!
-//! TCP delivers in order, so a small response waits for every lost packet of a download before it, and all
-//! downloads of a connection share one congestion window. The pool therefore avoids such a connection.
-//! Quiet streams and paused downloads occupy nothing, however much they have transferred, and neither do
-//! transfers on a clear line.
+//! TCP delivers in order, so a small response waits for every lost packet of a download ahead of
+//! it. All downloads on a connection also share one congestion window. The pool therefore avoids
+//! occupied connections.
+//!
+//! Quiet streams, paused downloads and transfers on a loss-free line never occupy a connection,
+//! whatever their size.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -12,12 +14,12 @@ use tokio::time::Instant;
 
 use super::line_quality::LineQuality;
 
-/// A body is large after so many bytes.
+/// A body is large once it has transferred more than this many bytes.
 const LARGE_BYTES: u64 = 64 << 10;
-/// A body that announces so many bytes is large from its beginning.
+/// A body with at least this Content-Length is large from the start.
 const LARGE_LENGTH: u64 = 256 << 10;
-/// Large bodies occupy their connection while they move more bytes than this in a second. It is below what
-/// TCP reaches at 300 ms with 1 % of loss.
+/// The rate, in bytes per second, above which large bodies occupy their connection. TCP exceeds
+/// this rate even with a 300 ms round trip and 1 % loss.
 const OCCUPYING_RATE: u64 = 32 << 10;
 /// The size of the leaky bucket. A connection stays occupied during a pause of up to three seconds.
 const MAX_LEVEL: u64 = 4 * OCCUPYING_RATE;
@@ -27,7 +29,8 @@ pub(crate) struct BulkLoad {
     is_distant: bool,
     line: RefCell<LineQuality>,
     transfers: Cell<usize>,
-    /// A leaky bucket of the bytes of large bodies, as it was at `updated`.
+    /// The level of the leaky bucket at the time `updated`. The bytes of large bodies fill the
+    /// bucket.
     level: Cell<u64>,
     updated: Cell<Instant>,
     on_occupied: OnceCell<Box<dyn Fn()>>,

@@ -1,6 +1,6 @@
 //! An HTTP/2 connection to a target, and whether it can carry another exchange.
 //!
-//! h2 handles frames and streams. The windows of responses are those of `flow_control`.
+//! h2 handles frames and streams. `flow_control` sizes the receive windows of responses.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -43,10 +43,11 @@ pub(crate) struct Multiplexed {
     pub(super) streams: Rc<RefCell<Streams>>,
     pub(super) flow_control: Rc<FlowControl>,
     pub(super) liveness: Rc<Liveness>,
-    /// The handle of `spawn_tasks`.
+    /// Dropping this sender makes the connection's tasks shut down.
     _in_use: oneshot::Sender<()>,
     pub(super) exchanges: Rc<Cell<usize>>,
-    /// How many of the exchanges are repeatable or given up, and so lose nothing by a reset.
+    /// The number of exchanges that a connection reset would not harm, because they can be retried
+    /// or have been given up.
     pub(super) expendable: Cell<usize>,
     opened: Instant,
     /// When the last exchange ended.
@@ -124,7 +125,7 @@ impl Multiplexed {
         })
     }
 
-    /// Whether the connection may carry another exchange at some time.
+    /// Whether the connection can take new exchanges, regardless of its stream limit.
     pub(crate) fn is_good(&self) -> bool {
         let streams = self.streams.borrow();
         streams.unsent_since().is_none_or(|since| since.elapsed() < UNSENT_MAX)
@@ -136,8 +137,10 @@ impl Multiplexed {
             && !self.driver.has_ended()
     }
 
-    /// Whether the connection may carry another exchange now. Before the target's limit is known it
-    /// carries one: h2 would queue more, and send them even after a GOAWAY.
+    /// Whether the connection can take another exchange now.
+    ///
+    /// Only one exchange is allowed until the target's stream limit is known. h2 would queue
+    /// further requests, and send them even after a GOAWAY.
     pub(crate) fn has_capacity(&self) -> bool {
         self.is_good() && self.exchanges.get() < self.max_streams().unwrap_or(1)
     }
@@ -147,22 +150,21 @@ impl Multiplexed {
         self.settings.max_streams().map(|limit| limit.min(STREAMS_MAX as usize))
     }
 
-    /// Returns once the limit is known or the connection is closed.
+    /// Waits until the stream limit is known or the connection is closed.
     pub(crate) async fn settled(&self) {
         poll_fn(|cx| self.settings.poll(cx)).await;
     }
 
-    /// The time since the connection was opened.
     pub(crate) fn age(&self) -> Duration {
         self.opened.elapsed()
     }
 
-    /// Counts the connection in this budget whenever its last exchange has ended.
+    /// Sets the budget that the connection is charged to whenever it is idle.
     pub(in crate::upstream) fn count_in(&mut self, budget: Rc<IdleBudget>) {
         self.budget = Some(budget);
     }
 
-    /// Whether a budget counts the connection now.
+    /// Whether the connection is currently charged to an idle budget.
     pub(in crate::upstream) fn counts_as_idle(&self) -> bool {
         self.counted.borrow().is_some()
     }
@@ -202,6 +204,7 @@ fn builder(flow_control: &FlowControl) -> Builder {
 fn spawn_tasks(driver: Rc<Driver>, liveness: Rc<Liveness>) -> oneshot::Sender<()> {
     let (in_use, unused) = oneshot::channel();
     let running = spawn_local(driver.clone().run());
+
     spawn_local(async move {
         tokio::select! {
             () = liveness.watch() => {}
@@ -215,12 +218,12 @@ fn spawn_tasks(driver: Rc<Driver>, liveness: Rc<Liveness>) -> oneshot::Sender<()
     in_use
 }
 
-/// Concurrent requests over one connection, if the target allows as many.
+/// The maximum number of concurrent requests per connection, even if the target allows more.
 const STREAMS_MAX: u32 = 100;
-/// Bytes of a request's body that may wait in memory.
+/// How many bytes of a request body h2 may buffer.
 const SEND_BUFFER: usize = 64 << 10;
-/// How long h2 may hold back the end of a request after the complete response. Then the connection
-/// carries no new exchanges: the stream cannot be reset from here.
+/// How long h2 may hold back the end of a request after its response is complete. After that, the
+/// connection takes no new exchanges, because the stuck stream cannot be reset from here.
 const UNSENT_MAX: Duration = Duration::from_secs(20);
 /// How long an unused connection may take to send its last frames.
 const CLOSE_WAIT: Duration = Duration::from_secs(30);

@@ -1,10 +1,12 @@
 //! Drives an HTTP/2 connection to a target, and keeps the order of its requests.
 //!
-//! h2 writes the heads of all new requests first, and then one frame of each body in turn. So a request with
-//! fewer frames would overtake earlier ones. But a target may close the connection after the last complete
-//! request and never respond to earlier ones, which cannot be retried then: they may have been processed
-//! (RFC 9113, section 6.8). So h2 encodes its frames as soon as the order matters, during the turn of a
-//! request's task. The bytes are written during the connection's own turn, in one piece.
+//! h2 writes the heads of all new requests first, and then one frame of each body in turn, so a
+//! request with fewer frames would overtake earlier requests. A target may then close the
+//! connection without answering the earlier requests. They could not be retried, because they may
+//! have been processed (RFC 9113, section 6.8).
+//!
+//! Whenever the order matters, a request's task therefore makes h2 encode its frames at once. The
+//! connection's task later writes all the bytes together.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -21,17 +23,17 @@ use super::settings::{PeerSettings, UNKNOWN_LIMIT};
 use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::streams::FlowControl;
 
-/// A connection that its own task and those of its requests can poll.
+/// An h2 connection that can be polled by its own task and by the tasks of its requests.
 pub(super) struct Driver {
-    /// None once the connection has ended.
+    /// The open connection, or `None` once it has ended.
     driven: RefCell<Option<Driven>>,
     /// The task that calls `run`.
     task: RefCell<Waker>,
-    /// At most so many frames of one request's body wait in h2 to be encoded.
+    /// An upper bound on the frames of any single request body that h2 has yet to encode.
     queued_frames: Cell<usize>,
 }
 
-/// The parts of an open connection that a turn needs.
+/// The parts of an open connection that are needed to poll it.
 pub(super) struct Driven {
     pub(super) connection: Connection<Observed<Corkable<Resettable>>>,
     pub(super) transport: Corkable<Resettable>,
@@ -65,7 +67,7 @@ impl Driver {
         self.end();
     }
 
-    /// Drops the connection, with whatever it has not sent.
+    /// Drops the connection and discards its unsent data.
     pub(super) fn end(&self) {
         if let Some(driven) = self.driven.take() {
             driven.settings.close();
@@ -77,12 +79,12 @@ impl Driver {
         self.driven.borrow().is_none()
     }
 
-    /// Records that h2 has got so many frames of one body.
+    /// Records that this many frames of one body have been queued in h2.
     pub(super) fn queued(&self, frames: usize) {
         self.queued_frames.update(|most| most.max(frames));
     }
 
-    /// Keeps the request that h2 gets next from overtaking earlier ones.
+    /// Encodes the queued frames if the next request could otherwise overtake them.
     pub(super) fn prepare_request(&self, has_body: bool) {
         if self.queued_frames.get() > usize::from(has_body) {
             self.encode();

@@ -25,42 +25,42 @@ use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 use crate::upstream::idle_budget::IdleBudget;
 
-/// One exchange. When it is dropped the rest of its request is cancelled.
+/// A request and its response on one stream. Dropping the exchange cancels the rest of the request.
 pub(crate) struct Exchange {
     pub(crate) connection: Rc<Multiplexed>,
     awaited: Option<Awaited>,
-    /// The response head, while the end of an empty body is awaited.
+    /// The head of an empty response, held back until its stream ends.
     head: Option<Response<HeaderPresence>>,
     /// The request's body, if nothing of it was sent.
     unsent: Option<RequestBody>,
     body: Option<Received>,
-    /// The last piece of the response's body, and the trailers behind it, while the end is awaited.
+    /// The last data of the response body, held back like `trailers` until the stream ends.
     last: Option<Bytes>,
     trailers: Option<HeaderMap>,
-    /// `None` where the request has no body.
+    /// The upload of the request body, if the request has one.
     upload: Option<Rc<Upload>>,
-    /// Reads from the connection before this exchange.
+    /// The connection's read count when this exchange began.
     reads_before: u64,
-    /// Requests that were abandoned on the connection before this exchange.
+    /// The connection's count of abandoned requests when this exchange began.
     abandoned_before: u64,
     is_repeatable: bool,
     is_given_up: bool,
 }
 
-/// A request that h2 has accepted, until the head of its response arrives.
+/// A request that h2 has accepted and that is waiting for its response head.
 struct Awaited {
     response: ResponseFuture,
     window: Box<StreamWindow>,
     is_head: bool,
-    /// The body of a request that needs no upload, in case the request is never written.
+    /// The request's empty body, kept for a retry in case the request is never written.
     empty_body: Option<RequestBody>,
 }
 
 impl Exchange {
-    /// Begins an exchange over this connection.
     pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
         connection.exchanges.set(connection.exchanges.get() + 1);
         connection.counted.take();
+
         let reads_before = connection.settings.reads();
         Exchange {
             abandoned_before: connection.liveness.abandoned(),
@@ -78,7 +78,7 @@ impl Exchange {
         }
     }
 
-    /// Sends the request; an exchange has only one.
+    /// Sends the request. Must be called only once per exchange.
     pub(crate) fn ask(&mut self, request: Request<RequestBody>) {
         let (mut head, body) = request.into_parts();
         if let Some(length) = body.size_hint().exact()
@@ -86,13 +86,15 @@ impl Exchange {
         {
             head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
         }
+
         let is_head = head.method == Method::HEAD;
         let has_body = !body.is_end_stream();
         let wants_events = head.headers.get(ACCEPT).is_some_and(|it| it == "text/event-stream");
 
         let Multiplexed { sender, driver, flow_control, .. } = &*self.connection;
         driver.prepare_request(has_body);
-        // A sender that is kept would keep its last stream from being cancelled.
+        // The sender is a temporary clone, because a retained sender prevents its last stream from
+        // being cancelled.
         let Ok((response, stream)) =
             sender.clone().send_request(Request::from_parts(head, ()), !has_body)
         else {
@@ -131,6 +133,7 @@ impl Exchange {
                     return Poll::Ready(Err(error.into()));
                 }
             };
+
             if !self.lacks_end() {
                 return Poll::Ready(Ok(head));
             }
@@ -150,7 +153,8 @@ impl Exchange {
         self.connection.liveness.answered(self.abandoned_before);
         let (mut parts, stream) = response.into_parts();
 
-        // After an error, or the failure that a relay reports, the request may be sent again.
+        // The sent body is kept after an error or a relay's failure report, because a retry may
+        // follow.
         if let Some(upload) = &self.upload
             && parts.status.as_u16() < 400
             && !stream.is_end_stream()
@@ -175,7 +179,8 @@ impl Exchange {
         Ok(Response::from_parts(parts, presence))
     }
 
-    /// Keeps the body of a failed request for `take_unsent`, if the connection has ended before its head.
+    /// Saves a failed request's body for `take_unsent`, if the connection ended before the request
+    /// head was written.
     fn keep_if_unsent(&mut self, awaited: Awaited) {
         let stream = awaited.response.stream_id().as_u32();
         if self.connection.driver.has_ended()
@@ -190,20 +195,19 @@ impl Exchange {
         self.unsent.take()
     }
 
-    /// Whether a request that failed with this error was not processed: the target has refused it,
-    /// or closes the connection (RFC 9113, sections 6.8 and 8.7).
+    /// Whether the failed request is known to be unprocessed, because the target refused its stream
+    /// or is closing the connection (RFC 9113, sections 6.8 and 8.7).
     pub(crate) fn is_refused(&self, broken: &ExchangeError) -> bool {
         let unsent = || self.unsent.is_some() && self.connection.streams.borrow().is_going_away();
         broken.is_refusal() || unsent()
     }
 
-    /// Returns the complete body of a request that has failed; `None` where it had none, or its sent
-    /// part was too large to be kept.
+    /// Recovers the complete body of a failed request. Returns `None` if there was no body, or if
+    /// the sent part was too large to keep.
     pub(crate) fn take_body(&mut self) -> Option<RequestBody> {
         self.upload.take()?.take_back()
     }
 
-    /// The next frame of the response's body.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -212,6 +216,7 @@ impl Exchange {
             if let Some(trailers) = self.trailers.take() {
                 return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
             }
+
             let Some(body) = &mut self.body else { return Poll::Ready(None) };
             let frame = match ready!(body.poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
@@ -222,6 +227,7 @@ impl Exchange {
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
+
         if let Err(broken) = ready!(self.poll_end(cx)) {
             return Poll::Ready(Some(Err(broken)));
         }
@@ -234,8 +240,10 @@ impl Exchange {
         self.body.as_ref().is_some_and(lacks)
     }
 
-    /// Waits for the end of such a stream. The next frame may still make the response malformed,
-    /// which must not be forwarded completely then (RFC 9113, section 8.1.1).
+    /// Waits for the end of a stream whose announced bytes have all arrived.
+    ///
+    /// The next frame may still make the response malformed. A malformed response must not be
+    /// forwarded completely (RFC 9113, section 8.1.1).
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ExchangeError>> {
         while self.lacks_end()
             && let Some(body) = &mut self.body
@@ -254,12 +262,10 @@ impl Exchange {
         Poll::Ready(Ok(()))
     }
 
-    /// The size of the rest of the response's body.
     pub(crate) fn size_hint(&self) -> SizeHint {
         self.body.as_ref().map_or(SizeHint::default(), Received::size_hint)
     }
 
-    /// Whether the response's body is complete.
     pub(crate) fn is_end_stream(&self) -> bool {
         let nothing_kept = self.last.is_none() && self.trailers.is_none();
         nothing_kept && self.body.as_ref().is_none_or(Received::is_end_stream)
@@ -275,22 +281,23 @@ impl Exchange {
         self.connection.settings.reads() == self.reads_before
     }
 
-    /// Whether the connection owes the answer to a PING.
+    /// Whether the answer to a PING on this connection is overdue.
     pub(crate) fn misses_ping(&self) -> bool {
         self.connection.liveness.misses_ping()
     }
 
-    /// Whether the connection is the reason why there is no response.
+    /// Whether a broken connection, rather than a slow target, explains the missing response.
     pub(crate) fn is_stuck(&self) -> bool {
         self.misses_ping() || self.is_silent() && self.connection.liveness.misses_acknowledgement()
     }
 
-    /// Says whether the request would be repeated if the connection ended before its response.
+    /// Sets whether the request would be retried if the connection ended before its response.
     pub(crate) fn set_repeatable(&mut self, is_repeatable: bool) {
         self.set_expendable(is_repeatable, self.is_given_up);
     }
 
-    /// Says whether the request only waits for a reset, which keeps it from arriving late.
+    /// Sets whether the request has been given up, and only awaits a connection reset that prevents
+    /// its late delivery.
     pub(crate) fn set_given_up(&mut self, is_given_up: bool) {
         self.set_expendable(self.is_repeatable, is_given_up);
     }
@@ -303,12 +310,14 @@ impl Exchange {
         self.is_given_up = is_given_up;
     }
 
-    /// See `Lease::recall`.
+    /// Resets a stuck connection, so that the request cannot arrive late. Returns false instead if
+    /// the reset would break a request that cannot be retried.
     pub(crate) fn recall(&self) -> bool {
         let Multiplexed { liveness, expendable, exchanges, .. } = &*self.connection;
         if !self.misses_ping() && !liveness.misses_acknowledgement() {
             return true;
         }
+
         if expendable.get() < exchanges.get() {
             return false;
         }
@@ -319,12 +328,12 @@ impl Exchange {
     /// Excludes the connection from new exchanges.
     pub(crate) fn spoil(&self) {
         self.connection.spoilt.set(true);
-        // Requests that wait for its limit use another connection.
+        // Requests that are waiting for the stream limit must move to another connection.
         self.connection.settings.close();
     }
 
-    /// Sends the rest of the request after a complete response, and drops `counted` then. If this
-    /// times out only this stream is reset.
+    /// Finishes sending the request after a complete response, and then drops the guard `counted`.
+    /// A timeout resets only this stream.
     pub(crate) fn finish_in_background(
         self,
         timeouts: BodyTimeouts,
@@ -344,12 +353,14 @@ impl Drop for Exchange {
         if let Some(upload) = &self.upload {
             upload.cancel();
         }
+
         self.connection.exchanges.set(self.connection.exchanges.get() - 1);
         self.connection.idle_since.set(Instant::now());
         self.set_expendable(false, false);
         if self.awaited.is_some() {
             self.connection.liveness.abandon();
         }
+
         if self.connection.exchanges.get() == 0 {
             if self.connection.spoilt.get() {
                 self.connection.liveness.retire();

@@ -1,6 +1,8 @@
-//! Whether the line of a connection is clear, so that a large transfer delays nobody.
+//! Detects a clear line: a network path without loss or queueing, where a large transfer delays no
+//! other request.
 //!
-//! On a clear line a request is better off beside the transfer than in the slow start of another connection.
+//! On a clear line, sharing the transfer's connection is faster than the slow start of a new
+//! connection.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,9 +10,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tradewind_platform::net::tcp::{self, Counters};
 
-/// A line is clear after so many bytes without a loss. At 0.2 % of loss, that happens once in twenty times.
+/// How many bytes must be delivered without loss for a line to be clear. A line with 0.2 % loss
+/// passes once in twenty times.
 const CLEAR_BYTES: u64 = 2 << 20;
-/// So many unsent bytes show that an upload fills the line.
+/// The number of unsent bytes at which an upload is considered to saturate the line.
 const QUEUED_BYTES: u32 = 16 << 10;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,7 +36,7 @@ impl LineQuality {
             && self.latest.unsent_bytes < QUEUED_BYTES
     }
 
-    /// Asks the kernel, unless that was done a moment ago.
+    /// Reads the kernel's TCP counters, at most once per `SAMPLE_INTERVAL`.
     pub(super) fn sample(&mut self, now: Instant) {
         if Some(now) < self.next_sample {
             return;

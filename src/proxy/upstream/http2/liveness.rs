@@ -1,8 +1,9 @@
-//! Whether an HTTP/2 connection has gone silent, and whether an abandoned request then resets it.
+//! Detects a silent HTTP/2 connection, and resets it if it may still hold an abandoned request.
 //!
-//! RST_STREAM waits behind its request, so only a reset of the connection keeps the kernel from delivering
-//! that request after a repair. This would also end all other exchanges, so it happens only once there are
-//! none. It takes missed acknowledgements, or a PING that a relay has not answered.
+//! RST_STREAM is queued behind its request, so only a TCP reset stops the kernel from delivering
+//! that request once the network recovers. A reset ends all exchanges, so it waits until none is
+//! left. It also requires evidence: missed acknowledgements, or a PING that a relay has not
+//! answered.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -18,9 +19,10 @@ use crate::upstream::path::{LOST_AFTER_MISSES, Path};
 use crate::upstream::remote::Remote;
 use crate::upstream::silence::ConnectionWatch;
 
-/// An answer is missed after a round trip and this time, which is about when TCP retransmits.
+/// A PING is overdue after one round trip plus this margin, which is about when TCP retransmits.
 const PING_MARGIN: Duration = Duration::from_millis(300);
-/// A request may be abandoned before its packets are missed, so the connection is checked so often again.
+/// How many times the connection is checked after a request is abandoned, because packet loss may
+/// only show later.
 const RECHECKS: u32 = 60;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -29,11 +31,12 @@ pub(super) struct Liveness {
     socket: Rc<ResetHandle>,
     flow_control: Rc<FlowControl>,
     path: Path,
-    /// The exchanges in progress.
+    /// The number of exchanges in progress.
     exchanges: Rc<Cell<usize>>,
     watch: Rc<ConnectionWatch>,
-    /// How many requests were abandoned, and how many of those are known to have left the buffers.
+    /// The number of abandoned requests.
     abandoned: Cell<u64>,
+    /// The number of abandoned requests that are known to have left the send buffers.
     delivered: Cell<u64>,
 
     rechecks_left: Cell<u32>,
@@ -88,7 +91,7 @@ impl Liveness {
         self.missed_pings() > 0
     }
 
-    /// Whether the kernel retransmits, which takes system calls to find out.
+    /// Whether the kernel is retransmitting. This check costs system calls.
     pub(super) fn misses_acknowledgement(&self) -> bool {
         self.socket.missed_acknowledgements() > 0
     }
@@ -103,12 +106,14 @@ impl Liveness {
         self.abandoned.get()
     }
 
-    /// Records the response to a request that was sent behind so many abandoned ones.
+    /// Records a response, which proves that the requests abandoned before its request have been
+    /// delivered.
     pub(super) fn answered(&self, abandoned_before: u64) {
         self.delivered.update(|delivered| delivered.max(abandoned_before));
     }
 
-    /// Resets the connection if the request may be stuck in it. `exchanges` no longer counts the request.
+    /// Records an abandoned request, and resets the connection if the request may be stuck in it.
+    /// The caller must have decremented `exchanges`.
     pub(super) fn abandon(&self) {
         self.abandoned.update(|count| count + 1);
         self.reset_if_stuck();
@@ -124,7 +129,8 @@ impl Liveness {
         }
     }
 
-    /// Records that the connection has no exchange, and gets none any more.
+    /// Retires an idle connection that will not be used again. Resets it if it may still hold an
+    /// abandoned request.
     pub(super) fn retire(&self) {
         if self.may_hold_abandoned() {
             self.socket.reset();
@@ -153,10 +159,12 @@ impl Liveness {
         }
 
         let mut misses = self.socket.missed_acknowledgements();
-        // Otherwise the relay's machine has the request already, and its process may only be busy.
+        // On other paths, missed PINGs are ignored: the relay's machine already has the request,
+        // and its process may only be busy.
         if self.path.is_detour() || self.path.is_lost() {
             misses = misses.max(self.missed_pings());
         }
+
         if misses > 0 || self.path.is_lost() {
             self.socket.reset();
             if misses >= LOST_AFTER_MISSES {
@@ -165,7 +173,8 @@ impl Liveness {
         }
     }
 
-    /// The silence after a PING, counted like the timeouts of TCP: each is twice as long as the last.
+    /// Returns how many timeouts have passed in silence since a PING. As in TCP, each timeout is
+    /// twice as long as the previous one.
     fn missed_pings(&self) -> u32 {
         let Some(since) = self.watch.pinged.get() else { return 0 };
         let timeout = self.flow_control.round_trip() + PING_MARGIN;

@@ -1,10 +1,11 @@
 //! The client side of HTTP/2.
 //!
-//! The pool keeps each `connection`, which a `driver` reads and writes. An `exchange` sends one request
-//! with its `upload`, and yields what is `received`. `observed`, `settings` and `streams` provide what h2
-//! does not report, and `pings` asks a silent target. `bulk` finds out whether large transfers occupy
-//! a connection.
-//! `liveness` decides when a silent connection is reset, which `resettable` makes possible.
+//! - `connection` is what the pool keeps, and `driver` performs its I/O.
+//! - `exchange` sends one request. `upload` sends its body, and `received` reads the response body.
+//! - `observed`, `settings` and `streams` track state that h2 does not report.
+//! - `pings` probes a silent target.
+//! - `bulk` detects large transfers that occupy a connection.
+//! - `liveness` decides when to reset a silent connection, and `resettable` performs the reset.
 
 mod bulk;
 pub(crate) mod connection;
@@ -28,12 +29,14 @@ use tradewind_model::rule::Scheme;
 
 use crate::transport::headers;
 
-/// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1): Host becomes the
-/// authority, and there are no connection fields. TE may only accept trailers, and does so if the
-/// client does.
+/// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1).
+///
+/// Host becomes the authority, and connection-specific fields are removed. `TE: trailers` is sent
+/// if the client accepts trailers.
 pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target: Scheme) {
     let host = request.headers_mut().remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+
     let mut parts = std::mem::take(request.uri_mut()).into_parts();
     let secure = target == Scheme::Https;
     parts.scheme = Some(if secure { uri::Scheme::HTTPS } else { uri::Scheme::HTTP });
@@ -41,6 +44,7 @@ pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target:
     // Cannot fail: Host was validated with the rule or the client's request.
     *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
     *request.version_mut() = Version::HTTP_2;
+
     let out = request.headers_mut();
     while let Some((name, _)) = out.iter().find(|(name, value)| is_connection_field(name, value)) {
         out.remove(name.clone());

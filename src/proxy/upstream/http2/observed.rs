@@ -1,4 +1,5 @@
-//! A connection to a target whose frames are observed in both directions, for what h2 does not report.
+//! Scans the frames of a target connection in both directions, to track state that h2 does not
+//! report.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -13,7 +14,8 @@ use super::settings::PeerSettings;
 use super::streams::Streams;
 use crate::transport::http2_frames::FrameScanner;
 
-/// A connection over which nothing was sent before.
+/// A stream whose HTTP/2 frames are scanned. It must wrap the connection before the first byte is
+/// sent.
 pub(super) struct Observed<T> {
     inner: T,
     settings: Rc<PeerSettings>,
@@ -57,6 +59,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
             self.settings.read();
             self.liveness.read();
         }
+
         while let Some(frame) = self.received.next_frame(read, &mut at)? {
             self.streams.borrow_mut().received(frame);
             self.liveness.received(frame);
@@ -82,6 +85,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Observed<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(cx, slices))?;
+
         let mut left = written;
         for slice in slices {
             let taken = slice.len().min(left);

@@ -1,4 +1,5 @@
-//! Pings a target that has open requests and sends nothing. `upstream::silence` judges a missing answer.
+//! Pings a target that has open requests and sends nothing. `upstream::silence` handles missing
+//! answers.
 
 use std::task::Context;
 use std::time::Duration;
@@ -8,14 +9,13 @@ use tokio::time::Instant;
 
 use crate::transport::reused_timer::Timer;
 
-/// By default, gRPC servers close a connection after three pings with intervals below five minutes
-/// (GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS).
+/// The ping interval for targets. By default, gRPC servers close a connection after three pings
+/// less than five minutes apart (GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS).
 const TARGET_INTERVAL: Duration = Duration::from_secs(330);
-/// A relay that is gone is noticed while requests wait for it, and an early PING tells a silent connection
-/// from a slow target.
+/// The ping interval for relays. It is short, so that waiting requests notice a dead relay and can
+/// distinguish a silent connection from a slow target.
 const RELAY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pings of one connection.
 pub(super) struct Pings {
     sender: PingPong,
     interval: Duration,
@@ -57,7 +57,7 @@ impl Pings {
             && self.sender.send_ping(Ping::opaque()).is_ok()
         {
             self.awaits_answer = true;
-            // The answer wakes this task.
+            // Polling registers this task to be woken by the answer.
             let _ = self.sender.poll_pong(cx);
         }
     }

@@ -10,7 +10,7 @@ use tokio_util::io::poll_read_buf;
 
 const READ_BYTES: usize = 128 << 10;
 
-/// Bytes that were read ahead. It has memory only while there are any.
+/// A read-ahead buffer that holds memory only while it has unread bytes.
 #[derive(Default)]
 pub(super) struct ReadBuffer {
     unread: BytesMut,

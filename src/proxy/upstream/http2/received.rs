@@ -14,7 +14,7 @@ use crate::transport::headers;
 /// The frames that follow a response head.
 pub(super) struct Received {
     stream: StreamReceiver,
-    /// What is left of the announced length.
+    /// The number of bytes that remain of the announced Content-Length.
     left: Option<u64>,
     transfer: Transfer,
 }

@@ -1,4 +1,4 @@
-//! A stream that h2 drives, and that an exchange can reset at once, during its own turn.
+//! A stream that h2 drives, but that an exchange can reset immediately from its own task.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice};
@@ -11,17 +11,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::read_buffer::ReadBuffer;
 use crate::upstream::stream::Stream;
 
-/// The stream for h2. Dropping it resets the connection, unless it was shut down in order.
+/// The stream that h2 owns. Dropping it without an orderly shutdown resets the connection.
 pub(super) struct Resettable {
     handle: Rc<ResetHandle>,
     is_shut_down: bool,
-    /// None with TLS, which has a buffer of its own.
+    /// The read-ahead buffer. `None` with TLS, which has its own buffer.
     read_buffer: Option<ReadBuffer>,
 }
 
-/// Access to that stream for other tasks.
+/// Lets other tasks inspect and reset a `Resettable` stream.
 pub(super) struct ResetHandle {
-    /// `None` once the connection has ended.
+    /// The underlying stream, or `None` once the connection has ended.
     stream: RefCell<Option<Box<dyn Stream>>>,
     /// The task that drives the connection.
     driver: RefCell<Waker>,

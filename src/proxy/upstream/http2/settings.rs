@@ -1,16 +1,16 @@
-//! How many streams a target allows over a connection: its first SETTINGS frame says so (RFC 9113,
-//! section 3.4).
+//! Tracks a connection's stream limit, which the target announces in its first SETTINGS frame (RFC
+//! 9113, section 3.4).
 
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Poll, Waker};
 
-/// What h2 returns as the limit before the target's settings have arrived. No target can send this value.
+/// The limit that h2 reports until the target's settings arrive. No target can send this value.
 pub(super) const UNKNOWN_LIMIT: usize = usize::MAX - 1;
 
 /// The stream limit of a target, once it is known.
 #[derive(Default)]
 pub(super) struct PeerSettings {
-    /// How often anything was read from the target.
+    /// The number of reads that have returned data.
     reads: Cell<u64>,
     max_streams: Cell<Option<usize>>,
     closed: Cell<bool>,
@@ -18,16 +18,17 @@ pub(super) struct PeerSettings {
 }
 
 impl PeerSettings {
-    /// Something was read from the target.
+    /// Counts a read that has returned data.
     pub(super) fn read(&self) {
         self.reads.set(self.reads.get().wrapping_add(1));
     }
 
-    /// Ready once the limit is known or the connection is closed.
+    /// Returns `Ready` once the stream limit is known or the connection is closed.
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.max_streams.get().is_some() || self.closed.get() {
             return Poll::Ready(());
         }
+
         let mut waiting = self.waiting.borrow_mut();
         if !waiting.iter().any(|it| it.will_wake(cx.waker())) {
             waiting.push(cx.waker().clone());
@@ -35,14 +36,13 @@ impl PeerSettings {
         Poll::Pending
     }
 
-    /// The target allows this many streams.
     pub(super) fn set_max_streams(&self, limit: usize) {
         if self.max_streams.replace(Some(limit)).is_none() {
             self.wake();
         }
     }
 
-    /// The connection carries no new streams: nothing waits for its limit any more.
+    /// Marks the connection as closed to new streams, and wakes the tasks that wait for its limit.
     pub(super) fn close(&self) {
         self.closed.set(true);
         self.wake();
@@ -53,7 +53,6 @@ impl PeerSettings {
         self.max_streams.get()
     }
 
-    /// How often anything was read from the target.
     pub(super) fn reads(&self) -> u64 {
         self.reads.get()
     }

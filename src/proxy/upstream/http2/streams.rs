@@ -1,7 +1,7 @@
-//! The open streams of a connection to a target, from the frames of both sides.
+//! Tracks the open streams of a target connection by observing the frames of both sides.
 //!
-//! h2 does not report two things: that a target's answer is complete while h2 still holds the end
-//! of the request, and that a target has announced to close the connection while streams are open.
+//! This reveals two states that h2 does not report: a complete response whose request h2 has not
+//! finished sending, and a GOAWAY that arrives while streams are open.
 
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::transport::http2_frames::{DATA, END_STREAM, Frame, GOAWAY, HEADERS, R
 pub(super) struct Streams {
     open: Vec<OpenStream>,
     newest: u32,
-    /// How many of them are open only because the end of the request was not sent.
+    /// The number of streams that are open only because the end of the request has not been sent.
     unsent: usize,
     going_away: bool,
 }
@@ -27,7 +27,6 @@ struct OpenStream {
 }
 
 impl Streams {
-    /// A frame was sent to the target.
     pub(super) fn sent(&mut self, frame: Frame) {
         // A HEADERS frame on an older stream holds trailers.
         if frame.kind == HEADERS && frame.stream > self.newest {
@@ -35,6 +34,7 @@ impl Streams {
             let (request_ended, response_ended) = (false, None);
             self.open.push(OpenStream { id: frame.stream, request_ended, response_ended });
         }
+
         if ends_stream(frame) {
             self.update(frame.stream, |stream| stream.request_ended = true);
         } else if frame.kind == RESET {
@@ -42,7 +42,6 @@ impl Streams {
         }
     }
 
-    /// A frame was received from the target.
     pub(super) fn received(&mut self, frame: Frame) {
         if ends_stream(frame) {
             self.update(frame.stream, |stream| stream.response_ended = Some(Instant::now()));
@@ -58,16 +57,17 @@ impl Streams {
         id <= self.newest
     }
 
-    /// Whether the target serves no new streams (RFC 9113, section 6.8).
+    /// Whether the target has sent GOAWAY, and so accepts no new streams (RFC 9113, section 6.8).
     pub(super) fn is_going_away(&self) -> bool {
         self.going_away
     }
 
-    /// Since when, at the longest, a response is complete whose request is not.
+    /// Returns when the oldest response ended whose request is still not fully sent.
     pub(super) fn unsent_since(&self) -> Option<Instant> {
         if self.unsent == 0 {
             return None;
         }
+
         self.open
             .iter()
             .filter(|stream| stream.is_unsent())
@@ -84,9 +84,11 @@ impl Streams {
     fn update(&mut self, id: u32, change: impl FnOnce(&mut OpenStream)) {
         let Some(at) = self.open.iter().position(|stream| stream.id == id) else { return };
         let stream = &mut self.open[at];
+
         self.unsent -= usize::from(stream.is_unsent());
         change(stream);
         self.unsent += usize::from(stream.is_unsent());
+
         if stream.request_ended && stream.response_ended.is_some() {
             self.open.swap_remove(at);
         }

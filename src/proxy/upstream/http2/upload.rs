@@ -1,6 +1,7 @@
 //! Sends the body of a request to an HTTP/2 target, and keeps it so that a failed request can be sent again.
 //!
-//! The request's own task hands over what is ready. Only an unfinished body gets a task.
+//! The request's own task passes the available data to h2. A task is spawned only if more data is
+//! to come.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -21,23 +22,26 @@ use crate::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
 use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
 
-/// The payload that fits into one frame for every target (RFC 9113, section 4.2).
+/// The largest frame payload that every target must accept (RFC 9113, section 4.2).
 const FRAME_BYTES: usize = 16 << 10;
 
-/// A request's body while it is sent. Its last piece, once h2 has it, cannot be cancelled:
-/// `Multiplexed` stops reusing a connection that does not send it.
+/// A request body that is being sent.
+///
+/// The last piece cannot be cancelled once h2 has it. If that piece remains unsent, `Multiplexed`
+/// stops reusing the connection.
 pub(super) struct Upload {
     progress: Rc<Progress>,
-    /// None once the body is neither being sent nor needed for another attempt.
+    /// The rest of the body. `None` once it is neither being sent nor needed for a retry.
     body: RefCell<Option<RequestBody>>,
-    /// The sent part; `None` once the target has responded, or where it is too large to keep.
+    /// A copy of the sent part. `None` once the target has responded, or if the part is too large
+    /// to keep.
     sent: RefCell<Option<Replay>>,
-    /// The task that sends the body, unless all of it was ready.
+    /// The task that sends the body. `None` if the whole body could be sent at once.
     task: RefCell<Option<JoinHandle<()>>>,
 }
 
 impl Upload {
-    /// Sends what is ready of the body, and starts a task for the rest.
+    /// Sends the available part of the body, and spawns a task for the rest.
     pub(super) fn begin(
         body: RequestBody,
         to: SendStream<Bytes>,
@@ -54,12 +58,13 @@ impl Upload {
         let shared = upload.clone();
         let driver = connection.driver.clone();
         let mut sending = Box::pin(async move {
-            // The response reports a stream that has failed.
+            // The error can be ignored, because the response also reports a failed stream.
             let _ = shared.send(to, transfer, &driver).await;
             if shared.sent.borrow().is_none() {
                 shared.body.take();
             }
         });
+
         if sending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             upload.task.replace(Some(spawn_local(sending)));
         }
@@ -70,7 +75,7 @@ impl Upload {
         self.task.borrow().as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    /// Drops the sent part once the target has responded: the request is never sent again.
+    /// Drops the copy of the sent part, once a response has ruled out a retry.
     pub(super) fn forget_sent(&self) {
         self.sent.take();
         if !self.is_in_progress() {
@@ -78,25 +83,27 @@ impl Upload {
         }
     }
 
-    /// Returns the complete body of a request that is sent again; `None` where the sent part
-    /// was too large.
+    /// Cancels the upload and returns the complete body for a retry. Returns `None` if the sent
+    /// part was too large to keep.
     pub(super) fn take_back(&self) -> Option<RequestBody> {
         let (sent, body) = (self.sent.take(), self.body.take());
         self.cancel();
         Some(body?.repeated(sent?))
     }
 
-    /// Returns once the body is sent or has timed out.
+    /// Waits until the body is sent, times out or is evicted.
     pub(super) async fn sent(&self, timeouts: BodyTimeouts) {
         let since = Instant::now();
         let deadline = || timeouts.deadline(since.max(self.progress.moved()));
         let mut timer = Timer::new(deadline());
+
         poll_fn(|cx| {
             let mut task = self.task.borrow_mut();
             if task.as_mut().is_none_or(|task| Pin::new(task).poll(cx).is_ready()) {
                 *task = None;
                 return Poll::Ready(());
             }
+
             if self.progress.poll_evicted(true, cx).is_ready() {
                 return Poll::Ready(());
             }
@@ -105,7 +112,7 @@ impl Upload {
         .await;
     }
 
-    /// Cancels the upload. Without its task and the response, h2 resets the stream.
+    /// Cancels the upload. h2 resets the stream once both the task and the response are dropped.
     pub(super) fn cancel(&self) {
         self.sent.take();
         self.body.take();
@@ -146,10 +153,12 @@ impl Upload {
                 continue;
             }
 
-            // The first piece takes the same memory in h2 as here.
+            // The first piece does not wait for the window, because it takes the same memory in h2
+            // as here.
             if pieces > 1 && !data.is_empty() {
                 wait_for_room(&mut to).await?;
             }
+
             driver.queued(data.len().div_ceil(FRAME_BYTES));
             transfer.moved(data.len());
             to.send_data(data, is_last)?;
@@ -159,7 +168,7 @@ impl Upload {
         }
     }
 
-    /// The next frame of the body. Fails if the target resets the stream before that has arrived.
+    /// Waits for the next frame of the body. Fails if the target resets the stream first.
     async fn next_frame(
         &self,
         to: &mut SendStream<Bytes>,
@@ -173,9 +182,10 @@ impl Upload {
 
     fn poll_frame(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut body = self.body.borrow_mut();
-        // The task that polls was aborted, and is about to end.
+        // A missing body means that this task has been aborted and is about to end.
         let Some(body) = body.as_mut() else { return Poll::Pending };
         let frame = ready!(Pin::new(body).poll_frame(cx));
+
         let mut sent = self.sent.borrow_mut();
         if sent.as_mut().is_some_and(|sent| !sent.keep(&frame)) {
             *sent = None;
@@ -184,8 +194,8 @@ impl Upload {
     }
 }
 
-/// Waits until the target lets more be sent. Reserves a single byte, so that a stream that waits takes nothing
-/// of the window that it shares with others.
+/// Waits for send capacity. Reserves only one byte, so that a waiting stream does not use up the
+/// connection's shared window.
 async fn wait_for_room(to: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
     to.reserve_capacity(1);
     while to.capacity() == 0 {

@@ -1,8 +1,8 @@
 //! Opens connections to relays in tasks of their own, independent of the requests that need them.
 //!
-//! A handshake with another region takes several round trips, and only one is in progress at a
-//! time. If it ended with the request that began it, a queue of requests could never get a
-//! connection: the request whose turn it is has waited longest, and times out first.
+//! A handshake with another region takes several round trips, and only one runs at a time. It is
+//! started by the request that has waited longest and will time out first. If that timeout
+//! cancelled the handshake, a queue of requests might never get a connection.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,12 +16,11 @@ use crate::transport::failure::Failure;
 /// How long a handshake continues while no request waits for its result.
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What `Pool::open` returns.
 type OpenResult = Result<(Lease, Option<Duration>), Failure>;
 
 impl Pool {
-    /// Opens a connection that is added to the pool even if this future is dropped. `opening` is
-    /// held until then.
+    /// Opens a connection that joins the pool even if this future is dropped. The lock `opening` is
+    /// held until the handshake ends.
     pub(super) async fn open_in_background(
         self: &Rc<Self>,
         to: &Endpoint,
@@ -46,6 +45,7 @@ impl Pool {
         opening: OwnedMutexGuard<()>,
     ) -> oneshot::Receiver<OpenResult> {
         let (mut tx, rx) = oneshot::channel();
+
         let (pool, to) = (self.clone(), to.clone());
         spawn_local(async move {
             let abandoned = async {
@@ -56,10 +56,12 @@ impl Pool {
                 opened = pool.open_new(&to, false) => opened,
                 () = abandoned => return,
             };
-            // Fails if no request waits; the connection stays in the pool.
+
+            // If no request is waiting any more, the connection simply stays in the pool.
             let _ = tx.send(opened);
             drop(opening);
         });
+
         rx
     }
 }

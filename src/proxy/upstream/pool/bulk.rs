@@ -1,8 +1,9 @@
 //! Keeps requests away from HTTP/2 connections that large transfers occupy.
 //!
-//! The size of a response is not known when its request is sent. So each request takes a free connection, and
-//! whenever a transfer occupies one, a spare is opened. No request waits for a spare: without a free
-//! connection it shares the least occupied one. Spares are closed soon after the last transfer.
+//! The size of a response is unknown when its request is sent. Each request therefore takes a free
+//! connection, and a spare is opened whenever a transfer occupies a connection. No request waits
+//! for a spare: if no connection is free, it shares the least occupied one. Spares are closed soon
+//! after the last transfer.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -14,12 +15,14 @@ use super::{Endpoint, Pool, SharedState};
 use crate::upstream::dial::Opened;
 use crate::upstream::http2::connection::Multiplexed;
 
-/// A thread opens no spare if it has so many connections to the peer.
+/// The number of connections to one peer at which a thread stops opening spares.
 const MAX_CONNECTIONS: usize = 8;
-/// One connection is for the next transfer, and one for the requests during the handshake that follows.
+/// How many connections to keep free: one for the next transfer, and one for requests while the
+/// next spare is being opened.
 const FREE_CONNECTIONS: usize = 2;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long a spare may be idle while no connection is occupied. It outlasts the pauses of a video player.
+/// How long a spare may stay idle while no connection is occupied. This outlasts the pauses of a
+/// video player.
 const SPARE_IDLE_AGE: Duration = Duration::from_secs(30);
 
 impl Pool {
@@ -39,15 +42,15 @@ impl Pool {
         });
     }
 
-    /// Closes the idle spares after another connection has broken. They may have been lost with it, and a request
-    /// is repeated for that reason only once.
+    /// Closes the idle spares after another connection has broken. The spares may be broken too,
+    /// and a request is retried only once for a broken connection.
     pub(super) fn close_idle_spares(&self, to: &Endpoint) {
         if let Some(known) = self.shared.borrow_mut().get_mut(to) {
             known.connections.retain(|it| !it.is_spare || it.idle().is_zero());
         }
     }
 
-    /// Begins to open the spares that are missing, unless that is under way.
+    /// Opens the missing spares in the background, unless a task is already doing so.
     pub(super) fn open_spares(self: &Rc<Self>, to: &Endpoint, known: &SharedState) {
         if !known.needs_spare() {
             return;
@@ -58,11 +61,12 @@ impl Pool {
         let to = to.clone();
         spawn_local(async move {
             let _opening = opening;
-            // The loop has a bound for a peer that closes each spare at once.
+            // The loop is bounded in case the peer closes each spare at once.
             for _ in 0..MAX_CONNECTIONS {
                 if !pool.shared.borrow().get(&to).is_some_and(SharedState::needs_spare) {
                     return;
                 }
+
                 let dialled = timeout(OPEN_TIMEOUT, pool.dial(&to, false)).await;
                 let Ok(Ok((Opened::Http2(mut connection), _))) = dialled else { return };
 
@@ -83,6 +87,7 @@ impl SharedState {
         if preferred.bulk.occupants() == 0 {
             return Some(preferred);
         }
+
         std::iter::once(preferred).chain(usable).min_by_key(|it| it.bulk.occupants())
     }
 
@@ -91,7 +96,8 @@ impl SharedState {
             return;
         }
 
-        // The preferred connection stays, because it may have replaced the first one.
+        // The preferred connection is kept even if it is a spare, because it may have replaced the
+        // original connection.
         let preferred = self.connections.pop();
         self.connections.retain(|it| !it.is_spare || it.idle_at(now) < SPARE_IDLE_AGE);
         self.connections.extend(preferred);
@@ -108,8 +114,10 @@ impl SharedState {
     }
 }
 
-/// False for a spare that may still wait in the listen queue of a target at its limit of connections. A relay
-/// has shown with its TLS handshake that it serves the connection.
+/// Whether the peer can be assumed to have accepted the connection.
+///
+/// A spare without SETTINGS may still be in the listen queue of a target at its connection limit.
+/// For a relay, the TLS handshake is proof enough.
 fn is_accepted(connection: &Multiplexed) -> bool {
     !connection.is_spare || connection.remote.is_relay || connection.max_streams().is_some()
 }

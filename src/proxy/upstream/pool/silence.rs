@@ -1,11 +1,14 @@
-//! What a request that gets no response finds out about its leased connection.
+//! The methods of `Lease` that diagnose a connection when no response arrives.
 
 use super::{Carrier, Lease};
 use crate::upstream::silence::ConnectionWatch;
 
 impl Lease {
-    /// Records that the response timed out. A connection without any received byte may be dead even
-    /// if its target is not: it is not reused, unless the target had less time than its rule allows.
+    /// Records a response timeout, and stops reusing an HTTP/2 connection that received nothing
+    /// meanwhile.
+    ///
+    /// Such a connection may be dead even if its target is not. It is kept if `is_cut_short`, which
+    /// means that the target had less time than its rule allows.
     pub(crate) fn record_timeout(&self, is_cut_short: bool) {
         if let Carrier::Http2(exchange) = &self.carrier
             && !is_cut_short
@@ -15,7 +18,8 @@ impl Lease {
         }
     }
 
-    /// Whether the connection is the reason why there is no response. It may take system calls.
+    /// Whether a broken connection, rather than a slow target, explains the missing response. This
+    /// check may cost system calls.
     pub(crate) fn is_stuck(&self) -> bool {
         match &self.carrier {
             Carrier::Http1(connection) => connection.is_stuck(),
@@ -24,8 +28,10 @@ impl Lease {
         }
     }
 
-    /// Makes sure that the request cannot arrive after this lease has ended. Returns false if that would
-    /// cost another request, which cannot be repeated. A connection of its own is reset in any case.
+    /// Ensures that the request cannot reach the peer after this lease has ended.
+    ///
+    /// Returns false if resetting a shared HTTP/2 connection would break a request that cannot be
+    /// retried. An HTTP/1.1 connection is reset as needed when the lease is dropped.
     pub(crate) fn recall(&self) -> bool {
         match &self.carrier {
             Carrier::Http2(exchange) => exchange.recall(),
@@ -33,7 +39,8 @@ impl Lease {
         }
     }
 
-    /// The watch of the connection, until the response head has come.
+    /// Returns the connection's silence watch, which is available at least until the response head
+    /// arrives.
     #[inline]
     pub(crate) fn watch(&self) -> Option<&ConnectionWatch> {
         match &self.carrier {

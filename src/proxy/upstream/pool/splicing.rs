@@ -9,14 +9,15 @@ use crate::transport::splice::download::Downloads;
 use crate::transport::splice::upload::SplicedUpload;
 
 impl Lease {
-    /// Lets the body of the request that has just begun be spliced.
+    /// Enables splicing for the current request's body.
     pub(crate) fn splice_request(&mut self, upload: Box<SplicedUpload>) {
         if let Carrier::Http1(connection) = &mut self.carrier {
             connection.splice_request(upload);
         }
     }
 
-    /// Splices the next part of the response's body if it can, and returns the placeholder.
+    /// Splices the next part of the response body if possible, and returns a placeholder of the
+    /// same length.
     pub(crate) fn splice_response(
         &mut self,
         to: &Downloads,

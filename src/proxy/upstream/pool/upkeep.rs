@@ -1,4 +1,4 @@
-//! Closes the idle connections of a pool: those that are old or broken, and those over its budget.
+//! Closes idle connections that are old, broken or over the pool's budget.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use crate::upstream::idle_connection::IDLE_AGE;
 
 /// Time between checks of the idle connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Connections per target and thread that may be idle for longer than `SWEEP_INTERVAL`, so that those
-/// of a burst do not stay open at the target until `IDLE_AGE`.
+/// How many connections per target and thread may stay idle for longer than `SWEEP_INTERVAL`.
+/// Without this limit, all connections of a burst would stay open until `IDLE_AGE`.
 const MAX_SPARE: usize = 128;
-/// Server names from requests for which a thread keeps connections to one target. Clients choose these
-/// names, so their number needs a limit.
+/// The maximum number of TLS server names for which a thread pools connections to one target.
+/// Clients choose these names, so their number needs a limit.
 const MAX_NAMES: usize = 256;
 /// How long a connection to a relay may be idle; relays keep it for a little longer.
 const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);
 
 impl Pool {
-    /// Closes connections that were idle for too long or that the target has closed, and keeps the
-    /// names of targets with connections up to date; runs as long as the thread.
+    /// Maintains the pool for the lifetime of the thread. Closes expired and broken connections,
+    /// and refreshes the DNS names of connected targets.
     pub(crate) async fn keep(self: Rc<Self>) {
         let pool = self.clone();
         tokio::task::spawn_local(async move { pool.watcher.run().await });
@@ -43,11 +43,12 @@ impl Pool {
         self.dialer.resolver.refresh(replicas.map(|replica| &replica.name));
     }
 
-    /// Gives up the connections of the server name that was used least recently, if the target has too
-    /// many. Clients choose these names.
+    /// Closes the connections of the least recently used server names, so that the target stays
+    /// within `MAX_NAMES`.
     pub(super) fn make_room_for_name(&self, to: &Endpoint) {
         let (mut http1, mut http2) = (self.idle.borrow_mut(), self.shared.borrow_mut());
         let now = Instant::now();
+
         let of_http1 =
             http1.iter().map(|(key, kept)| (key, kept.last().map(|it| it.idle_time(now))));
         let of_http2 = http2
@@ -55,6 +56,7 @@ impl Pool {
             .map(|(key, known)| (key, known.connections.iter().map(|it| it.idle()).min()));
         let mut others: Vec<_> = of_http1.chain(of_http2).filter(|it| it.1.is_some()).collect();
         others.retain(|(key, _)| key.is_named_by_host && Arc::ptr_eq(&key.learned, &to.learned));
+
         others.sort_unstable_by_key(|(_, idle)| *idle);
         let evicted: Vec<_> = others.iter().skip(MAX_NAMES - 1).map(|it| it.0.clone()).collect();
         for key in evicted {
@@ -63,7 +65,7 @@ impl Pool {
         }
     }
 
-    /// Closes what `keep` closes, once.
+    /// Runs one round of upkeep, which closes expired, broken and surplus connections.
     pub(crate) fn sweep(self: &Rc<Self>, now: Instant) {
         self.idle.borrow_mut().retain(|to, kept| {
             kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
@@ -71,6 +73,7 @@ impl Pool {
             kept.drain(..unused.saturating_sub(MAX_SPARE));
             !kept.is_empty()
         });
+
         self.shared.borrow_mut().retain(|to, known| {
             let longest = if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE };
             known.connections.retain(|it| it.is_good() && it.idle() < longest);
@@ -78,6 +81,7 @@ impl Pool {
             self.open_spares(to, known);
             !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
         });
+
         self.budget.begin_period();
         self.enforce_budget();
     }
@@ -93,6 +97,7 @@ impl Pool {
     #[cold]
     fn evict(&self, now: Instant) {
         let (mut http1, mut http2) = (self.idle.borrow_mut(), self.shared.borrow_mut());
+
         let mut candidates = Vec::new();
         for (to, kept) in http1.iter() {
             let rule = to.learned.rule.load(Relaxed);
@@ -103,6 +108,7 @@ impl Pool {
             let idle = known.connections.iter().filter(|it| it.counts_as_idle());
             candidates.extend(idle.map(|it| Candidate { rule, idle: it.idle() }));
         }
+
         // The maps have not changed, so they are visited in the same order again.
         let mut evicted = self.budget.choose_evicted(&candidates).into_iter();
         let mut keeps_next = || evicted.next() != Some(true);

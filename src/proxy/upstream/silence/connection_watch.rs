@@ -1,4 +1,5 @@
-//! What a connection and the `Watcher` of its thread share. Reads and writes only set flags here.
+//! The state that a connection shares with its thread's `Watcher`. Reads and writes only set flags
+//! in it.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -10,9 +11,9 @@ use tradewind_routing::evidence::{Finding, Silence};
 
 use crate::upstream::stream::Stream;
 
-/// The other ways that the requests of a connection have. Only their rule knows these.
+/// The alternative paths and targets for a connection's requests, which only their rule knows.
 pub(crate) trait OtherWays {
-    /// Compares them with the connection's own path.
+    /// Compares the alternatives with the connection's own path.
     fn compare(&self) -> Comparing;
 }
 
@@ -21,7 +22,7 @@ pub(crate) type Comparing = Pin<Box<dyn Future<Output = Finding>>>;
 /// Connections with the same key share their comparisons.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct WaysKey {
-    /// The addresses in memory of the route and of the relay, if there is one.
+    /// The memory address of the route. `relay` identifies the relay, if any, in the same way.
     pub(crate) route: usize,
     pub(crate) relay: usize,
     pub(crate) target: usize,
@@ -32,15 +33,16 @@ pub(crate) struct WaysKey {
 pub(crate) struct ConnectionWatch {
     /// The local and the remote address, by which the kernel finds the socket.
     pub(super) addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Whether something was read, and whether something was written, since the watcher's last round.
+    /// Whether the connection has read data since the watcher's last round.
     pub(super) has_read: Cell<bool>,
     pub(super) has_written: Cell<bool>,
     /// Whether nothing was read since the last write.
     pub(super) awaits_answer: Cell<bool>,
-    /// While a PING is unanswered: when it was sent, or when something else was received after that.
+    /// The start of the silence after an unanswered PING: the time of the PING or of the last read,
+    /// whichever is later.
     pub(in crate::upstream) pinged: Cell<Option<Instant>>,
     pub(super) silence: RefCell<Option<Box<Silence>>>,
-    /// The ways of the request that has used the connection last.
+    /// The alternatives of the last request that used the connection.
     pub(super) ways: RefCell<Option<Box<dyn OtherWays>>>,
     pub(super) ways_key: Cell<WaysKey>,
     is_ended: Cell<bool>,
@@ -54,7 +56,8 @@ impl ConnectionWatch {
         ConnectionWatch { addresses, ..ConnectionWatch::default() }
     }
 
-    /// Records the other ways of a request. `ways` is called only if the last request had others.
+    /// Records a request's alternatives. `ways` is called only if `key` differs from the previous
+    /// request's key.
     #[inline]
     pub(crate) fn set_ways(&self, key: WaysKey, ways: impl FnOnce() -> Box<dyn OtherWays>) {
         if self.ways_key.get() != key {
@@ -75,17 +78,17 @@ impl ConnectionWatch {
         self.awaits_answer.set(true);
     }
 
-    /// The present silence, if there is one.
+    /// Returns the state of the current silence, if the connection is silent.
     pub(crate) fn silence(&self) -> Option<Silence> {
         if self.has_read.get() { None } else { self.silence.borrow().as_deref().copied() }
     }
 
-    /// Whether the connection has to be reset.
+    /// Whether the watcher has given up on the connection, which must then be reset.
     pub(crate) fn is_ended(&self) -> bool {
         self.is_ended.get()
     }
 
-    /// Like `is_ended`, and wakes this task when that changes.
+    /// Returns `is_ended`, and registers this task to be woken when the connection is ended.
     #[inline]
     pub(crate) fn poll_ended(&self, cx: &Context<'_>) -> bool {
         match &mut *self.task.borrow_mut() {
@@ -95,7 +98,8 @@ impl ConnectionWatch {
         self.is_ended()
     }
 
-    /// Forgets the waiting task, whose memory an idle connection would otherwise keep.
+    /// Drops the stored waker, so that an idle connection does not keep a finished task's memory
+    /// alive.
     #[inline]
     pub(crate) fn release(&self) {
         self.task.take();
@@ -109,7 +113,7 @@ impl ConnectionWatch {
     }
 }
 
-/// For a connection whose finding is known in advance.
+/// A fixed comparison result, for connections whose finding is known in advance.
 impl OtherWays for Finding {
     fn compare(&self) -> Comparing {
         Box::pin(std::future::ready(*self))

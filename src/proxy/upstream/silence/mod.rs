@@ -1,8 +1,9 @@
-//! Notices connections to targets and relays that have gone silent, and ends them when
-//! `routing::evidence::Silence` says so.
+//! Detects silent connections to targets and relays. `routing::evidence::Silence` decides when they
+//! are closed.
 //!
-//! The kernel cannot do that. It retransmits for a quarter of an hour, `TCP_USER_TIMEOUT` would also end the
-//! connection of a target that only pauses its reading, and neither knows whether another way works.
+//! The kernel's timeouts are not suitable. Retransmission lasts a quarter of an hour, and
+//! `TCP_USER_TIMEOUT` would also disconnect a target that has only paused reading. Neither
+//! considers whether an alternative works.
 
 mod connection_watch;
 mod watched;

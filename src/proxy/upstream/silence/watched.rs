@@ -1,4 +1,5 @@
-//! The stream of a tunnel or of HTTP/2, which reports to its `ConnectionWatch` and fails once that has ended.
+//! A tunnel or HTTP/2 stream that reports activity to its `ConnectionWatch`, and fails once the
+//! watcher ends it.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -13,7 +14,7 @@ use crate::transport::splice::tunnel::TunnelEnd;
 use crate::upstream::path::LOST_AFTER_MISSES;
 use crate::upstream::stream::Stream;
 
-/// A long-lived connection. One task has to do its reads and its writes.
+/// A long-lived connection that is watched for silence. The same task must do its reads and writes.
 pub(crate) struct Watched {
     inner: Box<dyn Stream>,
     watch: Rc<ConnectionWatch>,
@@ -29,7 +30,8 @@ impl Watched {
         self.checked(cx)
     }
 
-    /// The connection, unless it was ended. That wakes the task.
+    /// Returns the inner stream, or an error if the watcher has ended the connection. Registers
+    /// this task to be woken in that case.
     fn checked(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
         if self.watch.poll_ended(cx) {
             return Err(ErrorKind::TimedOut.into());
@@ -77,7 +79,8 @@ impl Stream for Watched {
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        // A client that has left a silent tunnel sends its messages again over a new one.
+        // A client that leaves a silent tunnel resends its messages over a new one, so the reset
+        // prevents their duplicate delivery.
         let watch = &self.watch;
         if watch.is_ended() || self.missed_acknowledgements() >= Some(LOST_AFTER_MISSES) {
             self.reset_on_drop();

@@ -1,7 +1,8 @@
-//! Looks at all connections of a thread once a second, and asks the kernel about those that receive nothing.
+//! Checks a thread's connections once a second, and queries the kernel about the quiet ones.
 //!
-//! A question takes several system calls. Connections with outstanding bytes get one every few rounds. Idle
-//! ones take turns, at most `IDLE_QUESTIONS` in a round, until one of them shows that their path is lost.
+//! A query takes several system calls. Connections with unacknowledged bytes are queried every few
+//! rounds. Idle connections take turns, at most `IDLE_QUESTIONS` per round. Once a path is found
+//! lost, its connections no longer wait for their turn.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,12 +20,13 @@ use crate::transport::cuts::{self, Cut};
 use crate::upstream::path::{LOST_AFTER_MISSES, Path};
 
 const ROUND: Duration = Duration::from_secs(1);
-/// The rounds between two questions about one connection.
+/// The minimum number of rounds between two kernel queries about one connection.
 const QUESTION_INTERVAL: u32 = 3;
 const IDLE_QUESTIONS: usize = 200;
-/// Within so many rounds after a loss, the keep-alive probes of each connection on that path have failed.
+/// How many rounds a connection stays suspect after its path is lost. This is long enough for its
+/// keep-alive probes to fail.
 const SUSPECT_ROUNDS: u32 = 18;
-/// After so many connections, other tasks get their turn.
+/// How many connections are checked before yielding to other tasks.
 const BATCH: usize = 256;
 
 #[derive(Default)]
@@ -38,15 +40,16 @@ struct Entry {
     watch: Weak<ConnectionWatch>,
     path: Path,
     is_relay: bool,
-    /// The rounds since the last read, and since the last question.
+    /// The number of rounds since the last read.
     quiet_rounds: u32,
+    /// The number of rounds since the last kernel query.
     unasked_rounds: u32,
-    /// For how many more rounds it is asked about because its path was lost.
+    /// How many more rounds the connection is queried out of turn because its path was lost.
     suspect_rounds: u32,
     unanswered: Unanswered,
 }
 
-/// The comparisons for the silent connections with one key.
+/// The comparison state shared by silent connections with the same `WaysKey`.
 #[derive(Default)]
 struct Comparisons {
     is_running: Cell<bool>,
@@ -69,7 +72,8 @@ impl Watcher {
         self.has_connections.notify_one();
     }
 
-    /// Runs as long as the thread. Time counts in rounds, so a thread that was stopped ends nothing for that.
+    /// Runs for the lifetime of the thread. Time is measured in rounds, so that a pause of the
+    /// thread is not mistaken for silence.
     pub(crate) async fn run(&self) {
         let mut entries: Vec<Entry> = Vec::new();
         let mut comparisons = HashMap::new();
@@ -78,6 +82,7 @@ impl Watcher {
                 self.has_connections.notified().await;
             }
             sleep(ROUND).await;
+
             entries.extend(self.added.take());
             entries.retain(|entry| entry.watch.upgrade().is_some_and(|it| !it.is_ended()));
             entries.shrink_to(2 * entries.len());
@@ -91,6 +96,7 @@ impl Watcher {
                     yield_now().await;
                 }
             }
+
             comparisons.retain(|_, it| it.is_needed.take());
         }
     }
@@ -115,6 +121,7 @@ impl Entry {
         if self.is_question_due(is_its_turn) {
             self.ask_kernel(watch);
         }
+
         let signs = self.signs(watch);
         let silence = match earlier {
             Some(silence) => silence.after(ROUND, signs),
@@ -133,7 +140,8 @@ impl Entry {
         }
         watch.silence.replace(Some(Box::new(silence)));
 
-        // An older answer of the kernel may be out of date.
+        // The last kernel query may be out of date, so it is repeated before the connection is
+        // ended.
         if silence.is_fatal() {
             self.ask_kernel(watch);
             if silence.after(Duration::ZERO, self.signs(watch)).is_some() {
@@ -149,8 +157,9 @@ impl Entry {
         self.quiet_rounds = 0;
         self.unasked_rounds = 0;
         self.suspect_rounds = 0;
+
         self.unanswered = match self.unanswered {
-            // What was written last may still be outstanding.
+            // The last write may still be unacknowledged.
             Unanswered::Bytes(_) => Unanswered::Bytes(0),
             Unanswered::KeepAlive(_) => Unanswered::KeepAlive(0),
         };
@@ -160,6 +169,7 @@ impl Entry {
         self.quiet_rounds = self.quiet_rounds.saturating_add(1);
         self.unasked_rounds = self.unasked_rounds.saturating_add(1);
         self.suspect_rounds = self.suspect_rounds.saturating_sub(1);
+
         if self.path.is_lost() {
             self.path.confirm();
             self.suspect_rounds = SUSPECT_ROUNDS;
@@ -179,13 +189,15 @@ impl Entry {
         self.unasked_rounds = 0;
         self.unanswered = tcp::unanswered(local, peer);
 
-        // The other victims of a known loss must not discredit the connections since its repair.
+        // Reporting a known loss again would also disqualify the connections opened since the
+        // recovery.
         if self.misses() > LOST_AFTER_MISSES && !was_lost && self.suspect_rounds == 0 {
             self.path.report_loss();
         }
     }
 
-    /// The machine of a frozen relay acknowledges packets, and so does the transit relay of a detour.
+    /// Collects the evidence of silence. TCP acknowledgements alone are not enough, because a
+    /// frozen relay's kernel and a detour's transit relay still send them.
     fn signs(&self, watch: &ConnectionWatch) -> Signs {
         let misses_ping = watch.pinged.get().is_some_and(|since| since.elapsed() >= ROUND / 2);
         let waits_in_vain = watch.awaits_answer.get() && self.path.fails_probes();
@@ -207,9 +219,10 @@ impl Entry {
 }
 
 impl Comparisons {
-    /// Begins the next comparison unless one is running, and returns the result of the last one.
+    /// Starts the next comparison unless one is running, and returns the latest result.
     fn go_on(self: &Rc<Self>, watch: &ConnectionWatch) -> Option<Finding> {
         self.is_needed.set(true);
+
         if let Some(ways) = &*watch.ways.borrow()
             && !self.is_running.replace(true)
         {
@@ -220,6 +233,7 @@ impl Comparisons {
                 shared.is_running.set(false);
             });
         }
+
         self.latest.get()
     }
 }
