@@ -277,9 +277,10 @@ impl<'r> TargetAttempt<'r> {
         head: &Response<HeaderPresence>,
         at: Moment,
     ) {
-        let Some(observation) = self.observation.as_mut().filter(|_| !self.is_counted) else {
+        if self.is_counted {
             return;
-        };
+        }
+        let Some(observation) = &mut self.observation else { return };
 
         observation.witnessed(witness::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
@@ -317,7 +318,8 @@ impl<'r> TargetAttempt<'r> {
     /// Hands the attempt over to the body or the tunnel that follows its response head.
     pub(crate) fn open_body(&mut self, exchange: &Exchange) -> OpenBody {
         let undecided = self.observation.take().map(|observation| {
-            let (worker, upload) = (exchange.worker.clone(), self.progress.clone());
+            let worker = exchange.worker.clone();
+            let upload = self.progress.clone();
             let is_over_relay = matches!(self.path, TargetPath::Relay(_));
             Box::new(Undecided { observation, worker, upload, is_over_relay, waiting_since: None })
         });
@@ -346,9 +348,10 @@ impl<'r> TargetAttempt<'r> {
 
     /// Counts the attempt when the wait for its response head ends. Further calls do nothing.
     fn count(&mut self, end: AttemptEnd, now: Moment) {
-        if self.observation.is_none() || std::mem::replace(&mut self.is_counted, true) {
+        if self.observation.is_none() || self.is_counted {
             return;
         }
+        self.is_counted = true;
 
         self.measure_from_last_byte(now);
 

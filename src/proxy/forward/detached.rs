@@ -61,8 +61,10 @@ impl DetachedAttempt {
         exchange: Exchange,
         advance: Option<Advance>,
     ) -> DetachedAttempt {
-        let (route, progress) = (attempt.route.clone(), attempt.progress.clone());
-        let (state, begun) = (attempt.suspend(), Instant::now());
+        let route = attempt.route.clone();
+        let progress = attempt.progress.clone();
+        let state = attempt.suspend();
+        let begun = Instant::now();
         let exchange = Rc::new(exchange);
         let own = exchange.clone();
 
@@ -115,7 +117,8 @@ impl DetachedAttempt {
 
     /// Lets the attempt run to its end in the background, and discards its response.
     pub(super) fn lose(self, winner: &EndedAttempt<'_>) {
-        let (route, progress) = (winner.attempt.route.clone(), winner.attempt.progress.clone());
+        let route = winner.attempt.route.clone();
+        let progress = winner.attempt.progress.clone();
         let DetachedAttempt { exchange, running, .. } = self;
 
         tokio::task::spawn_local(async move {

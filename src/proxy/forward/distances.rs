@@ -21,7 +21,8 @@ pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
         endpoint = relay.endpoint.clone();
     }
 
-    let (pool, clock) = (worker.pool.clone(), worker.clock);
+    let pool = worker.pool.clone();
+    let clock = worker.clock;
     spawn_local(async move {
         // A failed connection leaves the estimate unchanged.
         if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint)).await {

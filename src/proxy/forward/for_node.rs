@@ -23,7 +23,7 @@ use crate::forward::selection::pick_replica;
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::target_wait::TargetWait;
 use crate::forward::{attempts, plan_loop, response, retry, witness};
-use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
@@ -150,20 +150,10 @@ async fn first_replica(
         }
     }
 
-    let is_in_service = |index: &usize| {
-        let cells = rule.cells();
-        let replica = rule.upstreams[*index].candidate(&cells);
-        match replica.standing(now) {
-            Standing::Down => false,
-            _ if rule.policy.outlier.max_ejected <= 0.0 => true,
-            Standing::Ejected => !replica.fails_for_everybody(now),
-            Standing::HalfOpen => !replica.cell.hangs(now),
-            Standing::Ready | Standing::Unknown => true,
-        }
-    };
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
-    let index =
-        bound.filter(is_in_service).or_else(|| pick_replica(route, exchange, target, &[], now))?;
+    let index = bound
+        .filter(|index| is_in_service(rule, *index, now))
+        .or_else(|| pick_replica(route, exchange, target, &[], now))?;
 
     let replicas = rule.upstreams.replicas_of(index);
     if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
@@ -180,6 +170,18 @@ async fn first_replica(
     }
 
     Some(index)
+}
+
+fn is_in_service(rule: &ActiveRule, index: usize, now: Moment) -> bool {
+    let cells = rule.cells();
+    let replica = rule.upstreams[index].candidate(&cells);
+    match replica.standing(now) {
+        Standing::Down => false,
+        _ if rule.policy.outlier.max_ejected <= 0.0 => true,
+        Standing::Ejected => !replica.fails_for_everybody(now),
+        Standing::HalfOpen => !replica.cell.hangs(now),
+        Standing::Ready | Standing::Unknown => true,
+    }
 }
 
 fn has_passed(target: &Upstream) -> bool {

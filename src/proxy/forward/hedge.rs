@@ -69,11 +69,15 @@ pub(crate) fn exclusion(
 /// This applies to browser navigations from another origin, such as an identity provider or a link
 /// in an email, and to OAuth callbacks (RFC 6749, section 4.1.2).
 fn may_end_sign_in(parts: &request::Parts) -> bool {
-    let says = |name, value: &str| parts.headers.get(name).is_some_and(|it| it == value);
+    let has_header =
+        |name, value: &str| parts.headers.get(name).is_some_and(|found| found == value);
+    if has_header("sec-fetch-mode", "navigate") && !has_header("sec-fetch-site", "same-origin") {
+        return true;
+    }
+
     let parameters = parts.uri.query().unwrap_or_default().split('&');
-    let has = |name| parameters.clone().any(|it| it.split('=').next() == Some(name));
-    says("sec-fetch-mode", "navigate") && !says("sec-fetch-site", "same-origin")
-        || has("code") && has("state")
+    let has_parameter = |name| parameters.clone().any(|pair| pair.split('=').next() == Some(name));
+    has_parameter("code") && has_parameter("state")
 }
 
 /// Whether a request whose rule has `retry.hedge` may be hedged.

@@ -57,8 +57,13 @@ impl TargetAttempt<'_> {
 
         if let Some(mirrored) = &exchange.mirrored {
             let host = exchange.outgoing.host.as_ref().or(own.as_ref());
-            host.into_iter().for_each(|host| out.add(&HOST, host));
-            return mirrored.fields.iter().for_each(|(name, value)| out.add(name, value));
+            if let Some(host) = host {
+                out.add(&HOST, host);
+            }
+            for (name, value) in mirrored.fields.iter() {
+                out.add(name, value);
+            }
+            return;
         }
 
         let traceparent = exchange.trace.as_ref().and_then(|trace| trace.traceparent());
@@ -207,5 +212,7 @@ fn write_fields(
     };
 
     headers::for_target(&exchange.parts.headers, exchange.presence, &hop, out);
-    exchange.added_headers.iter().for_each(|(name, value)| out.add(name, value));
+    for (name, value) in &exchange.added_headers {
+        out.add(name, value);
+    }
 }

@@ -33,7 +33,8 @@ pub(super) fn measure(
     regions: Vec<Arc<str>>,
 ) {
     let target = route.payload.upstreams[index].known.clone();
-    let (parents, now) = (worker.relaying.parents.load(), worker.clock.now());
+    let parents = worker.relaying.parents.load();
+    let now = worker.clock.now();
 
     let mut measurements = JoinSet::new();
     for region in regions {
@@ -42,7 +43,9 @@ pub(super) fn measure(
             path_over(parent, route, index).is_avoided(now)
         });
 
-        let (worker, rule, target) = (worker.clone(), route.id.clone(), target.clone());
+        let worker = worker.clone();
+        let rule = route.id.clone();
+        let target = target.clone();
         measurements.spawn_local(async move {
             let Some(parent) = asked.first() else { return (region, None) };
             let legs = timeout(MEASURE_TIMEOUT, legs_over(&worker, parent, &rule, &target)).await;

@@ -116,7 +116,8 @@ fn streamed(
     exchange: &Exchange,
 ) -> ProxyBody {
     let open = attempt.open_body(exchange);
-    let (timeouts, progress) = (timeouts(attempt, exchange), attempt.progress.clone());
+    let timeouts = timeouts(attempt, exchange);
+    let progress = attempt.progress.clone();
     let recorder = exchange.recorder.clone();
     let body = ResponseBody::new(timeouts, named, lease, open, recorder, progress, ahead);
     ProxyBody::Streamed(Box::new(body))
@@ -140,7 +141,8 @@ fn switch_protocols(
     // The target could not tell the rest of an unfinished request body from tunnel bytes. This call
     // makes `into_stream` fail in that case.
     lease.send_in_background();
-    let (Some(chosen), Some(target)) = (agreed, lease.into_stream()) else {
+    let stream = lease.into_stream();
+    let Some((chosen, target)) = agreed.zip(stream) else {
         attempt.reject_response();
         return Err(Failure::BadResponse);
     };

@@ -132,7 +132,7 @@ impl<'r> Mapping<'r> {
         };
 
         let rewritten =
-            exchange.outgoing.host.as_ref().filter(|_| rewrite.is_some_and(changes_host));
+            if rewrite.is_some_and(changes_host) { exchange.outgoing.host.as_ref() } else { None };
         Some(Mapping {
             target,
             rewritten: rewritten.and_then(|host| host.to_str().ok()),
@@ -151,9 +151,10 @@ impl<'r> Mapping<'r> {
             return self.relative.then(|| self.path(url).into_owned());
         }
 
-        let without_scheme = url.strip_prefix("//").filter(|_| self.relative || self.is_own_host);
-        let (scheme, rest) =
-            without_scheme.map(|rest| (self.scheme, rest)).or(url.split_once("://"))?;
+        let (scheme, rest) = match url.strip_prefix("//") {
+            Some(rest) if self.relative || self.is_own_host => (self.scheme, rest),
+            _ => url.split_once("://")?,
+        };
         let default = match scheme.to_ascii_lowercase().as_str() {
             "http" => 80,
             "https" => 443,
@@ -193,9 +194,8 @@ impl<'r> Mapping<'r> {
 
     /// Whether `authority` names the requested host, with the requested or the default port.
     fn names_requested(&self, authority: &str, default: u16) -> bool {
-        let (Ok(named), Ok(requested)) = (url::parse(authority), url::parse(self.requested)) else {
-            return false;
-        };
+        let Ok(named) = url::parse(authority) else { return false };
+        let Ok(requested) = url::parse(self.requested) else { return false };
         named.host == requested.host
             && named.port().is_none_or(|port| port == default || Some(port) == requested.port())
     }
@@ -213,12 +213,15 @@ impl<'r> Mapping<'r> {
             other.filter(|other| other.host == named.host).map(|other| other.port())
         };
 
-        is_own && same_host(&self.target.authority()).is_some()
-            || self
-                .rewritten
-                .and_then(same_host)
-                .is_some_and(|other| is_own || other.is_none_or(|other| port == other))
-            || is_own && same_host(self.requested).is_some_and(|other| other != named.port())
+        if is_own && same_host(&self.target.authority()).is_some() {
+            return true;
+        }
+        if let Some(rewritten_port) = self.rewritten.and_then(same_host)
+            && (is_own || rewritten_port.is_none_or(|other| port == other))
+        {
+            return true;
+        }
+        is_own && same_host(self.requested).is_some_and(|other| other != named.port())
     }
 
     /// Maps a path of the target to the client's path.
@@ -250,7 +253,8 @@ impl<'r> Mapping<'r> {
         let mut parts = Vec::new();
         for part in cookie.split(';') {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
 
             // The first part is the cookie itself.
             if !parts.is_empty() && name.eq_ignore_ascii_case("domain") && self.is_rewritten(value)

@@ -41,7 +41,8 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
     let Upstreams::Many(_, state) = upstreams else { return None };
     let cells = rule.cells();
     let all = (upstreams.len(), |index: usize| upstreams.candidate(index, &cells));
-    let (how, selector) = ((criteria(rule, exchange), levels), &rule.stats.selector);
+    let how = (criteria(rule, exchange), levels);
+    let selector = &rule.stats.selector;
     let chosen =
         state.shortlist.choose_set(how, all, selector, now, &mut *exchange.worker.rng.borrow_mut());
 
@@ -89,10 +90,12 @@ pub(super) fn pick_target(
     now: Moment,
 ) -> Option<usize> {
     let rule = &route.payload;
-    let (upstreams, selector) = (&rule.upstreams, &rule.stats.selector);
+    let upstreams = &rule.upstreams;
+    let selector = &rule.stats.selector;
     let criteria = criteria(rule, exchange);
     let rng = &mut *exchange.worker.rng.borrow_mut();
-    let (cells, of_rule) = (rule.cells(), upstreams.steering());
+    let cells = rule.cells();
+    let of_rule = upstreams.steering();
 
     let picked = match upstreams {
         Upstreams::None => return None,
@@ -113,8 +116,10 @@ pub(super) fn pick_target(
             let all = (upstreams.len(), candidate);
 
             let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
-            if let (Balance::Latency, Picked::Target(chosen), 2..) =
-                (criteria.balance, picked, all.0)
+
+            if let Balance::Latency = criteria.balance
+                && let Picked::Target(chosen) = picked
+                && all.0 >= 2
             {
                 // A standby is not measured, so that it can sleep until it is needed.
                 let if_needed = |index: usize| {
@@ -152,7 +157,8 @@ pub(super) fn pick_replica(
     now: Moment,
 ) -> Option<usize> {
     let rule = &route.payload;
-    let (replicas, cells) = (rule.upstreams.replicas_of(index), rule.cells());
+    let replicas = rule.upstreams.replicas_of(index);
+    let cells = rule.cells();
     if replicas.len() == 1 {
         return (!rule.upstreams[index].candidate(&cells).down).then_some(index);
     }
@@ -166,8 +172,9 @@ pub(super) fn pick_replica(
     };
     let candidates: Vec<_> = replicas.clone().map(candidate).collect();
     let tried = tried.iter().filter(|at| replicas.contains(at)).map(|at| at - replicas.start);
+    let tried: Vec<_> = tried.collect();
 
-    let (tried, mut how) = (tried.collect::<Vec<_>>(), criteria(rule, exchange));
+    let mut how = criteria(rule, exchange);
     // In a rule with several targets, `maxEjected` limits ejected targets, not ejected replicas.
     let unlimited = Outlier { max_ejected: how.outlier.max_ejected.ceil(), ..*how.outlier };
     if replicas.len() < rule.upstreams.len() {
@@ -185,7 +192,8 @@ pub(super) fn pick_replica(
 /// Chooses the target for the hedged copy of a request that is late at the target `first`.
 pub(super) fn second_target(rule: &ActiveRule, exchange: &Exchange, first: usize) -> Option<usize> {
     let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());
-    let (now, rng) = (exchange.worker.clock.now(), &mut *exchange.worker.rng.borrow_mut());
+    let now = exchange.worker.clock.now();
+    let rng = &mut *exchange.worker.rng.borrow_mut();
     with_candidates(rule, |candidates| {
         Hedging(&rule.stats.selector).second_target(candidates, levels, first, now, rng)
     })
@@ -227,7 +235,8 @@ fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -
 /// gone or out of service is replaced by another replica of the same name.
 #[inline]
 fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
-    let (named, rule) = (exchange.sticky.target?, &route.payload);
+    let named = exchange.sticky.target?;
+    let rule = &route.payload;
     let keeps_client = |index: &usize| rule.keeps_client(*index, now);
 
     let bound = rule.bound_target(named, exchange.sticky, exchange.replica_tag);

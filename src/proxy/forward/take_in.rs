@@ -44,9 +44,9 @@ pub(crate) async fn take_in(
     let is_stream = grpc::is_call(&exchange.parts);
     // A client that sends Expect withholds its body until a target asks for it.
     let waits = asked.is_none() && exchange.parts.headers.contains_key(EXPECT);
-    let Some(held) = exchange.worker.shedding.buffers.hold(0).filter(|_| !is_stream && !waits)
-    else {
-        return Ok(body);
+    let held = match exchange.worker.shedding.buffers.hold(0) {
+        Some(held) if !is_stream && !waits => held,
+        _ => return Ok(body),
     };
 
     let received = Replay::up_to(&body, limit as usize);
@@ -79,9 +79,8 @@ async fn receive(
         }
 
         let data = frame.and_then(|frame| frame.ok()?.into_data().ok());
-        if data.is_some_and(|data| !held.grow(data.len() + PIECE_OVERHEAD))
-            && !received.is_complete()
-        {
+        let is_out_of_memory = data.is_some_and(|data| !held.grow(data.len() + PIECE_OVERHEAD));
+        if is_out_of_memory && !received.is_complete() {
             cuts::note(Cut::Buffering);
             break;
         }

@@ -83,7 +83,9 @@ struct Attempt<'r> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        if let Some(replica) = self.replica.filter(|_| self.begun.elapsed() >= SLOW) {
+        if let Some(replica) = self.replica
+            && self.begun.elapsed() >= SLOW
+        {
             replica.connected(self.ip, false);
         }
     }
@@ -152,7 +154,9 @@ impl Dialer {
             match self.negotiate(endpoint, connected, for_tunnel).await {
                 Ok(opened) => return Ok(opened),
                 Err(failure) => {
-                    endpoint.replica.iter().for_each(|replica| replica.connected(ip, false));
+                    if let Some(replica) = &endpoint.replica {
+                        replica.connected(ip, false);
+                    }
 
                     if addresses.is_empty()
                         && let Some(newer) = newer.take()
@@ -205,7 +209,8 @@ impl Dialer {
 
         let stream: Box<dyn Stream> = match &self.distance {
             Some(delay) if !delay(&endpoint.address).is_zero() => {
-                let (delay, address) = (delay.clone(), endpoint.address.clone());
+                let delay = delay.clone();
+                let address = endpoint.address.clone();
                 Box::new(Delayed::varying(stream, move || delay(&address)))
             }
             _ => Box::new(stream),
@@ -229,7 +234,8 @@ impl Dialer {
             return Err(Failure::AddressRefused);
         }
 
-        let (ip, begun) = (address.ip(), Instant::now());
+        let ip = address.ip();
+        let begun = Instant::now();
         let mut attempt = Attempt { replica: endpoint.replica.as_deref(), ip, begun };
         if let Some(delay) = distance {
             // The TCP handshake takes a round trip.

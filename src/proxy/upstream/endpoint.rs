@@ -179,15 +179,17 @@ impl Endpoint {
         let is_name = |host: &&str| needs_name && DnsName::try_from(*host).is_ok();
         let name = host.filter(is_name).map(|it| it.trim_end_matches('.').to_ascii_lowercase());
         let http2_only = is_grpc && !self.http1_only;
-        (http2_only || name.is_some()).then(|| {
-            Box::new(Endpoint {
-                hash: self.hash ^ name.as_ref().map_or(0, keyed_hash) ^ u64::from(http2_only),
-                http2_only,
-                is_named_by_host: name.is_some(),
-                server_name: name.map(Arc::from).or_else(|| self.server_name.clone()),
-                ..self.clone()
-            })
-        })
+        if !http2_only && name.is_none() {
+            return None;
+        }
+
+        Some(Box::new(Endpoint {
+            hash: self.hash ^ name.as_ref().map_or(0, keyed_hash) ^ u64::from(http2_only),
+            http2_only,
+            is_named_by_host: name.is_some(),
+            server_name: name.map(Arc::from).or_else(|| self.server_name.clone()),
+            ..self.clone()
+        }))
     }
 
     /// Returns the endpoint for a client's raw bytes, to which the node adds neither TLS nor HTTP.
@@ -238,7 +240,8 @@ impl Endpoint {
     }
 
     pub(super) fn of_relay(at: SocketAddr, region: Arc<str>) -> Endpoint {
-        let (host, port) = (at.ip().to_string(), at.port());
+        let host = at.ip().to_string();
+        let port = at.port();
         let address = TargetAddress { scheme: Scheme::Https, host, port, via: Some(region) };
         Endpoint { is_relay: true, ..Endpoint::new(Arc::new(address), None, false) }
     }
@@ -262,7 +265,8 @@ impl Endpoint {
     }
 
     fn of_own_connections(at: SocketAddr, region: &str, learned: Learned) -> Endpoint {
-        let (address, learned) = (Endpoint::of_relay(at, region.into()).address, Arc::new(learned));
+        let address = Endpoint::of_relay(at, region.into()).address;
+        let learned = Arc::new(learned);
 
         // Connections to relays ignore the server name, so a random name makes the endpoint unique.
         let unique = format!("{:032x}", rand::random::<u128>());

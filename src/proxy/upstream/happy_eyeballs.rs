@@ -60,11 +60,13 @@ where
     let mut waiting = std::mem::take(addresses).into_iter();
     let mut running: Vec<(A, Pin<Box<F>>)> = Vec::new();
     let mut stagger = pin!(sleep(STAGGER));
-    let (mut last, mut resolving) = (None, false);
+    let mut last_error = None;
+    let mut resolving = false;
 
     let outcome = poll_fn(|cx| {
         loop {
-            let (mut index, mut next) = (0, running.is_empty());
+            let mut index = 0;
+            let mut is_next_due = running.is_empty();
             while let Some((_, attempt)) = running.get_mut(index) {
                 let Poll::Ready(outcome) = attempt.as_mut().poll(cx) else {
                     index += 1;
@@ -73,15 +75,18 @@ where
                 running.remove(index);
                 match outcome {
                     Ok(connection) => return Poll::Ready(Ok(connection)),
-                    Err(failure) => (last, next) = (Some(failure), true),
+                    Err(failure) => {
+                        last_error = Some(failure);
+                        is_next_due = true;
+                    }
                 }
             }
 
             if waiting.len() == 0 && more.is_none() {
                 let over = running.is_empty();
-                return if over { Poll::Ready(Err(last.take())) } else { Poll::Pending };
+                return if over { Poll::Ready(Err(last_error.take())) } else { Poll::Pending };
             }
-            if !next && !resolving && stagger.as_mut().poll(cx).is_pending() {
+            if !is_next_due && !resolving && stagger.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
 

@@ -210,7 +210,10 @@ impl Name {
             let replicas: Vec<_>;
             (replicas, state.fallbacks) = allowed.iter().partition(|ip| ip.is_ipv4() == has_ipv4);
             state.working.retain(|ip| allowed.contains(ip));
-            (state.found, state.answered, state.due) = (found, Some(now), Some(begun + MIN_PAUSE));
+
+            state.found = found;
+            state.answered = Some(now);
+            state.due = Some(begun + MIN_PAUSE);
 
             if *state.replicas != replicas {
                 state.replicas = replicas.into();

@@ -296,7 +296,7 @@ impl Pool {
 
         let opening = self.shared.borrow_mut().entry(to.clone()).or_default().opening.clone();
         let held = opening.lock_owned().await;
-        Some(held).filter(|_| !speaks_http1())
+        if speaks_http1() { None } else { Some(held) }
     }
 
     fn share(self: &Rc<Self>, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
@@ -368,7 +368,8 @@ impl Pool {
 
     fn lease(self: &Rc<Self>, carrier: Carrier, reused: bool, to: &Endpoint) -> Lease {
         self.budget.exchange_begun();
-        let (endpoint, pool) = (to.clone(), self.clone());
+        let endpoint = to.clone();
+        let pool = self.clone();
         Lease { carrier, reused, idle: Duration::ZERO, spoilt: false, endpoint, pool, owner: None }
     }
 

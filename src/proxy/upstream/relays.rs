@@ -113,7 +113,8 @@ pub struct Middle {
 impl Relaying {
     /// Returns the target's region if this node can reach the target only through relays.
     pub(crate) fn elsewhere<'a>(&self, target: &'a TargetAddress) -> Option<&'a str> {
-        target.via.as_deref().filter(|_| !target.is_reached_from(&self.region))
+        let region = target.via.as_deref()?;
+        if target.is_reached_from(&self.region) { None } else { Some(region) }
     }
 
     /// Whether this node has joined at a seed, and still waits for its certificate.

@@ -57,14 +57,17 @@ impl AddressPolicy {
     pub fn allows(&self, address: SocketAddr) -> bool {
         // An IPv4-mapped IPv6 address leads to the same socket as the IPv4 address.
         let ip = address.ip().to_canonical();
+        let address = SocketAddr::new(ip, address.port());
+        let is_own_port = |own: &SocketAddr| {
+            let own_ip = own.ip().to_canonical();
+            let is_same_host = own_ip == ip || own_ip.is_unspecified() && ip.is_loopback();
+            is_same_host && own.port() == address.port()
+        };
+
         never_a_target(ip).is_none()
-            && (!ip.is_loopback() || self.allows_loopback(SocketAddr::new(ip, address.port())))
-            && !self.own.iter().any(|own| {
-                let at = own.ip().to_canonical();
-                let here = at == ip || at.is_unspecified() && ip.is_loopback();
-                here && own.port() == address.port()
-            })
-            && !self.fleet.load().contains(&SocketAddr::new(ip, address.port()))
+            && (!ip.is_loopback() || self.allows_loopback(address))
+            && !self.own.iter().any(is_own_port)
+            && !self.fleet.load().contains(&address)
     }
 
     /// Whether the operator has allowed targets at this address on the loopback.
@@ -80,7 +83,9 @@ impl AddressPolicy {
 /// have the same address.
 fn leads_to(listeners: &[SocketAddr], stream: &TcpStream, port: u16) -> bool {
     listeners.iter().filter(|own| own.port() == port).any(|own| {
-        let (Ok(here), Ok(there)) = (stream.local_addr(), stream.peer_addr()) else { return false };
+        let Ok(here) = stream.local_addr() else { return false };
+        let Ok(there) = stream.peer_addr() else { return false };
+
         let there = there.ip().to_canonical();
         let is_this_machine = there == here.ip().to_canonical() || there.is_loopback();
         own.ip() == there || own.ip().is_unspecified() && is_this_machine
@@ -169,7 +174,9 @@ impl Resolver {
         to: &'r Endpoint,
         known: &[SocketAddr],
     ) -> Option<Pin<Box<impl Future<Output = Vec<SocketAddr>> + use<'r>>>> {
-        let (replica, known) = (to.replica.as_ref()?, known.to_vec());
+        let replica = to.replica.as_ref()?;
+        let known = known.to_vec();
+
         Some(Box::pin(async move {
             let found = self.look_up(&replica.name, RECENT).await.map(|()| replica.addresses());
             let mut found = self.allowed(found.unwrap_or_default(), to.address.port);
@@ -215,15 +222,19 @@ impl Resolver {
     /// Starts a query unless one is in progress, and returns the query's start time.
     fn start_query(&self, name: &Arc<Name>) -> Instant {
         let now = Instant::now();
-        name.claim_query(now).unwrap_or_else(|| {
-            let (name, policy) = (name.clone(), self.policy.clone());
-            let (response, port) = ((self.query)(name.key.0.to_string()), name.key.1);
-            // A task of its own: the next request gets the response if this one has timed out.
-            tokio::task::spawn_local(async move {
-                name.answer(response.await, |ip| policy.allows(SocketAddr::new(ip, port)));
-            });
-            now
-        })
+        if let Some(begun) = name.claim_query(now) {
+            return begun;
+        }
+
+        let name = name.clone();
+        let policy = self.policy.clone();
+        let response = (self.query)(name.key.0.to_string());
+        let port = name.key.1;
+        // A separate task completes the query for later requests, even if this one times out.
+        tokio::task::spawn_local(async move {
+            name.answer(response.await, |ip| policy.allows(SocketAddr::new(ip, port)));
+        });
+        now
     }
 }
 

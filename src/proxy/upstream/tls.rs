@@ -76,29 +76,33 @@ impl TargetTls {
         })?;
 
         let handshake = TlsConnector::from(config).connect(server, stream);
-        let stream = handshake.await.map_err(|error| {
-            let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-            match inner {
-                Some(rustls::Error::InvalidCertificate(why)) => {
-                    self.log_refusal(name, &reason(why));
-                    Failure::TlsCertificate
-                }
-                Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
-                    if alpn != Alpn::Any =>
-                {
-                    Failure::NoUpgrade
-                }
-                // Another handshake follows.
-                _ if endpoint.after_refusal(Failure::TlsFailed).is_some() => Failure::TlsFailed,
-                _ => {
-                    self.log_failure(name, &error);
-                    Failure::TlsFailed
-                }
-            }
-        })?;
+        let stream =
+            handshake.await.map_err(|error| self.handshake_failure(&error, endpoint, alpn))?;
 
         let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok((stream, http2))
+    }
+
+    /// Classifies and logs a handshake error.
+    fn handshake_failure(&self, error: &io::Error, endpoint: &Endpoint, alpn: Alpn) -> Failure {
+        let name = endpoint.name();
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(why)) => {
+                self.log_refusal(name, &reason(why));
+                Failure::TlsCertificate
+            }
+            Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
+                if alpn != Alpn::Any =>
+            {
+                Failure::NoUpgrade
+            }
+            // The dialer tries again with other settings, so nothing is logged yet.
+            _ if endpoint.after_refusal(Failure::TlsFailed).is_some() => Failure::TlsFailed,
+            _ => {
+                self.log_failure(name, error);
+                Failure::TlsFailed
+            }
+        }
     }
 
     /// Returns whether a problem with `name` may be logged now, which is at most once a minute per

@@ -162,10 +162,8 @@ impl Sender<'_> {
 
         let clock = self.attempt.worker.clock;
         let compared = clock.now();
-        match tester
-            .compare(target, &self.attempt.path.node().cloned(), &alternatives, Stake::Steering)
-            .await
-        {
+        let via = self.attempt.path.node().cloned();
+        match tester.compare(target, &via, &alternatives, Stake::Steering).await {
             Finding::SuspectPasses => Some(WaitEnd::NewConnection),
             Finding::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
             Finding::OtherTarget(other) if self.patience(begun) == Patience::Busy => {

@@ -142,7 +142,9 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         self.outgoing.begin(head, framing, body);
 
         // The connection is not reused unless the response allows it.
-        (self.to_head, self.keeps, self.decoder) = (to_head, false, Decoder::UntilClose);
+        self.to_head = to_head;
+        self.keeps = false;
+        self.decoder = Decoder::UntilClose;
         self.interim = 0;
         self.is_unanswered = true;
         self.remote.watch.wrote();
@@ -251,25 +253,34 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 return Poll::Ready(Ok(response));
             }
 
-            let unread = &mut self.unread;
-            let length = ready!(HEAD_BUFFER.with_borrow_mut(|shared| {
-                let mut buffer = ReadBuf::new(shared);
-                ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer))?;
-                let read = buffer.filled();
-                *unread = if unread.is_empty() {
-                    Bytes::copy_from_slice(read)
-                } else {
-                    let mut both = BytesMut::from(std::mem::take(unread));
-                    both.extend_from_slice(read);
-                    both.freeze()
-                };
-                Poll::Ready(std::io::Result::Ok(read.len()))
-            }))
-            .map_err(|_| ExchangeError::Ended)?;
+            let length =
+                ready!(HEAD_BUFFER.with_borrow_mut(|shared| self.poll_read_head(shared, cx)))
+                    .map_err(|_| ExchangeError::Ended)?;
             if length == 0 {
                 return Poll::Ready(Err(ExchangeError::Ended));
             }
         }
+    }
+
+    /// Reads into the thread's `shared` buffer, and appends the bytes to `unread`.
+    #[inline]
+    fn poll_read_head(
+        &mut self,
+        shared: &mut [u8],
+        cx: &mut Context<'_>,
+    ) -> Poll<std::io::Result<usize>> {
+        let mut buffer = ReadBuf::new(shared);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer))?;
+        let read = buffer.filled();
+
+        self.unread = if self.unread.is_empty() {
+            Bytes::copy_from_slice(read)
+        } else {
+            let mut both = BytesMut::from(std::mem::take(&mut self.unread));
+            both.extend_from_slice(read);
+            both.freeze()
+        };
+        Poll::Ready(Ok(read.len()))
     }
 
     /// Parses the response head; `None` while it is incomplete.
@@ -300,7 +311,9 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                     self.interim = self.interim.checked_add(1).ok_or(ExchangeError::Malformed)?;
                 }
                 Parsed::Head(head) => {
-                    (self.keeps, self.decoder, self.scanned) = (head.keeps, head.body, 0);
+                    self.keeps = head.keeps;
+                    self.decoder = head.body;
+                    self.scanned = 0;
                     self.is_unanswered = false;
 
                     self.remote.path.confirm();

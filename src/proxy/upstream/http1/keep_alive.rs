@@ -94,7 +94,9 @@ impl ReuseLimits {
     /// Otherwise the bytes may have waited for a slow client while the target's timeout was
     /// running.
     pub(super) fn read(&mut self, now: impl FnOnce() -> Instant) {
-        if let Some(usable) = self.usable.filter(|_| self.all_read) {
+        if let Some(usable) = self.usable
+            && self.all_read
+        {
             self.until = Some(now() + usable);
         }
         self.all_read = false;

@@ -131,7 +131,9 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         framing.write(&mut self.text);
         self.text.extend_from_slice(b"\r\n");
 
-        (self.written, self.progress, self.flushed) = (0, 0, false);
+        self.written = 0;
+        self.progress = 0;
+        self.flushed = false;
         self.body = (!body.is_end_stream()).then_some((body, framing));
     }
 

@@ -90,7 +90,9 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
 /// Chooses the decoder for the body (RFC 9112, section 6.3). Returns `None` if the framing is
 /// ambiguous.
 fn body(response: &Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
-    let (status, headers, presence) = (response.status(), response.headers(), response.body());
+    let status = response.status();
+    let headers = response.headers();
+    let presence = response.body();
 
     let never = status.is_informational()
         || status == StatusCode::NO_CONTENT

@@ -32,7 +32,8 @@ impl<T> Observed<T> {
         streams: Rc<RefCell<Streams>>,
         liveness: Rc<Liveness>,
     ) -> Observed<T> {
-        let (received, sent) = (FrameScanner::of_server(), FrameScanner::of_client());
+        let received = FrameScanner::of_server();
+        let sent = FrameScanner::of_client();
         Observed { inner, settings, streams, liveness, received, sent }
     }
 
@@ -54,12 +55,13 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
-        let (read, mut at) = (&buffer.filled()[before..], 0);
+        let read = &buffer.filled()[before..];
         if !read.is_empty() {
             self.settings.read();
             self.liveness.read();
         }
 
+        let mut at = 0;
         while let Some(frame) = self.received.next_frame(read, &mut at)? {
             self.streams.borrow_mut().received(frame);
             self.liveness.received(frame);

@@ -58,7 +58,9 @@ impl PeerSettings {
     }
 
     fn wake(&self) {
-        self.waiting.take().into_iter().for_each(Waker::wake);
+        for waker in self.waiting.take() {
+            waker.wake();
+        }
     }
 }
 

@@ -31,8 +31,11 @@ impl Streams {
         // A HEADERS frame on an older stream holds trailers.
         if frame.kind == HEADERS && frame.stream > self.newest {
             self.newest = frame.stream;
-            let (request_ended, response_ended) = (false, None);
-            self.open.push(OpenStream { id: frame.stream, request_ended, response_ended });
+            self.open.push(OpenStream {
+                id: frame.stream,
+                request_ended: false,
+                response_ended: None,
+            });
         }
 
         if ends_stream(frame) {
@@ -77,7 +80,8 @@ impl Streams {
 
     fn close(&mut self, id: u32) {
         self.update(id, |stream| {
-            (stream.request_ended, stream.response_ended) = (true, Some(Instant::now()));
+            stream.request_ended = true;
+            stream.response_ended = Some(Instant::now());
         });
     }
 

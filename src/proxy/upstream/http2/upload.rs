@@ -86,7 +86,8 @@ impl Upload {
     /// Cancels the upload and returns the complete body for a retry. Returns `None` if the sent
     /// part was too large to keep.
     pub(super) fn take_back(&self) -> Option<RequestBody> {
-        let (sent, body) = (self.sent.take(), self.body.take());
+        let sent = self.sent.take();
+        let body = self.body.take();
         self.cancel();
         Some(body?.repeated(sent?))
     }

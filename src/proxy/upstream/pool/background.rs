@@ -46,7 +46,8 @@ impl Pool {
     ) -> oneshot::Receiver<OpenResult> {
         let (mut tx, rx) = oneshot::channel();
 
-        let (pool, to) = (self.clone(), to.clone());
+        let pool = self.clone();
+        let to = to.clone();
         spawn_local(async move {
             let abandoned = async {
                 tx.closed().await;

@@ -38,7 +38,8 @@ impl Pool {
     }
 
     fn refresh_names(&self) {
-        let (http1, http2) = (self.idle.borrow(), self.shared.borrow());
+        let http1 = self.idle.borrow();
+        let http2 = self.shared.borrow();
         let replicas = http1.keys().chain(http2.keys()).filter_map(|to| to.replica.as_ref());
         self.dialer.resolver.refresh(replicas.map(|replica| &replica.name));
     }
@@ -46,7 +47,8 @@ impl Pool {
     /// Closes the connections of the least recently used server names, so that the target stays
     /// within `MAX_NAMES`.
     pub(super) fn make_room_for_name(&self, to: &Endpoint) {
-        let (mut http1, mut http2) = (self.idle.borrow_mut(), self.shared.borrow_mut());
+        let mut http1 = self.idle.borrow_mut();
+        let mut http2 = self.shared.borrow_mut();
         let now = Instant::now();
 
         let of_http1 =
@@ -96,7 +98,8 @@ impl Pool {
 
     #[cold]
     fn evict(&self, now: Instant) {
-        let (mut http1, mut http2) = (self.idle.borrow_mut(), self.shared.borrow_mut());
+        let mut http1 = self.idle.borrow_mut();
+        let mut http2 = self.shared.borrow_mut();
 
         let mut candidates = Vec::new();
         for (to, kept) in http1.iter() {

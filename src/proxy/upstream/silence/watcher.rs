@@ -224,8 +224,9 @@ impl Comparisons {
         self.is_needed.set(true);
 
         if let Some(ways) = &*watch.ways.borrow()
-            && !self.is_running.replace(true)
+            && !self.is_running.get()
         {
+            self.is_running.set(true);
             let comparing = ways.compare();
             let shared = self.clone();
             spawn_local(async move {
