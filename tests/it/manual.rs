@@ -27,6 +27,28 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
 }
 
 #[test]
+fn the_core_mechanisms_name_files_and_tests_that_exist() {
+    let page = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
+    let section = page.split("\n## ").nth(1).unwrap();
+
+    let mut tests = 0;
+    for line in section.lines() {
+        let quoted: Vec<&str> = line.split('`').skip(1).step_by(2).collect();
+        if line.starts_with("Test") {
+            let file = fs::read_to_string(root().join(quoted[1])).unwrap();
+            assert!(file.contains(&format!("fn {}(", quoted[0])), "{line}");
+            tests += 1;
+            continue;
+        }
+
+        for path in quoted.iter().filter(|word| word.ends_with(".rs") || word.ends_with('/')) {
+            assert!(root().join("src").join(path).exists(), "{path}");
+        }
+    }
+    assert!(tests >= 5, "each mechanism has a test");
+}
+
+#[test]
 fn every_path_of_the_manual_that_a_file_names_exists() {
     let mut broken = Vec::new();
     let mut checked = 0;
