@@ -29,8 +29,12 @@ pub struct Process {
 
 impl Process {
     pub fn start(arguments: &[String]) -> Process {
+        Process::with_variables(arguments, &[])
+    }
+
+    pub fn with_variables(arguments: &[String], variables: &[(&str, &str)]) -> Process {
         let mut command = binary();
-        command.args(arguments).stdin(Stdio::null());
+        command.args(arguments).envs(variables.iter().copied()).stdin(Stdio::null());
         Process::of(command)
     }
 
@@ -393,6 +397,12 @@ impl RulesNode {
     }
 }
 
+/// The JSON lines of a log that contain this text.
+pub fn lines_with(log: &str, text: &str) -> Vec<Value> {
+    let lines = log.lines().filter(|line| line.contains(text));
+    lines.filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
 /// A fleet of processes: an orchestrator, nodes, targets.
 pub struct Fleet {
     pub directory: tempfile::TempDir,
@@ -494,6 +504,10 @@ impl Fleet {
     }
 
     pub fn start_orchestrator_with(&mut self, more: &[&str]) {
+        self.start_orchestrator_with_variables(more, &[]);
+    }
+
+    pub fn start_orchestrator_with_variables(&mut self, more: &[&str], variables: &[(&str, &str)]) {
         let arguments = [
             "orchestrator",
             "--grpc-listen",
@@ -505,7 +519,7 @@ impl Fleet {
         ]
         .map(str::to_string);
         let arguments = arguments.into_iter().chain(more.iter().map(ToString::to_string));
-        self.orchestrator = Some(Process::start(&Vec::from_iter(arguments)));
+        self.orchestrator = Some(Process::with_variables(&Vec::from_iter(arguments), variables));
         eventually(DEADLINE, "the orchestrator listens", || TcpStream::connect(self.grpc).ok());
     }
 

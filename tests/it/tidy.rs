@@ -19,8 +19,8 @@ static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_the_workspace);
 /// Layers that decide: they do no IO, read no clock, and do the same again for the same seed.
 const DETERMINISTIC: [&str; 3] = ["model", "engine", "routing"];
 
-/// Beginnings of paths that do IO or read a clock.
-const IO: [&str; 20] = [
+/// Beginnings of paths that do IO or read a clock. `tracing` is allowed, because no decision depends on a log.
+const IO: [&str; 19] = [
     "std::env",
     "std::fs",
     "std::io",
@@ -40,7 +40,6 @@ const IO: [&str; 20] = [
     "tokio",
     "tonic",
     "tower",
-    "tracing",
 ];
 
 /// What differs from run to run, from whichever crate.

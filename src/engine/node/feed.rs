@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use tracing::debug;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::FeedState;
 
@@ -324,9 +325,14 @@ impl Feed {
             self.state
         };
 
-        let changed = state != self.state;
+        if state == self.state {
+            return None;
+        }
+
+        let behind_for = behind_since.map(|since| now.since(since));
+        debug!(state = state.as_str(), silent, ?behind_for, ?allowance, "judged the stream anew");
         self.state = state;
-        changed.then_some(state)
+        Some(state)
     }
 
     /// Whether the stream has kept up for long enough to be live again.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use tracing::debug;
 use tradewind_model::ids::{PeerAddr, RuleId, Version};
 use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::ledger::overrides::{OverrideMark, OverrideSummary};
@@ -206,6 +207,7 @@ impl Engine {
     ) -> (Vec<RuleId>, Vec<(RuleId, Version)>) {
         match self.replica.offer_head(signed, now) {
             HeadNews::Ahead(position) => {
+                debug!(%peer, revision = position.revision.0, "a peer has a newer revision");
                 self.peers.link(peer).known = Some(position);
                 return (versions.iter().map(|(id, _)| id.clone()).collect(), Vec::new());
             }
@@ -286,6 +288,7 @@ impl Engine {
             return Vec::new();
         }
 
+        debug!(peer = %from, rules = ?ids, "pulling single rules that this node lacks");
         let ticket = self.ticket();
         let until = now + self.config.pace.pull_deadline;
         self.peers.begin_pull(ticket, from, ids.clone(), until);
@@ -331,6 +334,7 @@ impl Engine {
             purges: Some(self.purges.logs.hash()),
         };
 
+        debug!(%peer, revision = self.replica.position().map(|position| position.revision.0), versions = ?digest.versions, "sending a digest");
         let sightings = Some(self.sightings_for(peer, now));
         let details = DigestDetails { sightings, buckets, ..DigestDetails::default() };
         self.send(Effect::SendDigest { to: peer, digest }, peer, details);
@@ -421,6 +425,7 @@ impl Engine {
         let deadline =
             self.config.pace.pull_deadline * if since.is_none() { WHOLE_LEDGER } else { 1 };
 
+        debug!(peer = %from, since = since.map(|position| position.revision.0), stream = self.feed.state.as_str(), "pulling changes from a peer, because the stream is not live");
         let ticket = self.ticket();
         self.peers.begin_pull(ticket, from, Vec::new(), now + deadline);
         self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Since(since) });
@@ -452,8 +457,8 @@ impl Engine {
 
         match &pulled.delta {
             Some(delta) => self.apply(delta, Path::Peer, Some(from), now),
-            // The peer has nothing new after all, so it is avoided for a while.
             None if pulled.overrides.is_empty() && pulled.plain.is_empty() => {
+                debug!(peer = %from, "a pull brought nothing, so the peer is avoided for a while");
                 self.peers.link(from).known = None;
                 self.peers.avoid(from, now + TIMES.avoid);
             }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
+use tracing::debug;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
@@ -213,6 +214,7 @@ impl Neighbourhood {
         if room && (self.is_given(card.address) || self.unverified.may_ask(card.address, now)) {
             let rtt = self.passive.remove(&card.address).and_then(|candidate| candidate.rtt);
             let active = Active::new(card.clone(), NeighbourKind::Inbound, rtt, now);
+            debug!(peer = %card.address, "a peer has chosen this node as its neighbour");
             self.active.insert(card.address, active);
             self.turnover.up.push(card.address);
         }
@@ -249,6 +251,7 @@ impl Neighbourhood {
             if active.kind == NeighbourKind::Fixed || active.failures < FAILURES {
                 return false;
             }
+            debug!(peer = %address, "dropping a neighbour that does not answer");
             self.active.remove(&address);
             return true;
         }
@@ -286,6 +289,7 @@ impl Neighbourhood {
         }
 
         if fresh > 0 {
+            debug!(peer = %from, candidates = fresh, "a peer has listed new candidates");
             self.explore_anew(now + TIMES.first_explore);
         }
     }
@@ -393,6 +397,7 @@ impl Neighbourhood {
             return;
         }
 
+        debug!("contacting the seeds again, because this node may be cut off");
         self.bootstrapped_at = Some(now + jitter);
         for at in self.beginning() {
             if !self.active.contains_key(&at) {
@@ -466,6 +471,7 @@ impl Neighbourhood {
             .collect();
 
         for address in gone {
+            debug!(peer = %address, "dropping an inbound neighbour that sends no digests");
             self.active.remove(&address);
             self.turnover.down.push(address);
         }
@@ -485,6 +491,7 @@ impl Neighbourhood {
                 return;
             }
 
+            debug!(peer = %worst, rtt = ?worst_rtt, "replacing a neighbour by a closer one");
             self.demote(worst);
             self.promote(address, NeighbourKind::Near, now);
         }
@@ -516,6 +523,7 @@ impl Neighbourhood {
                 && has_replacement
                 && held.len() >= far
             {
+                debug!(peer = %old, "drawing another far neighbour, as is done regularly");
                 self.demote(*old);
             }
         }
@@ -555,6 +563,7 @@ impl Neighbourhood {
             self.active.insert(address, active);
             self.turnover.up.push(address);
         }
+        debug!(peer = %address, kind = kind.as_str(), rtt = ?self.rtt(address), "chose a neighbour");
     }
 
     /// Turns a neighbour back into a candidate, which keeps its measured round trip.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::RngExt;
+use tracing::debug;
 use tradewind_model::ids::{ClusterId, PeerAddr, RuleId, Version};
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::ledger::head::{Head, Position};
@@ -27,6 +28,8 @@ use super::override_writes::{self, Storing};
 use super::replica::{Applied, Taken};
 
 const NAMED: usize = 5;
+/// The number of rules of one delta that the debug log names. A delta may hold the whole ledger.
+const MAX_LOGGED_RULES: usize = 100;
 
 impl Engine {
     /// Activates, stores and announces the changes of a delta that the replica has accepted.
@@ -38,6 +41,15 @@ impl Engine {
         from: Option<PeerAddr>,
         now: Moment,
     ) {
+        for record in delta.records.iter().take(MAX_LOGGED_RULES) {
+            debug!(
+                rule = record.id.as_str(),
+                version = record.version.get(),
+                path = path.as_str(),
+                peer = from.map(tracing::field::display),
+                "received a rule"
+            );
+        }
         self.emit(Event::Applied {
             position: delta.to.position(),
             rules: applied.rules,

@@ -377,7 +377,10 @@ impl Driver {
                 Ok((reply, details, rtt)) => {
                     Message::DigestAnswered { to, reply: Box::new(reply), details, rtt }
                 }
-                Err(_) => Message::input(Input::DigestFailed { to }),
+                Err(error) => {
+                    tracing::debug!(peer = %to, %error, "could not send a digest");
+                    Message::input(Input::DigestFailed { to })
+                }
             };
             let _ = messages.send(message).await;
         });
@@ -408,7 +411,10 @@ impl Driver {
                     let list = list.into_iter().filter(|card| policy.allows(card.address));
                     Input::NeighboursAnswered { from, card, list: list.collect(), rtt }
                 }
-                Err(_) => Input::NeighboursFailed { from },
+                Err(error) => {
+                    tracing::debug!(peer = %from, %error, "could not fetch a peer's neighbours");
+                    Input::NeighboursFailed { from }
+                }
             };
             let _ = messages.send(Message::input(input)).await;
         });

@@ -190,7 +190,15 @@ pub(super) fn since_frames(view: &View, since: Option<Position>) -> Vec<PullFram
     let mut frames: Vec<PullFrame> = view.links.iter().copied().map(PullFrame::Link).collect();
     frames.extend(view.beacon.map(PullFrame::Beacon));
     frames.push(match changes(view, since) {
-        Some(delta) => PullFrame::Delta(delta),
+        Some(delta) => {
+            tracing::debug!(
+                since = since.map(|position| position.revision.0),
+                revision = delta.to.head.revision.0,
+                rules = delta.records.len(),
+                "answering a pull"
+            );
+            PullFrame::Delta(delta)
+        }
         None => PullFrame::Current,
     });
     frames

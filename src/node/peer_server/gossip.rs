@@ -45,6 +45,7 @@ pub(super) async fn update(
     };
 
     if !caller.has(Right::Node) {
+        tracing::debug!("a digest causes no pull, because its sender is not a node");
         let reply = comparison(&server.view.load().status.rule_set, &digest);
         return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
     }

@@ -60,6 +60,9 @@ pub(crate) async fn run(
         if !due.is_empty() {
             let named = if due.len() > MAX_NAMED { &[] } else { &due[..] };
             let priors = match_targets(&due, &ask(&view.load_full(), &peers, named).await);
+            for (url, prior) in &priors {
+                tracing::debug!(%url, ?prior, "peers know the latency of an unmeasured target");
+            }
             let imported = routes.locked().import(&priors, clock.now());
             if imported > 0 {
                 tracing::debug!(imported, "imported latency estimates from peers");
@@ -163,8 +166,9 @@ async fn ask(
 
     let mut answers = Vec::new();
     for (rtt, address) in chosen {
-        if let Ok(rows) = peers.latency_info(address, named).await {
-            answers.push((rtt, rows));
+        match peers.latency_info(address, named).await {
+            Ok(rows) => answers.push((rtt, rows)),
+            Err(error) => tracing::debug!(peer = %address, %error, "could not fetch latencies"),
         }
     }
     answers

@@ -385,7 +385,18 @@ impl State {
     fn note_change(&self, before: &Ledger, note: CommitNote, turn: &mut Turn) {
         let after = self.commits.ledger();
         turn.commits += after.head().revision.0 - before.head().revision.0;
-        turn.changes.extend(RecentChange::between(before, after, note));
+
+        let Some(change) = RecentChange::between(before, after, note) else { return };
+        let revision = change.position.revision.0;
+        for rule in &change.rules {
+            tracing::debug!(
+                rule = rule.id.as_str(),
+                version = rule.to,
+                revision,
+                "committing a rule"
+            );
+        }
+        turn.changes.push(change);
     }
 }
 

@@ -95,6 +95,14 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
+    /// Whether the target was chosen to renew its estimate, although another one looks faster.
+    pub(super) fn is_exploration(&self) -> bool {
+        let cell = &self.route.payload.upstreams[self.index].known.cell;
+        self.observation
+            .as_ref()
+            .is_some_and(|observation| cell.is_explored_by(&observation.attempt))
+    }
+
     /// Adds the attempt to the request's record, and starts a background comparison of the target
     /// if one is needed.
     #[inline]

@@ -45,6 +45,8 @@ fn log_step(sender: &Sender<'_>, step: &Step) {
             via = sender.describe(*target, *path),
             ?connection,
             ?purpose,
+            latency_ms = latency_ms(sender, *target),
+            is_exploration = sender.attempt.is_exploration(),
             "sending a request"
         ),
         Step::Wait(pause) => {
@@ -63,6 +65,12 @@ fn log_step(sender: &Sender<'_>, step: &Step) {
             "no further attempt"
         ),
     }
+}
+
+/// The node's estimate of the time to a target's response head, if it has one.
+fn latency_ms(sender: &Sender<'_>, target: usize) -> Option<f64> {
+    let now = sender.exchange.worker.clock.now();
+    Some(sender.upstream(target).known.cell.readings(now)?.latency_ms)
 }
 
 fn log_failure(sender: &Sender<'_>, failure: &SendFailure) {

@@ -170,6 +170,11 @@ impl TargetCell {
         attempt
     }
 
+    /// Whether the attempt is the latest exploration of this target.
+    pub fn is_explored_by(&self, attempt: &Attempt) -> bool {
+        self.address.is_exploration(attempt.begun)
+    }
+
     /// Pauses the attempt while the client is still sending, so that the wait is not blamed on the
     /// target.
     pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
 use crate::harness::{
-    DEADLINE, Fleet, RulesNode, eventually, free_ports, http, ok, respond_rule, run,
+    DEADLINE, Fleet, Process, RulesNode, eventually, free_ports, http, lines_with, ok,
+    respond_rule, run,
 };
 
 #[test]
@@ -195,6 +196,40 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
     eventually(DEADLINE, "the silence is noticed", || {
         (fleet.nodes[2].status()?["feed"] == "lost").then_some(())
     });
+}
+
+#[test]
+fn the_debug_log_follows_a_rule_from_its_write_to_a_node_that_pulls_it() {
+    let debug = [("RUST_LOG", "info,tradewind=debug")];
+    let mut fleet = Fleet::prepare(2, None);
+    let arguments = &mut fleet.nodes[1].arguments;
+    let flag = arguments.iter().position(|word| word == "--orchestrator").unwrap();
+    arguments[flag + 1] = format!("http://{}", free_ports(1)[0]);
+
+    fleet.start_orchestrator_with_variables(&[], &debug);
+    let streaming = Process::with_variables(&fleet.nodes[0].arguments, &debug);
+    let pulling = Process::with_variables(&fleet.nodes[1].arguments, &debug);
+    let rules = fleet.rules_file("demo.yaml", &fleet.demo_rule());
+    ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
+    fleet.all_forward(DEADLINE);
+
+    let line = |process: &Process, message: &str| {
+        eventually(DEADLINE, message, || lines_with(&process.log(), message).pop())
+    };
+    let orchestrator = fleet.orchestrator.as_ref().unwrap();
+    let commit = line(orchestrator, "committing a rule");
+    assert_eq!(commit["rule"], "demo");
+    assert_eq!(line(orchestrator, "streamed a delta")["revision"], commit["revision"]);
+    assert_eq!(line(&streaming, "received a rule")["path"], "stream");
+
+    let source = fleet.nodes[0].peer.to_string();
+    assert_eq!(line(&pulling, "a peer has a newer revision")["revision"], commit["revision"]);
+    assert_eq!(line(&pulling, "pulling changes from a peer")["stream"], "lost");
+    assert_eq!(line(&streaming, "answering a pull")["revision"], commit["revision"]);
+    let received = line(&pulling, "received a rule");
+    assert_eq!(received["rule"], "demo");
+    assert_eq!(received["version"], commit["version"]);
+    assert!(received["peer"].as_str().unwrap().ends_with(&source), "{received}");
 }
 
 #[test]

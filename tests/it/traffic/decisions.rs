@@ -1,14 +1,9 @@
 //! What the logs of a real node say about retries and ejections, with and without a fault.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::harness::{DEADLINE, RulesNode, eventually, free_ports, http_with};
+use crate::harness::{DEADLINE, RulesNode, eventually, free_ports, http_with, lines_with};
 use crate::target::{response, serve};
-
-fn lines_with(log: &str, text: &str) -> Vec<Value> {
-    let lines = log.lines().filter(|line| line.contains(text));
-    lines.filter_map(|line| serde_json::from_str(line).ok()).collect()
-}
 
 #[test]
 fn the_logs_explain_a_failed_request_and_name_an_ejection_once() {
@@ -44,6 +39,9 @@ fn the_logs_explain_a_failed_request_and_name_an_ejection_once() {
     let expected =
         [&attempt[..], &["waiting before the next send"], &attempt, &["no further attempt"]];
     assert_eq!(messages, expected.concat());
+    assert_eq!(steps[0]["is_exploration"], false);
+    let healthy_sends = lines_with(&log, r#""rule":"healthy""#);
+    assert!(healthy_sends.iter().any(|send| send["latency_ms"].as_f64() > Some(0.0)), "{log}");
 
     let [ejection] = &lines_with(&log, "is ejected")[..] else { panic!("{log}") };
     assert_eq!(ejection["rule"], "dead");

@@ -147,6 +147,7 @@ impl Following {
             return Ok(());
         }
 
+        tracing::debug!(node = %self.node, "requesting a node's ledger, which has unknown commits");
         *self.fetching() = Some(signed.head);
         if view.fence.is_none() {
             let node = self.node.clone();
@@ -181,6 +182,7 @@ impl Following {
             }
         };
 
+        tracing::debug!(node = %self.node, revision = sent.head.revision.0, "streamed a delta");
         progress.at = Some(sent);
         progress.cursor = Some(Some(sent.position()));
         Ok(true)
