@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 
-/// The requests that have gone wrong.
+/// The number and the time span of the bad requests of an incident.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Harm {
-    /// How many there were.
+    /// The number of bad requests.
     pub requests: f64,
-    /// The number of seconds that had any.
+    /// The number of seconds with at least one bad request.
     pub active_seconds: u32,
-    /// The time from the first of them to the last.
+    /// The time from the first bad request to the last.
     pub duration: Duration,
-    /// When the last one was reported.
+    /// When the last bad request was reported.
     pub last: Moment,
-    /// Whether one client has sent them, and nothing suggests that others would fail too.
+    /// Whether a single client has sent the bad requests, and nothing suggests that other clients
+    /// would fail too.
     pub is_of_one_client: bool,
 }

@@ -1,16 +1,20 @@
-//! The detector with `Norm::Steady`: the requests that stay away are the bad ones.
+//! Detects a drop in traffic, for a detector with `Norm::Steady`.
 //!
-//! Its deficit takes the place of the score. What is usual is only learned without a deficit.
+//! The deficit of good requests takes the place of the CUSUM score. The baseline is only updated
+//! while there is no deficit.
 
 use super::harm::Harm;
 use super::{BASELINE_SECONDS, Detector, Incident, MAX_RISE_SECONDS, Tally};
 
 impl Detector {
-    /// The `rate` is that of the missing requests, and it is certain if they had been coming for a while.
+    /// Returns the current drop in traffic as an incident, whose `rate` is that of the missing
+    /// requests. The incident is certain if the baseline covers at least `BASELINE_SECONDS`.
     pub(super) fn loss(mut self, second: u64) -> Option<Incident> {
         self.judge_loss_until(second);
+
         let (found, usual) = (self.loss_found?, self.usual.good_rate());
         let lost = 1.0 - self.in_deficit.good_rate() / usual;
+
         Some(Incident {
             since: self.second - self.in_deficit.seconds as u64,
             found,
@@ -39,11 +43,13 @@ impl Detector {
         let (due, limit) = self.usual.deficit_terms();
         let seconds_to_limit = (limit - self.deficit) / due;
         let ended = self.add_to_deficit(sample);
+
         if self.deficit >= limit {
             self.loss_found.get_or_insert(self.second + seconds_to_limit as u64);
             self.deficit = limit;
         }
         self.second += sample.seconds as u64;
+
         if self.in_deficit.seconds > MAX_RISE_SECONDS as f64 {
             self.usual = self.usual.plus(std::mem::take(&mut self.in_deficit)).as_baseline();
             self.deficit = 0.0;

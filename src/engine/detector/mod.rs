@@ -1,9 +1,13 @@
-//! Finds out when the share of bad requests is high or has risen, whatever is bad and whose they are.
+//! Detects when the share of bad requests is high or has risen. The caller defines which requests
+//! are bad.
 //!
-//! A CUSUM test: each bad request raises a score, and each good one lowers it. The time since the score
-//! was last 0 is a *run*, which becomes an incident once chance does not explain it. What is usual is
-//! learned only outside of runs, so an incident of hours does not become normal. Scanners and long polls
-//! add bad requests, whereas a fault turns good ones into bad ones: that decides how certain a rise is.
+//! This is a CUSUM test: each bad request raises a score, and each good request lowers it. The time
+//! since the score was last 0 is a *run*, which becomes an incident once chance does not explain
+//! it. The baseline is learned only outside of runs, so an incident that lasts for hours does not
+//! become normal.
+//!
+//! Scanners and long polls add bad requests, whereas a fault turns good requests into bad ones.
+//! This difference decides how certain a rise is.
 
 pub(crate) mod harm;
 mod loss;
@@ -15,17 +19,18 @@ use tradewind_model::moment::Moment;
 
 use crate::detector::harm::Harm;
 
-/// What a share is held against.
+/// The reference with which a detector compares the current traffic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Norm {
-    /// 5 %, whatever is usual.
+    /// A fixed share of 5 % bad requests, regardless of past traffic.
     Rare,
-    /// The share until now.
+    /// The share of bad requests in past traffic.
     Usual,
-    /// The same, but from `share` on it shows how these clients behave, and no rise counts. They may take
-    /// `delay` seconds to show that.
+    /// Like `Usual`, but a past share of at least `share` is treated as the normal behaviour of
+    /// these clients, and rises are then ignored. That behaviour may take `delay` seconds to
+    /// appear.
     Baseline { share: f64, delay: u64 },
-    /// No share, but the rate of good requests until now, whatever comes in their place.
+    /// The past rate of good requests. Bad requests are ignored.
     Steady,
 }
 
@@ -34,8 +39,9 @@ pub(crate) enum Norm {
 pub(crate) struct Detector {
     norm: Norm,
     usual: Tally,
-    /// The good requests by which the last seconds fall short of half of the usual ones, and those seconds.
+    /// By how many good requests the recent traffic falls short of half the usual rate.
     deficit: f64,
+    /// The traffic since the deficit began.
     in_deficit: Tally,
     /// The second in which chance no longer explained the deficit.
     loss_found: Option<u64>,
@@ -44,32 +50,36 @@ pub(crate) struct Detector {
     first: u64,
     baseline_until: u64,
     run: Option<Box<Run>>,
-    /// The incidents just before this run. A server that crashes again and again harms as their sum.
+    /// The harm of the incidents just before this run, so that repeated crashes of a server add up.
     earlier: Option<Box<Harm>>,
-    /// The last second with requests. They are judged when it is over, because nodes differ.
+    /// The last second with requests. Its requests are judged only after it has ended, because the
+    /// reports of single nodes differ.
     second: u64,
     pending: Tally,
 }
 
-/// Too many requests are bad now.
+/// An ongoing period in which too many requests are bad.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Incident {
-    /// The second in which it began, the one in which it was found, and the last one with a bad request.
+    /// The second in which the incident began.
     pub(crate) since: u64,
+    /// The second in which the incident was detected.
     pub(crate) found: u64,
+    /// The last second with a bad request.
     pub(crate) last: u64,
-    /// Otherwise the bad requests may also be additional ones.
+    /// Whether good requests have certainly turned into bad ones. If false, the bad requests may be
+    /// additional traffic.
     pub(crate) is_certain: bool,
     pub(crate) share: f64,
     pub(crate) share_before: f64,
-    /// The part of the usual good requests that is missing.
+    /// The share of the usual good requests that is missing.
     pub(crate) lost: f64,
-    /// Bad requests a second.
+    /// Bad requests per second.
     pub(crate) rate: f64,
-    /// Whether it began before this process did.
+    /// Whether the incident began before this process started.
     pub(crate) is_resumed: bool,
     pub(crate) harm: Harm,
-    /// Whether the bad requests are too many to be those of the usual visitors.
+    /// Whether there are too many bad requests for them to come from the usual visitors.
     pub(crate) is_additional: bool,
 }
 
@@ -79,18 +89,19 @@ struct Run {
     score: f64,
     /// Whether the score has reached `ALARM`.
     is_alarming: bool,
-    /// When it first was more than harmless.
+    /// The first second in which the verdict was not `Harmless`.
     found: Option<u64>,
     verdict: Verdict,
     all: Tally,
     recent: Tally,
-    /// Since the last second with a good request.
+    /// The traffic since the last second with a good request.
     since_last_success: Tally,
-    /// The seconds with a bad request: their number, the last one, and the longest time between two.
+    /// The number of seconds with a bad request.
     active: u32,
     last_bad: u64,
+    /// The longest time between two bad requests, in seconds.
     longest_gap: u64,
-    /// The requests since the last of these seconds.
+    /// The number of good requests since `last_bad`.
     clean: f64,
 }
 
@@ -107,7 +118,7 @@ struct Tally {
     seconds: f64,
     good: f64,
     bad: f64,
-    /// The sum over the seconds of the squared numbers of good and of bad requests.
+    /// The sums of the squared per-second counts, as `[good, bad]`.
     squares: [f64; 2],
 }
 
@@ -141,6 +152,7 @@ impl Detector {
         if requests.max(bad) == 0 {
             return;
         }
+
         if let Norm::Steady = self.norm {
             self.judge_loss_until(second);
         } else if self.pending.seconds == 0.0 {
@@ -150,11 +162,12 @@ impl Detector {
             self.pending = Tally { seconds: (second - self.second) as f64, ..Tally::default() };
             self.second = second;
         }
+
         self.pending.good += requests.saturating_sub(bad) as f64;
         self.pending.bad += bad as f64;
     }
 
-    /// The incident that is going on in this second.
+    /// Returns the incident that is ongoing at `second`, if any.
     pub(crate) fn incident(&self, second: u64) -> Option<Incident> {
         if let Norm::Steady = self.norm {
             return self.clone().loss(second);
@@ -162,13 +175,16 @@ impl Detector {
         if self.run.is_none() && self.pending.bad == 0.0 {
             return None;
         }
+
         let mut judged = self.clone();
         if second > self.second {
             judged.judge_pending();
         }
+
         let run = judged.run.filter(|it| it.verdict != Verdict::Harmless)?;
         let usual = judged.usual;
         let silence = (MIN_SILENCE + 2 * run.longest_gap).min(MAX_SILENCE);
+
         (second <= run.last_bad + silence).then(|| Incident {
             since: run.since,
             last: run.last_bad,
@@ -186,20 +202,21 @@ impl Detector {
         })
     }
 
-    /// What was usual before the incident of this second, for `resume`.
+    /// Exports the baseline for `resume`. Returns `None` unless an incident is ongoing or has been
+    /// resumed.
     pub(crate) fn usual_before_incident(&self, second: u64) -> Option<[f64; 5]> {
         let Tally { seconds, good, bad, squares } = self.usual;
         (self.is_resumed || self.incident(second).is_some())
             .then_some([seconds, good, bad, squares[0], squares[1]])
     }
 
-    /// Begins with what was usual for an earlier process.
+    /// Restores the baseline that an earlier process saved during an incident.
     pub(crate) fn resume(&mut self, [seconds, good, bad, squares @ ..]: [f64; 5]) {
         self.usual = Tally { seconds, good, bad, squares };
         self.is_resumed = true;
     }
 
-    /// The share of the last requests that was bad, whether or not that is an incident.
+    /// The share of bad requests in the recent traffic, whether or not there is an incident.
     pub(crate) fn share(&self) -> f64 {
         self.run.as_ref().map_or(self.pending, |run| run.recent.plus(self.pending)).share()
     }
@@ -214,30 +231,38 @@ impl Detector {
             squares: [self.pending.good.powi(2), self.pending.bad.powi(2)],
             ..self.pending
         };
+
         if self.run.as_ref().is_some_and(|run| self.second > run.last_bad + 2 * MAX_SILENCE) {
             self.end_run();
         }
+
         if self.run.is_none() {
             if sample.bad == 0.0 {
                 return self.learn(sample);
             }
-            // Visitors who had left before were not driven away. Only a hang shows later than its loss.
+
+            // Visitors who left before this run were not driven away by it, so the baseline
+            // restarts from the lower traffic. Only a hang is observed later than the loss that it
+            // causes.
             let (due, limit) = self.usual.deficit_terms();
             if matches!(self.norm, Norm::Usual) && self.deficit + due * sample.seconds > limit {
                 let pause = Tally { seconds: sample.seconds, ..Tally::default() };
                 (self.usual, self.deficit) =
                     (std::mem::take(&mut self.in_deficit).plus(pause), 0.0);
             }
+
             // A short pause may be the beginning of a hang, but a long one was a lack of clients.
             let idle = (sample.seconds - MAX_SILENCE as f64).max(0.0);
             self.usual.seconds += idle;
             sample.seconds -= idle;
         }
+
         let first = Run { since: self.second, last_bad: self.second, ..Run::default() };
         let mut run = self.run.take().unwrap_or_else(|| Box::new(first));
         run.add(sample, self.weigh(&sample), self.second);
         run.verdict = self.verdict(&run);
         run.found = run.found.or((run.verdict != Verdict::Harmless).then_some(self.second));
+
         let is_over = run.has_recovered() || self.has_become_usual(&run);
         self.run = Some(run);
         if is_over {
@@ -245,7 +270,8 @@ impl Detector {
         }
     }
 
-    /// The logarithm of how much likelier these requests are with a share that is too high.
+    /// Returns the change of the score: the log-likelihood ratio of `sample` under a raised share
+    /// of bad requests versus a normal share.
     fn weigh(&self, sample: &Tally) -> f64 {
         let (fine, high) = match self.norm {
             Norm::Rare => (RARE, RARE + RISE),
@@ -264,14 +290,16 @@ impl Detector {
                 run.all.bad >= 2.0 && self.usual.plus(run.all).share() >= 2.0 * (RARE + RISE);
             return if run.is_alarming || is_high { Verdict::Certain } else { Verdict::Harmless };
         }
+
         let is_lasting = run.is_alarming && run.active >= MIN_ACTIVE_SECONDS;
         let has_baseline = self.usual.good >= MIN_BASELINE;
         if run.verdict == Verdict::Certain || !is_lasting || !has_baseline {
             return run.verdict;
         }
+
         // The run may have begun with a scanner or with a smaller fault.
         let is_baseline = run.since < self.baseline_until;
-        // The events of long polls fade, whereas a hang is sudden.
+        // Responses to long polls become rarer gradually, whereas a hang is sudden.
         let is_sudden = run.since_last_success.bad >= run.all.bad * NEARLY_ALL;
         let was_serving = !is_baseline || is_sudden && self.usual.share() < MOSTLY_POLLS;
         if was_serving
@@ -280,8 +308,10 @@ impl Detector {
         {
             return Verdict::Certain;
         }
-        // A quiet rule has too few good requests to miss them. But for a minute, bad ones have come in their
-        // place, at about their pace. A redirect loop is faster, so more good ones have to be missing then.
+
+        // A quiet rule has too few good requests for their absence to be significant. It is enough
+        // that bad requests have replaced them for a minute, at about the same rate. A redirect
+        // loop has a higher rate, so more good requests must be missing in that case.
         let missing = self.usual.good_rate() * run.all.seconds / self.usual.good_burst();
         let has_their_pace = run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR;
         let is_replaced = run.all.good == 0.0
@@ -289,6 +319,7 @@ impl Detector {
             && run.all.bad >= MIN_BASELINE
             && missing >= if has_their_pace { CERTAIN } else { MAX_SCORE }
             && has_risen(&self.usual, &run.all);
+
         match (compare(&self.usual, &run.all), self.norm) {
             _ if is_baseline || !self.is_comparable(run) => run.verdict,
             _ if is_replaced => Verdict::Certain,
@@ -301,7 +332,8 @@ impl Detector {
         }
     }
 
-    /// Traffic drifts, so the rates before a run say something only about its beginning.
+    /// Whether the run is short enough to be compared with the baseline. Traffic drifts, so the
+    /// baseline is only valid for the beginning of a run.
     fn is_comparable(&self, run: &Run) -> bool {
         (self.second - run.since) as f64 <= self.usual.seconds.max(BASELINE_SECONDS)
     }
@@ -309,7 +341,8 @@ impl Detector {
     fn has_become_usual(&self, run: &Run) -> bool {
         match (self.norm, run.verdict) {
             (Norm::Rare, _) => false,
-            // A scanner would make the test deaf for minutes after it has left.
+            // Learning a scanner's requests would make the test insensitive for minutes after the
+            // scan.
             (Norm::Usual, Verdict::Harmless) if self.usual.good >= MIN_BASELINE => {
                 self.second > run.since + MAX_SCAN_SECONDS
             }
@@ -318,7 +351,8 @@ impl Detector {
         }
     }
 
-    /// A burst that has ended by itself is not usual, unless it may be the baseline of these clients.
+    /// Ends the run, and adds it to the baseline if it was ordinary traffic. A burst that has ended
+    /// by itself is not learned, unless it may be the normal behaviour of these clients.
     fn end_run(&mut self) {
         let Some(run) = self.run.take() else { return };
         if run.verdict != Verdict::Harmless {
@@ -333,7 +367,8 @@ impl Detector {
         }
     }
 
-    /// Returns the seconds of the deficit if these requests have made up for it.
+    /// Updates the deficit with `more`. If no deficit remains, returns the traffic since the
+    /// deficit began.
     fn add_to_deficit(&mut self, more: Tally) -> Option<Tally> {
         self.deficit =
             (self.deficit + self.usual.deficit_terms().0 * more.seconds - more.good).max(0.0);
@@ -344,8 +379,10 @@ impl Detector {
     fn learn(&mut self, more: Tally) {
         self.is_resumed = false;
         self.add_to_deficit(more);
+
         let all = self.usual.plus(more);
         self.usual = all.as_baseline();
+
         if matches!(self.norm, Norm::Baseline { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)
         {
             self.baseline_until = self.second + BASELINE_RETENTION_SECONDS;
@@ -353,7 +390,8 @@ impl Detector {
     }
 }
 
-/// By how many standard deviations a rate is above this multiple of the earlier one.
+/// Returns by how many standard deviations the rate in `during` exceeds `factor` times the rate in
+/// `before`.
 fn deviation(before: &Tally, during: &Tally, count: fn(&Tally) -> f64, factor: f64) -> f64 {
     let part = factor * during.seconds / (factor * during.seconds + before.seconds);
     let both = count(before) + count(during);
@@ -365,15 +403,17 @@ fn has_risen(before: &Tally, during: &Tally) -> bool {
     deviation(before, during, |it| it.bad, 1.0) / during.bad_burst().sqrt() >= SIGNIFICANT
 }
 
-/// Whether good requests have turned into bad ones.
+/// Judges whether good requests have turned into bad ones.
 fn compare(before: &Tally, during: &Tally) -> Verdict {
     let (usual, bad_rate) = (before.good_rate(), during.bad / during.seconds);
     let good =
         |factor| deviation(before, during, |it| it.good, factor) / before.good_burst().sqrt();
     let drift = (DRIFT * (before.seconds + during.seconds / 2.0)).min(0.5);
-    // Both as parts of the usual good requests.
+
+    // `lost` and `added` are fractions of the usual rate of good requests.
     let lost = 1.0 - during.good_rate() / usual;
     let added = ((bad_rate - before.bad / before.seconds) / usual).min(NEARLY_ALL);
+
     if !has_risen(before, during) {
         Verdict::Harmless
     } else if good(1.0 - drift) <= -CERTAIN && lost * RETRY_FACTOR >= added {
@@ -394,6 +434,7 @@ impl Run {
     fn add(&mut self, sample: Tally, weight: f64, second: u64) {
         self.score = (self.score + weight).min(MAX_SCORE);
         self.is_alarming |= self.score >= ALARM;
+
         self.all = self.all.plus(sample);
         self.since_last_success =
             if sample.good > 0.0 { Tally::default() } else { self.since_last_success.plus(sample) };
@@ -402,6 +443,7 @@ impl Run {
         if self.since_last_success.bad >= RECENT_BAD / 2.0 {
             self.recent.good = 0.0;
         }
+
         self.clean += sample.good;
         if sample.bad > 0.0 {
             self.longest_gap = self.longest_gap.max(second - self.last_bad);
@@ -414,6 +456,7 @@ impl Run {
             .filter(|it| second(it.last) + MAX_SILENCE >= self.since)
             .copied()
             .unwrap_or_default();
+
         Harm {
             requests: earlier.requests + self.all.bad,
             active_seconds: earlier.active_seconds + self.active,
@@ -423,7 +466,8 @@ impl Run {
         }
     }
 
-    /// The higher the share was, the fewer good requests show its end.
+    /// Whether enough good requests have arrived to end the run. The higher the share of bad
+    /// requests was, the fewer are needed.
     fn has_recovered(&self) -> bool {
         let share = self.all.bad / (self.all.good + self.all.bad + RECENT_BAD);
         self.score <= 0.0 || self.clean * -(1.0 - share).ln() >= MAX_SCORE
@@ -439,7 +483,8 @@ impl Tally {
         self.good / self.seconds
     }
 
-    /// Requests that come in bursts vary this many times more than independent ones.
+    /// The burstiness of the good requests: how many times their variance exceeds that of
+    /// independent requests.
     fn good_burst(&self) -> f64 {
         (self.squares[0] / self.good - self.good_rate()).max(1.0)
     }
@@ -448,14 +493,15 @@ impl Tally {
         (self.squares[1] / self.bad - self.bad / self.seconds).max(1.0)
     }
 
-    /// Of a baseline: half of its good requests a second, and the deficit of them that chance does not explain.
+    /// Returns the good requests per second that this baseline expects, which is half its rate, and
+    /// the smallest deficit that chance does not explain.
     fn deficit_terms(&self) -> (f64, f64) {
         let has_baseline = self.seconds >= MIN_SILENCE as f64;
         let due = if has_baseline { self.good_rate() * EXPECTED_TRAFFIC_SHARE } else { 0.0 };
         (due, MAX_SCORE * self.good_burst() + due * MIN_SILENCE as f64)
     }
 
-    /// With less weight, as far as a baseline can spare it.
+    /// Scales the tally down to the size that a baseline needs, so that old traffic loses weight.
     fn as_baseline(self) -> Tally {
         let needed =
             (BASELINE_SECONDS / self.seconds).max(BASELINE_REQUESTS / (self.good + self.bad));
@@ -483,7 +529,8 @@ impl Incident {
         moment(self.since)
     }
 
-    /// The bad requests a second of several incidents, and their share as in `40 % of the` or `all`.
+    /// Returns the total bad requests per second of several incidents, and their share as a phrase
+    /// such as `40 % of the` or `all`.
     pub(crate) fn together(all: &[Incident]) -> (f64, String) {
         let rate: f64 = all.iter().map(|it| it.rate).sum();
         let percent = 100.0 * Incident::common_share(all);
@@ -495,21 +542,22 @@ impl Incident {
         (rate, part)
     }
 
-    /// The share of bad requests in all of these together.
+    /// The combined share of bad requests of several incidents.
     pub(crate) fn common_share(all: &[Incident]) -> f64 {
         let requests: f64 = all.iter().map(|it| it.rate / it.share).sum();
         all.iter().map(|it| it.rate).sum::<f64>() / requests
     }
 
-    /// The seconds in which a change may have caused it, if requests go wrong only after `delay`.
+    /// The range of seconds in which a change may have caused the incident, if requests go wrong
+    /// only after `delay` seconds.
     pub(crate) fn causes(&self, delay: u64) -> RangeInclusive<u64> {
         // Good requests may have outweighed the first few bad ones.
         let unnoticed = (MIN_BASELINE / self.rate).min(MAX_BASELINE_SECONDS) as u64;
         self.since.saturating_sub(SETTLING_SECONDS + delay + unnoticed)..=self.found
     }
 
-    /// Whether most good requests have given way to bad ones at once. Otherwise the visitors may have left
-    /// while a scanner was there.
+    /// Whether bad requests have suddenly replaced most good ones. A gradual change may only mean
+    /// that visitors left while a scanner was active.
     pub(crate) fn is_collapse(&self) -> bool {
         let is_sudden =
             (self.found - self.since) as f64 <= SUSPICION_SECONDS + RECENT_BAD / self.rate;
@@ -519,76 +567,85 @@ impl Incident {
             && is_sudden
     }
 
-    /// Whether good requests have certainly turned into bad ones, and that has lasted.
+    /// Whether good requests have certainly turned into bad ones for at least `MIN_SILENCE`
+    /// seconds.
     pub(crate) fn is_lasting_loss(&self) -> bool {
         self.is_certain && self.last >= self.since + MIN_SILENCE
     }
 
-    /// Whether it has lasted longer than the visit of a scanner.
+    /// Whether the incident has lasted longer than a typical scan.
     pub(crate) fn outlasts_scanners(&self) -> bool {
         self.is_resumed || self.last > self.since + MAX_SCAN_SECONDS
     }
 
-    /// Whether at least this share has been bad for a while, and still is.
+    /// Whether the incident has lasted for a while, and at least `share` of the recent requests are
+    /// bad.
     pub(crate) fn is_lasting(&self, share: f64) -> bool {
         self.share >= share && self.last >= self.since + MIN_SILENCE / 2
     }
 }
 
-/// The whole seconds since the start.
+/// Converts a moment to whole seconds since `Moment::START`.
 pub(crate) fn second(moment: Moment) -> u64 {
     moment.since(Moment::START).as_secs()
 }
 
-/// The beginning of a second.
+/// Returns the moment at which `second` begins.
 pub(crate) fn moment(second: u64) -> Moment {
     Moment::START + Duration::from_secs(second)
 }
 
-/// The share that is "nearly all".
 pub(crate) const NEARLY_ALL: f64 = 0.9;
-/// Traffic varies, so only what is missing from this share of the usual good requests is a deficit.
+/// The share of the usual good requests below which a deficit builds up. It allows for the normal
+/// variation of traffic.
 const EXPECTED_TRAFFIC_SHARE: f64 = 0.5;
-/// With this share of the good requests lost and of all requests bad, the bad ones have replaced them.
+/// Bad requests have replaced the good ones once this share of the good requests is lost, and this
+/// share of all requests is bad.
 const REPLACED_SHARE: f64 = 0.5;
-/// The score of an incident: four failures in a row reach it.
+/// The score at which a run can become an incident. Four failures in a row reach it.
 const ALARM: f64 = 6.4;
-/// From here, about 150 good requests end an incident.
+/// The cap on the score. At this score, about 150 good requests end an incident.
 const MAX_SCORE: f64 = 12.0;
-/// The share that may be added to the usual one, and the further rise that is looked for.
+/// By how much the share of bad requests may exceed the baseline and still be normal.
 const MARGIN: f64 = 0.01;
+/// The rise above the normal share that the test looks for.
 const RISE: f64 = 0.08;
-/// With that rise, the score begins to grow at 5 %.
+/// The normal share of bad requests for `Norm::Rare`. It makes the score begin to grow at 5 %.
 const RARE: f64 = 0.02;
-/// Standard deviations.
+/// The number of standard deviations at which a change is significant.
 const SIGNIFICANT: f64 = 3.0;
 const CERTAIN: f64 = 4.0;
-/// The part by which traffic may change in a second without a cause.
+/// The fraction by which traffic may change per second without a fault.
 const DRIFT: f64 = 0.0007;
-/// Clients repeat a request that went wrong, so each lost one may count this often.
+/// How many bad requests each lost good request may cause, because clients retry.
 const RETRY_FACTOR: f64 = 3.0;
-/// The baseline covers both this time and these requests, unless that takes too long.
+/// A baseline covers at least this time and `BASELINE_REQUESTS` requests, but no more than
+/// `MAX_BASELINE_SECONDS`.
 const BASELINE_SECONDS: f64 = 60.0;
 const BASELINE_REQUESTS: f64 = 600.0;
 const MAX_BASELINE_SECONDS: f64 = 900.0;
-/// Fewer requests show nothing usual.
+/// The minimum number of requests for a usable baseline.
 pub(crate) const MIN_BASELINE: f64 = 5.0;
-/// The bad requests from which the present share is taken.
+/// The number of recent bad requests from which the current share is computed.
 pub(crate) const RECENT_BAD: f64 = 20.0;
-/// One closed tab is no rise.
+/// A rise needs bad requests in this many seconds, so that closing one browser tab is not an
+/// incident.
 pub(crate) const MIN_ACTIVE_SECONDS: u32 = 3;
-/// A rise that is not certain has to last this long, and to consist of this many independent events.
+/// How long an uncertain rise must last before it is suspected.
 const SUSPICION_SECONDS: f64 = 20.0;
+/// How many independent events an uncertain rise needs before it is suspected.
 const SUSPICION_BURSTS: f64 = 10.0;
-/// After this time, additional bad requests are usual.
+/// After this time, additional bad requests become part of the baseline.
 const MAX_SCAN_SECONDS: u64 = 300;
 /// After this time a rise is probably intended, unless nearly all requests are bad.
 const MAX_RISE_SECONDS: u64 = 3_600;
-/// Above this share in the baseline, even the loss of all responses may only be a lack of events.
+/// Above this share of bad requests in the baseline, the traffic is treated as long polls. Even the
+/// loss of all responses may then only mean that there are no events.
 const MOSTLY_POLLS: f64 = 0.25;
-/// For how long a share that reached that of `Norm::Baseline` is remembered.
+/// How long a detector remembers that its baseline has reached the `share` of `Norm::Baseline`.
 const BASELINE_RETENTION_SECONDS: u64 = 900;
-/// The seconds without a bad request that end an incident, depending on how rare they were.
+/// The minimum number of seconds without a bad request that ends an incident. The time is longer if
+/// bad requests were rare.
 pub(crate) const MIN_SILENCE: u64 = 10;
 const MAX_SILENCE: u64 = 75;
 /// The time in which a change reaches all nodes, and their reports arrive.

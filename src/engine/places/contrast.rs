@@ -1,13 +1,13 @@
-//! Whether one part of the requests is much worse than the rest.
+//! Tests whether a subset of the requests has a much higher share of bad requests than the rest.
 
-/// The part of all bad requests that a place must have. Healthy places have some, too.
+/// The share of all bad requests that a place needs to stand out. Healthy places also have some bad
+/// requests.
 const MIN_PART: f64 = 0.7;
-/// Its share of bad requests must be this many times that of its peers.
+/// To stand out, a place's share of bad requests must be this many times that of its peers.
 const MIN_RATIO: f64 = 4.0;
-/// The log-likelihood ratio of a G-test that chance reaches once in 15,000 times.
+/// The minimum log-likelihood ratio of the G-test. Chance reaches this value once in 15,000 tests.
 const MIN_EVIDENCE: f64 = 8.0;
 
-/// Requests, of which some are bad.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) requests: f64,
@@ -34,7 +34,8 @@ impl Counts {
         Counts { requests: self.requests * factor, bad: self.bad * factor }
     }
 
-    /// Whether these have nearly all of the bad requests, while their peers were fine at the same time.
+    /// Whether this place has nearly all of the bad requests, while its `peers` were fine at the
+    /// same time.
     pub(super) fn stands_out(self, peers: Counts, all_bad: f64) -> bool {
         let evidence =
             || self.log_likelihood() + peers.log_likelihood() - self.plus(peers).log_likelihood();
@@ -43,7 +44,7 @@ impl Counts {
             && evidence() >= MIN_EVIDENCE
     }
 
-    /// Whether so many good requests in a row show that these are no longer bad.
+    /// Whether `good` consecutive good requests are enough to show that this place has recovered.
     pub(super) fn has_recovered(self, good: f64) -> bool {
         let before = Counts { requests: (self.requests - good).max(self.bad), ..self };
         good * before.share() >= MIN_EVIDENCE

@@ -1,7 +1,7 @@
-//! Where the bad requests of one rule are in the whole fleet.
+//! Locates the bad requests of one rule across the fleet.
 //!
-//! It keeps nothing for a rule without bad requests, and only those nodes and regions that have a
-//! noticeable part of them. So memory does not grow with the number of nodes.
+//! The locator stores nothing for a rule without bad requests. It only tracks nodes and regions
+//! with a noticeable share of the bad requests, so memory does not grow with the number of nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,45 +16,48 @@ use super::samples::REPEAT_SECONDS;
 use crate::detector::harm::Harm;
 use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, RECENT_BAD, moment};
 
-/// What remains of the counts after a second, with many bad requests and with few.
+/// The additional decay factor per second while there are many bad requests.
 const FAST_DECAY: f64 = 0.8;
+/// The decay factor per second that always applies to the counts.
 const SLOW_DECAY: f64 = 0.97;
-/// A node or region with a smaller part of the bad requests is forgotten, and so are fewer bad requests.
+/// A node or region with a smaller share of all bad requests is forgotten.
 const MIN_PART: f64 = 0.02;
+/// Counts are forgotten once their bad requests have decayed below this number.
 const MIN_BAD: f64 = 0.3;
-/// The nodes whose places are kept.
+/// The maximum number of nodes whose reported places are kept.
 const MAX_WITNESSES: usize = 16;
-/// From this share of failures on, a node or region is a problem, however small it is.
+/// The share of failed requests at which a node or region is a problem, however little traffic it
+/// has.
 const FAILING_SHARE: f64 = 0.25;
-/// A path that fails is an error from this share of the rule's requests on.
+/// A failing path is an error once this share of the rule's requests fails.
 const ERROR_SHARE: f64 = 0.01;
-/// Failures have ended once so many of them are overdue.
+/// Failures are considered over once this many expected failures have not occurred.
 const MISSED_FAILURES: f64 = 2.0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Locator {
     splits: BTreeMap<Symptom, Split>,
-    /// What each node has found, and the second in which it said so.
+    /// For each node, the second of its last report and the places in that report.
     witnesses: BTreeMap<NodeId, (u64, Vec<Place>)>,
-    /// Since when nodes name a path or host at which most requests fail.
+    /// The second since which nodes have reported a path or host at which most requests fail.
     path_fails_since: Option<u64>,
-    /// Since when nodes name a broken path, by its symptom.
+    /// For each symptom, the second since which nodes have reported a broken path.
     broken_since: BTreeMap<Symptom, u64>,
 }
 
-/// What is known about the requests with one symptom.
+/// The attributes that the requests with one symptom have in common, such as a path or a node.
 #[derive(Debug, Default)]
 pub(crate) struct Location<'a> {
     values: BTreeMap<Dimension, &'a str>,
-    /// Their share of the requests at the node or region, if one stands out.
+    /// The share of requests with the symptom at the node or region that stands out, if any.
     pub(crate) share: Option<f64>,
 }
 
-/// The recent requests, and those of them with one symptom.
+/// The recent counts for one symptom, in total and split by node and region.
 #[derive(Clone, Debug, Default)]
 struct Split {
     all: Part,
-    /// By node and by region.
+    /// The counts as `[by node, by region]`.
     parts: [BTreeMap<String, Part>; 2],
     /// The last second with requests.
     second: u64,
@@ -63,21 +66,24 @@ struct Split {
 #[derive(Clone, Copy, Debug, Default)]
 struct Part {
     counts: Counts,
-    /// The requests of the whole rule before this part's first bad one. They are not its peers.
+    /// The counts of the whole rule before this part's first bad request. They are excluded when
+    /// the part is compared with its peers.
     before: Counts,
     /// The time that `counts` covers.
     seconds: f64,
-    /// The first and the last second with a bad request, and the good requests since then.
+    /// The first second with a bad request.
     since: u64,
+    /// The last second with a bad request.
     last: u64,
     good_in_a_row: f64,
-    /// All bad requests since `since`, and the number of seconds that had any.
+    /// The number of bad requests, without decay.
     bad: f64,
+    /// The number of seconds with a bad request.
     active_seconds: u32,
 }
 
 impl Locator {
-    /// Counts the requests of a node in this region.
+    /// Counts the requests of a node. `origin` is the node and its region.
     pub(crate) fn count(
         &mut self,
         origin: (&NodeId, &str),
@@ -90,38 +96,44 @@ impl Locator {
             self.splits.entry(symptom).or_insert_with(|| Split { second, ..Split::default() });
         }
         let Some(split) = self.splits.get_mut(&symptom) else { return };
+
         split.count(origin, Counts { requests: requests.max(bad) as f64, bad: bad as f64 }, second);
         if split.all.counts.bad < MIN_BAD && self.broken_path(symptom, second).is_none() {
             self.splits.remove(&symptom);
         }
     }
 
-    /// Takes what a node has found in its own requests.
+    /// Records the places that a node has found in its own samples.
     pub(crate) fn hear(&mut self, node: &NodeId, places: &[Place], second: u64) {
         self.witnesses.retain(|other, (heard, _)| other != node && is_current(*heard, second));
         if !places.is_empty() && self.witnesses.len() < MAX_WITNESSES {
             self.witnesses.insert(node.clone(), (second, places.to_vec()));
         }
+
         self.path_fails_since =
             self.has_failing_path(second).then(|| self.path_fails_since.unwrap_or(second));
+
         let broken = self.places(second).filter(|it| it.dimension == Dimension::BrokenPath);
         self.broken_since = broken
             .map(|it| (it.symptom, *self.broken_since.get(&it.symptom).unwrap_or(&second)))
             .collect();
     }
 
-    /// A path that used to work, and now has this symptom for all of its callers at some node.
+    /// Returns a path that used to work, and now has this symptom for all of its callers at some
+    /// node.
     pub(crate) fn broken_path(&self, symptom: Symptom, second: u64) -> Option<&str> {
         self.reported(symptom, second)
             .find(|it| it.dimension == Dimension::BrokenPath)
             .map(|it| &*it.value)
     }
 
-    /// The incident of a broken path, however few requests it has. Only failures are certainly a fault.
+    /// Returns the incident of a broken path, however few requests the path has. The incident is
+    /// certain only for `Symptom::Failed`.
     pub(crate) fn path_incident(&self, symptom: Symptom, second: u64) -> Option<Incident> {
         let since = *self.broken_since.get(&symptom)?;
         self.broken_path(symptom, second)?;
         let all = &self.splits.get(&symptom)?.all;
+
         (all.last >= since + MIN_SILENCE / 2)
             .then(|| all.incident(since, all.counts.share(), symptom == Symptom::Failed))
     }
@@ -131,13 +143,14 @@ impl Locator {
         for place in self.reported(symptom, second) {
             *votes.entry((place.dimension, &place.value)).or_default() += 1;
         }
+
         let voters =
             self.reported(symptom, second).filter(|it| it.dimension == Dimension::Status).count();
         let agreed =
             votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
         let mut location = Location { values: agreed.collect(), share: None };
 
-        // Nodes may differ in whether they have had other clients meanwhile.
+        // Nodes may disagree, because only some of them have had other clients in the meantime.
         let senders: Vec<_> = self
             .reported(symptom, second)
             .filter(|it| it.dimension == Dimension::Client && it.value != Senders::Many.as_str())
@@ -151,7 +164,8 @@ impl Locator {
             location.values.insert(Dimension::Client, &first.value);
         }
 
-        // A path or host may only be requested at one node, which is not to blame then.
+        // If a path or host stands out, no node is blamed: that path or host may be requested at
+        // only one node.
         if location.requests().is_none()
             && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
         {
@@ -161,7 +175,8 @@ impl Locator {
         location
     }
 
-    /// The lasting failures of one node, region or path, even if they are few for the whole rule.
+    /// Returns an incident if one node, region or path keeps failing, even if the failures are a
+    /// small share of the rule's requests.
     pub(crate) fn local_failures(&self, second: u64) -> Option<Incident> {
         let split = self.splits.get(&Symptom::Failed)?;
         let share = split.all.counts.share();
@@ -171,6 +186,7 @@ impl Locator {
             None if self.has_failing_path(second) => (&split.all, self.path_fails_since?),
             None => return None,
         };
+
         let rate = part.counts.bad / part.seconds;
         let is_of_one_client =
             self.locate(Symptom::Failed, second).value(Dimension::Network).is_some();
@@ -178,6 +194,7 @@ impl Locator {
         let has_lasted = part.last >= since + MIN_SILENCE
             && (origin.is_none() || part.counts.bad >= MIN_BASELINE);
         let is_certain = !is_of_one_client && (origin.is_some() || share >= ERROR_SHARE);
+
         (is_going_on && has_lasted).then(|| part.incident(since, share, is_certain))
     }
 
@@ -190,7 +207,7 @@ impl Locator {
         self.places(second).filter(move |place| place.symptom == symptom)
     }
 
-    /// What each witness has found.
+    /// The places that nodes have reported recently.
     pub(crate) fn places(&self, second: u64) -> impl Iterator<Item = &Place> {
         let current = self.witnesses.values().filter(move |(heard, _)| is_current(*heard, second));
         current.flat_map(|(_, places)| places)
@@ -206,17 +223,18 @@ impl<'a> Location<'a> {
         self.values.get(&dimension).copied()
     }
 
-    /// Such as `node iad1` or `region iad`.
+    /// The node or region that stands out, such as `node iad1` or `region iad`.
     pub(crate) fn origin(&self) -> Option<String> {
         self.first_of([Dimension::Node, Dimension::Region])
     }
 
-    /// Such as `target http://web` or `replica 10.0.0.7 of http://web`.
+    /// The target or replica that stands out, such as `target http://web` or `replica 10.0.0.7 of
+    /// http://web`.
     pub(crate) fn server(&self) -> Option<String> {
         self.first_of([Dimension::Replica, Dimension::Target])
     }
 
-    /// The path or else the host, if only its requests have the symptom.
+    /// The path, or else the host, to which the symptom is limited.
     pub(crate) fn requests(&self) -> Option<&'a str> {
         self.value(Dimension::Path).or(self.value(Dimension::Host))
     }
@@ -225,7 +243,7 @@ impl<'a> Location<'a> {
         Senders::parse(self.value(Dimension::Client)?)
     }
 
-    /// The place in words, without a target that is `named` elsewhere.
+    /// Describes the location for the text of a problem. Omits a target that is already in `named`.
     pub(crate) fn clauses(&self, named: &[&TargetAddress]) -> Vec<String> {
         let is_named = self.value(Dimension::Replica).is_none()
             && self
@@ -253,6 +271,7 @@ impl<'a> Location<'a> {
 impl Split {
     fn count(&mut self, (node, region): (&NodeId, &str), new: Counts, second: u64) {
         self.decay_until(second);
+
         for (parts, name) in self.parts.iter_mut().zip([node.as_str(), region]) {
             if new.bad > 0.0 && !name.is_empty() && !parts.contains_key(name) {
                 parts.insert(
@@ -264,6 +283,7 @@ impl Split {
                 part.count(new, second);
             }
         }
+
         self.all.count(new, second);
     }
 
@@ -271,10 +291,12 @@ impl Split {
         if second <= self.second {
             return;
         }
+
         let seconds = (second - std::mem::replace(&mut self.second, second)) as f64;
         let surplus = (RECENT_BAD / self.all.counts.bad).clamp(FAST_DECAY.powf(seconds), 1.0);
         let factor = surplus * SLOW_DECAY.powf(seconds);
         self.all.decay(factor, seconds);
+
         let least = (self.all.counts.bad * MIN_PART).max(MIN_BAD);
         for parts in &mut self.parts {
             parts.values_mut().for_each(|part| part.decay(factor, seconds));
@@ -290,6 +312,7 @@ impl Split {
         let stands_out = |part: &Part| {
             part.counts.stands_out(all.minus(part.before).minus(part.counts), all.bad)
         };
+
         [Dimension::Node, Dimension::Region].into_iter().zip(&self.parts).find_map(
             |(dimension, parts)| {
                 let (name, part) = parts.iter().find(|(_, part)| stands_out(part))?;
@@ -308,6 +331,7 @@ impl Part {
             last: moment(self.last),
             is_of_one_client: false,
         };
+
         Incident {
             since,
             found: since + MIN_SILENCE,
@@ -327,6 +351,7 @@ impl Part {
         self.counts = self.counts.plus(new);
         self.seconds = self.seconds.max(1.0);
         self.good_in_a_row += new.requests;
+
         if new.bad > 0.0 {
             self.bad += new.bad;
             self.active_seconds += u32::from(self.last < second);

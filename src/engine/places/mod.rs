@@ -1,7 +1,9 @@
-//! Finds the place of a rule's bad requests: a value that has nearly all of them while its peers are fine.
+//! Finds the *place* of a rule's bad requests: a path, target, node or other attribute that has
+//! nearly all of them while its peers are fine.
 //!
-//! `contrast` is that test. Each node applies it to the paths, targets and replicas in its `samples`. The
-//! `locator` applies it to the counts of nodes and regions, and adds what most nodes have found.
+//! `contrast` implements the statistical test. Each node applies the test to the paths, targets and
+//! replicas in its `samples`. The `locator` applies it to the counts of nodes and regions, and adds
+//! the places that most nodes have reported.
 
 mod contrast;
 pub(crate) mod locator;

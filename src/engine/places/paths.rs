@@ -4,21 +4,25 @@ use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::places::{Dimension, Place, RequestSample};
 
-/// A further path replaces the one with the fewest good requests.
+/// The maximum number of tracked paths. A new path then evicts the path with the fewest good
+/// requests.
 const MAX_PATHS: usize = 64;
-/// The good requests that show that a path used to work, and the bad ones in a row that show that it is broken.
+/// The number of good requests needed to show that a path used to work.
 const MIN_GOOD: u32 = 3;
+/// The number of consecutive bad requests needed to show that a path is broken.
 const MIN_BAD: u32 = 6;
-/// A path that has had more bad requests than one in so many has no good past.
+/// A path used to work only if it had at least this many good requests for each bad request.
 const GOOD_RATIO: u32 = 5;
-/// So many clients are no bot.
+/// Bad requests from this many clients are not attributed to a bot.
 const MANY_CLIENTS: u32 = 3;
-/// A path with up to so many callers, such as a payment hook, is also broken if only one of them calls.
+/// A path with at most this many known callers, such as a payment webhook, can be reported as
+/// broken from the requests of just one of them.
 const FEW_CALLERS: u32 = 4;
-/// A path no longer counts as broken after this time and so many of its usual gaps without a request.
+/// A path is no longer reported as broken after a pause in its requests of this time plus
+/// `MISSED_GAPS` average gaps.
 const MIN_PAUSE_SECONDS: u64 = 20;
 const MISSED_GAPS: u64 = 4;
-/// A path that is rejected or redirected for longer has probably been removed.
+/// A path whose requests are rejected or redirected for longer than this has probably been removed.
 const REMOVAL_SECONDS: u64 = 3_600;
 
 /// The paths that have had good requests.
@@ -50,12 +54,15 @@ impl Paths {
     pub(super) fn count(&mut self, sample: &RequestSample, second: u64) {
         let known = self.0.iter().position(|(path, _)| *path == sample.path);
         let client = ClientSet::of(sample.client);
+
         match (sample.symptom, known) {
             (None, _) => {
                 let index = known.unwrap_or_else(|| self.insert(&sample.path, second));
                 let past = &mut self.0[index].1;
                 past.good = past.good.saturating_add(1);
-                // One outage must not spoil the past for the next.
+
+                // The streak is capped, so that one outage does not prevent the detection of the
+                // next.
                 past.bad = past
                     .bad
                     .saturating_add(past.streak.take().map_or(0, |it| it.count.min(MIN_BAD)));
@@ -81,6 +88,7 @@ impl Paths {
                         clients: client,
                     })
                 });
+
                 streak.count = streak.count.saturating_add(1);
                 streak.last = second;
                 streak.clients.merge(client);
@@ -89,13 +97,14 @@ impl Paths {
         }
     }
 
-    /// For each symptom, the first path that is broken in that way.
+    /// Returns the first broken path for each symptom.
     pub(super) fn broken(&self, second: u64) -> Vec<Place> {
         let mut places: Vec<Place> = Vec::new();
         for (path, past) in &self.0 {
             let Some(streak) = past.streak.as_ref().filter(|it| past.is_broken(it, second)) else {
                 continue;
             };
+
             if places.iter().all(|it| it.symptom != streak.symptom) {
                 places.push(Place {
                     symptom: streak.symptom,
@@ -105,6 +114,7 @@ impl Paths {
                 });
             }
         }
+
         places
     }
 
@@ -114,6 +124,7 @@ impl Paths {
         {
             self.0.remove(rarest);
         }
+
         self.0.push((path.to_owned(), Past { first: second, ..Past::default() }));
         self.0.len() - 1
     }
@@ -128,10 +139,12 @@ impl Past {
         let are_its_callers = streak.clients.at_least() >= MANY_CLIENTS
             || self.callers.at_least() <= FEW_CALLERS && streak.clients.0 & !self.callers.0 == 0;
 
-        // A scanner gets many rejections in a row, but within a time in which few good requests were due.
+        // A scanner also gets many rejections in a row, but in so short a time that few good
+        // requests were expected.
         let missed = u64::from(self.good) * duration / (streak.since + 1 - self.first);
         let is_loss = streak.symptom == Symptom::Failed
             || missed >= MIN_BAD.into() && duration < REMOVAL_SECONDS;
+
         has_worked && streak.count >= MIN_BAD && goes_on && are_its_callers && is_loss
     }
 }

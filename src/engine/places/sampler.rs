@@ -11,21 +11,23 @@ use tradewind_model::reports::places::{RequestSample, RulePlaces};
 
 use super::samples::RuleSamples;
 
-/// So many rules are sampled for the number of their bad requests, and as many for their share. A sample takes
-/// about a microsecond.
+/// The number of rules that are examined for having the most bad requests. As many again are
+/// examined for having the highest share. A sample takes about a microsecond.
 const MAX_RULES: usize = 16;
 const SAMPLES_PER_SUMMARY: u16 = 200;
-/// The part of a rule's counts that remains after each summary.
+/// The fraction of a rule's counts that remains after each summary.
 const DECAY: f64 = 0.95;
-/// Good requests that are added to each share, so that a few bad ones say little.
+/// Added to the denominator of each share, so that a rule with very few requests does not rank
+/// high.
 const PRIOR_REQUESTS: f64 = 20.0;
-/// Other symptoms also occur in healthy traffic. They count from one in so many requests on, and
-/// weigh less.
+/// A symptom other than `Failed` triggers sampling only if it affects at least one in this many
+/// requests, because such symptoms also occur in healthy traffic.
 const ORDINARY_RATIO: u64 = 20;
-/// For how long a rule is sampled after that.
+/// How long a rule remains a candidate after its bad requests last triggered sampling.
 const SAMPLING_TIME: Duration = Duration::from_secs(60);
 
-/// The other rules share so many samples, from which the node learns which of their paths work.
+/// The samples per summary that are shared by the rules that are not examined. The node learns from
+/// these samples which paths work.
 const LEARNING_SAMPLES: usize = 800;
 const MIN_LEARNING_SAMPLES: usize = 3;
 const MAX_LEARNING_SAMPLES: usize = 50;
@@ -49,7 +51,7 @@ struct Sampled {
 /// A rule that has had bad requests lately.
 #[derive(Default)]
 struct Candidate {
-    /// False while other rules take precedence.
+    /// Whether the rule ranks high enough for its bad requests to be examined.
     is_examined: bool,
     requests: f64,
     symptoms: [f64; Symptom::ALL.len()],
@@ -57,8 +59,10 @@ struct Candidate {
 }
 
 impl Sampler {
-    /// The places to report beside these outcomes. `take_samples` returns the samples of a rule that still
-    /// exists, and has so many of its next requests sampled.
+    /// Returns the places to report together with `outcomes`.
+    ///
+    /// `take_samples(rule, count)` returns the collected samples of a rule, or `None` if the rule
+    /// no longer exists. It also requests samples of the rule's next `count` requests.
     pub fn summarize(
         &mut self,
         outcomes: &[RuleOutcomes],
@@ -71,6 +75,7 @@ impl Sampler {
         let share = (LEARNING_SAMPLES / outcomes.len().max(1))
             .clamp(MIN_LEARNING_SAMPLES, MAX_LEARNING_SAMPLES) as u16;
         let mut surplus = self.sampled.len().saturating_sub(MAX_LEARNED_RULES + 2 * MAX_RULES);
+
         let mut reported = Vec::new();
         self.sampled.retain(|rule, Sampled { samples, last_request }| {
             let places = if self.candidates.get(rule).is_some_and(|it| it.is_examined) {
@@ -85,16 +90,18 @@ impl Sampler {
             } else {
                 samples.learn(&[], now)
             };
+
             reported.extend(places.map(|places| RulePlaces { rule: rule.clone(), places }));
             true
         });
+
         reported
     }
 
     fn choose_examined(&mut self, now: Moment) {
         self.candidates.retain(|_, candidate| candidate.until >= Some(now));
 
-        // The bits of numbers that are not negative have the order of those numbers.
+        // The bit patterns of non-negative floats sort in the same order as their values.
         let mut all = Vec::from_iter(&mut self.candidates);
         all.sort_by_cached_key(|(_, it)| Reverse(it.harm().to_bits()));
         if let Some(rest) = all.get_mut(MAX_RULES..) {
@@ -135,7 +142,8 @@ impl Sampler {
 }
 
 impl Candidate {
-    /// The weighted bad requests with the worst symptom. Among very many rules, one is chance.
+    /// The weighted number of requests with the rule's worst symptom. The first request is ignored,
+    /// because among many rules a single bad request occurs by chance.
     fn harm(&self) -> f64 {
         let weighted = Symptom::ALL.into_iter().zip(self.symptoms).map(|(symptom, count)| {
             let weight = match symptom {
@@ -146,7 +154,8 @@ impl Candidate {
             };
             weight * (count - 1.0)
         });
-        // A rule that gives way loses its samples.
+
+        // An examined rule is favoured, because it loses its samples when another rule replaces it.
         let lead = if self.is_examined { 2.0 } else { 1.0 };
         lead * weighted.fold(0.0, f64::max)
     }

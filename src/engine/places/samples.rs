@@ -1,4 +1,4 @@
-//! What the bad requests of one rule have in common at one node, from its last requests.
+//! Finds what the bad requests of one rule have in common, from the recent samples of one node.
 //!
 //! The result is reported when it changes, so the usual 404s of a healthy rule cost a few bytes a second.
 
@@ -15,43 +15,49 @@ use super::paths::Paths;
 use crate::detector::second;
 
 const MAX_SAMPLES: usize = 600;
-/// A symptom is examined by its last requests, of which there have to be some.
+/// The maximum number of recent bad requests from which a symptom is examined.
 const MAX_BAD: usize = 30;
 const MIN_BAD: usize = 3;
-/// A rarer symptom is only reported for a place that fails. Half of this keeps it reported.
+/// A symptom with a smaller share of the requests is only reported for a place that fails. Once a
+/// symptom is reported, half this share is enough.
 const MIN_SHARE: f64 = 0.06;
-/// A list is repeated after this time, and a symptom has ended after it.
+/// The interval at which unchanged places are reported again. A symptom that has not occurred for
+/// this long has ended.
 pub(super) const REPEAT_SECONDS: u64 = 30;
-/// A narrower value is preferred if it has this part of the bad requests of the wider one.
+/// A narrower value, such as a longer path prefix, is preferred if it has this share of the wider
+/// value's bad requests.
 const SIMILAR_PART: f64 = 0.9;
-/// The part of the bad requests from which a network is named.
+/// The share of the bad requests that a network or client needs to be named as their source.
 const COMMON_PART: f64 = 0.6;
 
 /// The last sampled requests of one rule.
 #[derive(Clone, Debug, Default)]
 pub struct RuleSamples {
-    /// The oldest first, each with its second.
+    /// The samples with the second of each, oldest first.
     samples: VecDeque<(u64, RequestSample)>,
     paths: Paths,
     reported: Vec<Place>,
     reported_at: u64,
 }
 
-/// The requests since the first of the last ones with a symptom.
+/// The samples that are examined for one symptom: its latest bad requests, and all other requests
+/// since the oldest of them.
 struct Window<'a> {
     symptom: Symptom,
     samples: Vec<&'a RequestSample>,
     bad: usize,
-    /// How many of the bad ones are from the last seconds.
+    /// How many of the bad requests are from the last `REPEAT_SECONDS`.
     recent: usize,
     senders: Option<Senders>,
 }
 
 impl RuleSamples {
-    /// Learns the paths of a rule whose bad requests are not being examined. Returns the places if they have to be reported.
+    /// Learns the paths of a rule whose bad requests are not being examined. Returns the places if
+    /// they have to be reported.
     pub(super) fn learn(&mut self, new: &[RequestSample], now: Moment) -> Option<Vec<Place>> {
         self.samples = VecDeque::new();
         new.iter().for_each(|sample| self.paths.count(sample, second(now)));
+
         if new.is_empty() && self.reported.is_empty() {
             return None;
         }
@@ -62,6 +68,7 @@ impl RuleSamples {
     pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<Place>> {
         let second = second(now);
         new.iter().for_each(|sample| self.paths.count(sample, second));
+
         let has_news = new.iter().any(|it| it.symptom.is_some() || !self.reported.is_empty());
         self.samples.extend(new.into_iter().map(|sample| (second, sample)));
         self.samples.drain(..self.samples.len().saturating_sub(MAX_SAMPLES));
@@ -87,6 +94,7 @@ impl RuleSamples {
         if places == self.reported && !self.is_due(second) {
             return None;
         }
+
         self.reported.clone_from(&places);
         self.reported_at = second;
         Some(places)
@@ -99,7 +107,8 @@ impl RuleSamples {
             .map(|(index, (at, _))| (index, *at))
             .take(MAX_BAD)
             .collect();
-        // A quiet rule may have had its earlier ones long before this fault.
+
+        // The older bad requests of a quiet rule may date from long before this fault.
         let recent = bad.iter().filter(|(_, at)| at + REPEAT_SECONDS >= second).count();
         bad.truncate(recent.max(MIN_BAD + 1));
         let (first, _) = bad.last().filter(|_| recent > 0 && bad.len() >= MIN_BAD)?;
@@ -112,7 +121,8 @@ impl RuleSamples {
         })
     }
 
-    /// Whether one client has nearly all of the bad requests with these indexes, as a bot does, or none has many.
+    /// Classifies the senders of the `bad` samples: a single client, such as a bot, or many
+    /// clients. Returns `None` if neither is clear.
     fn senders(&self, symptom: Symptom, bad: &[(usize, u64)]) -> Option<Senders> {
         let mut clients: Vec<IpAddr> =
             bad.iter().map(|(index, _)| sender(&self.samples[*index].1)).collect();
@@ -133,6 +143,7 @@ impl RuleSamples {
         let others = since_then.filter(|it| sender(it) != client);
         let served = others.clone().filter(|it| it.symptom.is_none()).count();
         let failed = others.filter(|it| it.symptom == Some(symptom)).count();
+
         match served {
             _ if failed as f64 > served as f64 * MIN_SHARE => None,
             0 => (!is_private(client)).then_some(Senders::OneAlone),
@@ -148,6 +159,7 @@ impl Window<'_> {
         if !is_frequent && self.symptom != Symptom::Failed {
             return Vec::new();
         }
+
         let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
         let mut places: Vec<Place> =
             dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
@@ -163,6 +175,7 @@ impl Window<'_> {
                 is_mostly_bad: false,
             });
         }
+
         let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected)
             || self.senders == Some(Senders::OneAmongOthers);
         for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {
@@ -178,6 +191,7 @@ impl Window<'_> {
                 });
             }
         }
+
         places
     }
 
@@ -185,7 +199,8 @@ impl Window<'_> {
         sample.symptom == Some(self.symptom)
     }
 
-    /// The value with the most bad requests, and their number.
+    /// Returns the value of `dimension` with the most bad requests, and the number of those
+    /// requests.
     fn commonest(&self, dimension: Dimension) -> Option<(String, f64)> {
         let mut counts: BTreeMap<(usize, String), f64> = BTreeMap::new();
         for sample in self.samples.iter().filter(|it| self.is_bad(it)) {
@@ -193,6 +208,7 @@ impl Window<'_> {
                 *counts.entry(key).or_default() += 1.0;
             }
         }
+
         let most = counts.values().copied().fold(0.0, f64::max);
         let ((_, value), count) =
             counts.into_iter().rfind(|(_, count)| *count >= most * SIMILAR_PART)?;
@@ -201,6 +217,7 @@ impl Window<'_> {
 
     fn standing_out(&self, dimension: Dimension) -> Option<Place> {
         let (value, _) = self.commonest(dimension)?;
+
         let (mut own, mut peers, mut good_in_a_row) = (Counts::default(), Counts::default(), 0.0);
         for sample in &self.samples {
             let one = Counts { requests: 1.0, bad: f64::from(self.is_bad(sample)) };
@@ -212,10 +229,12 @@ impl Window<'_> {
                 peers = peers.plus(one);
             }
         }
+
         let mut recent = self.samples.iter().rev().filter(|it| self.is_bad(it)).take(self.recent);
         let is_place = recent.any(|it| values(it, dimension).contains(&value))
             && own.stands_out(peers, self.bad as f64)
             && !own.has_recovered(good_in_a_row);
+
         is_place.then(|| Place {
             symptom: self.symptom,
             dimension,
@@ -258,7 +277,8 @@ fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
     }
 }
 
-/// The client of a request. A crawler has several addresses in one public network.
+/// Identifies the client of a request. Public addresses are reduced to their network, because a
+/// crawler uses several addresses in one network.
 fn sender(sample: &RequestSample) -> IpAddr {
     match sample.client.to_canonical() {
         address if is_private(address) => address,

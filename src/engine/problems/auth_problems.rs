@@ -1,5 +1,5 @@
-//! Password files, keys and auth services that nodes cannot use: one problem for each, however many
-//! nodes have it.
+//! Reports password files, keys and auth services that nodes cannot use. Each is one problem,
+//! however many nodes are affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,16 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 pub(super) struct Reported<'a> {
     problem: &'a AuthProblem,
     nodes: Vec<&'a NodeId>,
-    /// The rules whose requests have failed at any of them.
+    /// The rules whose requests have failed at any of the nodes.
     rules: BTreeSet<&'a RuleId>,
 }
 
-/// The problems that nodes have reported lately.
+/// Returns the authentication problems that nodes have reported recently.
 pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     reported(traffic, now, |_| true).iter().map(Reported::to_problem).collect()
 }
 
-/// The worst of the faults because of which requests of this rule fail.
+/// Returns the worst authentication fault that makes requests of `rule` fail.
 pub(super) fn blocking_rule<'a>(
     traffic: &'a FleetTraffic,
     rule: &RuleId,
@@ -53,11 +53,12 @@ fn reported(
             reported.rules.extend(&problem.failing_rules);
         }
     }
+
     found.into_values().collect()
 }
 
 impl Reported<'_> {
-    /// The cause, to follow the statement that the requests of a rule fail.
+    /// Describes the fault as the cause of a rule's failing requests.
     pub(super) fn cause(&self) -> String {
         let AuthProblem { fault, source, .. } = self.problem;
         let what = match fault {
@@ -68,7 +69,6 @@ impl Reported<'_> {
         format!("{} cannot use {what} {source} for authentication", self.node_names())
     }
 
-    /// What an operator should do.
     pub(super) fn next_step(&self) -> String {
         self.problem.next_step(&self.node_names())
     }
@@ -83,6 +83,7 @@ impl Reported<'_> {
         } else {
             (Severity::Warning, ProblemKind::AuthDegraded)
         };
+
         let text = format!("{}: {}", self.node_names(), self.problem);
         Finding::new(severity, kind, text, self.next_step())
             .about(&self.problem.source)

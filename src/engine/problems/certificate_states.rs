@@ -15,7 +15,7 @@ use tradewind_model::words;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 words! {
-    /// The state of the certificate for a name, the worst last.
+    /// The state of the certificate for a name, ordered from best to worst.
     pub enum CertificateState {
         /// Nothing is wrong.
         Valid = "valid",
@@ -23,11 +23,11 @@ words! {
         Ordering = "ordering",
         /// No certificate covers the name.
         Uncovered = "none",
-        /// It should have been renewed by now.
+        /// The certificate should have been renewed by now.
         Expiring = "expiring",
         /// The last order has failed. An earlier certificate may still be valid.
         Failing = "failing",
-        /// It has expired.
+        /// The certificate has expired.
         Expired = "expired",
     }
 }
@@ -37,24 +37,24 @@ words! {
 pub struct CertificateStatus {
     /// A host name, or a wildcard such as `*.example.com`.
     pub name: String,
-    /// How it is.
+    /// The state of the certificate.
     pub state: CertificateState,
-    /// None before the first certificate is issued.
+    /// When the certificate expires. `None` before the first certificate is issued.
     pub expires: Option<WallTime>,
     /// Why the last order has failed, and when the next attempt is made.
     pub failure: Option<(String, WallTime)>,
-    /// For a file: the node at which it expires first.
+    /// The node at which the certificate expires first, if the certificate is a file.
     pub node: Option<NodeId>,
-    /// For an uploaded certificate: where it comes from.
+    /// The source of the certificate, if it was uploaded.
     pub source: Option<String>,
-    /// Whether it is a self-signed upload.
+    /// Whether the certificate is a self-signed upload.
     pub is_self_signed: bool,
 }
 
 /// The certificates of a fleet.
 #[derive(Clone, Debug, Default)]
 pub struct CertificateStates {
-    /// The ordered and uploaded ones of each name.
+    /// The ordered and uploaded certificates, by name.
     of_fleet: BTreeMap<String, Vec<CertificateStatus>>,
     files: BTreeMap<String, CertificateStatus>,
     /// Whether all nodes have reported all names in their files.
@@ -76,6 +76,7 @@ impl CertificateStatus {
             Some(_) => CertificateState::Valid,
             None => CertificateState::Ordering,
         };
+
         let expires = certificate.map(|certificate| certificate.ends);
         let name = name.name.clone();
         CertificateStatus {
@@ -99,6 +100,7 @@ impl CertificateStatus {
         } else {
             CertificateState::Valid
         };
+
         let (name, source) = (name.clone(), Some(upload.source.clone()));
         CertificateStatus {
             name,
@@ -119,6 +121,7 @@ impl CertificateStatus {
         } else {
             CertificateState::Valid
         };
+
         let (name, node) = (file.name.clone(), Some(node.clone()));
         CertificateStatus {
             name,
@@ -137,7 +140,8 @@ impl CertificateStatus {
 }
 
 impl CertificateStates {
-    /// The ordered and uploaded certificates, together with the files that nodes have reported lately.
+    /// Combines the ordered and uploaded certificates with the files that nodes have reported
+    /// recently.
     pub fn new(
         in_ledger: Vec<CertificateStatus>,
         traffic: &FleetTraffic,
@@ -155,14 +159,16 @@ impl CertificateStates {
                 }
             }
         }
+
         let mut of_fleet: BTreeMap<String, Vec<CertificateStatus>> = BTreeMap::new();
         for status in in_ledger {
             of_fleet.entry(status.name.clone()).or_default().push(status);
         }
+
         CertificateStates { of_fleet, files, knows_all_files }
     }
 
-    /// All certificates: the worst first, and then those that expire first.
+    /// Returns all certificates, sorted by worst state and then by earliest expiry.
     pub fn worst_first(&self) -> Vec<&CertificateStatus> {
         let mut all: Vec<&CertificateStatus> =
             self.of_fleet.values().flatten().chain(self.files.values()).collect();
@@ -170,10 +176,13 @@ impl CertificateStates {
         all
     }
 
-    /// The worst state among these hosts, and the first expiry of a certificate in that state. None
-    /// without hosts, and if a node may have certificates for all of them that it has not reported.
+    /// Returns the worst state among `hosts`, and the earliest expiry of a certificate in that
+    /// state.
+    ///
+    /// Returns `None` if there are no hosts, or if no host has a known certificate but nodes may
+    /// have unreported files.
     pub fn of_hosts(&self, hosts: &[HostPattern]) -> Option<(CertificateState, Option<WallTime>)> {
-        // Markers of `sync` and auth services have such hosts, which no client requests.
+        // Markers of `sync` and auth services use `.invalid` hosts, which no client requests.
         let is_real = |host: &&HostPattern| !matches!(host, HostPattern::Exact(name) if name.ends_with(".invalid"));
         let states = hosts.iter().filter(is_real).filter_map(|host| match self.of_host(host) {
             Some(status) => Some((status.state, status.expires)),
@@ -182,8 +191,9 @@ impl CertificateStates {
         states.min_by_key(|(state, expires)| (std::cmp::Reverse(*state), *expires))
     }
 
-    /// The certificate that clients get. As in `tls::store`, files take precedence, one that has
-    /// expired is the last choice after self-signed uploads, and a wildcard covers one label.
+    /// Returns the certificate that clients get for `host`. As in `tls::store`, files come first,
+    /// and self-signed uploads and then expired certificates come last. A wildcard covers one
+    /// label.
     fn of_host(&self, host: &HostPattern) -> Option<&CertificateStatus> {
         let (exact, parent) = match host {
             HostPattern::Exact(name) => (Some(name), name.split_once('.').map(|(_, rest)| rest)),
@@ -191,12 +201,14 @@ impl CertificateStates {
         };
         let wildcard = parent.map(|parent| format!("*.{parent}"));
         let names = || exact.into_iter().chain(&wildcard);
+
         let files = names().filter_map(|name| self.files.get(name));
         let of_fleet = names().filter_map(|name| self.of_fleet.get(name)).flatten();
         let mut candidates: Vec<&CertificateStatus> = files.chain(of_fleet).collect();
         candidates.sort_by_key(|status| {
             (status.node.is_none(), status.is_self_signed, std::cmp::Reverse(status.expires))
         });
+
         candidates.iter().find(|status| status.is_usable()).or(candidates.first()).copied()
     }
 }

@@ -1,4 +1,4 @@
-//! The CAs of `clientCertificate` filters that expire.
+//! Reports expiring CAs of `clientCertificate` filters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +10,16 @@ use super::expiry::{expires, expiry_problem};
 use crate::fleet::problem::{Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// For how long before and after its end a CA is reported. A filter may keep one beside its successor.
+/// How long before and after its expiry a CA is reported. The report ends because a filter may keep
+/// an expired CA beside its successor.
 const NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
 
-/// The CAs of one filter by their subjects, with the last end of each. None if one cannot be read.
+/// The latest expiry of each CA of one filter, by subject. The expiry is `None` if the certificate
+/// cannot be read.
 pub type Authorities = BTreeMap<String, Option<WallTime>>;
 
-/// One problem for each CA, however many rules have it. It is an error where a filter has no other.
+/// Returns one problem for each expiring CA, however many rules use it. The problem is an error if
+/// a filter has no valid CA left.
 pub fn authority_problems<'a>(
     filters: impl Iterator<Item = (&'a RuleId, &'a Authorities)>,
     now: WallTime,
@@ -29,6 +32,7 @@ pub fn authority_problems<'a>(
             found.entry((subject, *end, is_over)).or_default().push(rule);
         }
     }
+
     let problem = |((subject, end, is_over), rules): ((_, Option<_>, _), Vec<&RuleId>)| {
         let state = end.map_or("cannot be read".to_owned(), |end| expires(end, now));
         let names = named(&Vec::from_iter(rules.iter().map(|id| id.as_str())), "rules");

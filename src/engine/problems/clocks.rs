@@ -1,8 +1,9 @@
-//! Clocks that differ: what nodes and other orchestrators say the time is, against the own clock.
+//! Detects clock skew by comparing the times that nodes and other orchestrators report with the
+//! local clock.
 //!
-//! A message takes a while, so a difference looks larger by that for who is behind, never smaller for
-//! who is ahead: of the last readings the one counts that has travelled least. Beacons travel the
-//! other way, so a node is behind only as far as they show it too.
+//! The delay of a message makes the sender's clock appear further behind, so the recent reading
+//! with the least delay is used. Beacons travel in the opposite direction, so a node is only
+//! considered behind as far as the beacons confirm it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// The last readings, by who said them.
+/// The latest clock reading of each machine.
 #[derive(Clone, Debug, Default)]
 pub struct Clocks {
     read: BTreeMap<String, Reading>,
@@ -22,29 +23,33 @@ pub struct Clocks {
 
 #[derive(Clone, Copy, Debug)]
 struct Reading {
-    /// By how many milliseconds that clock is ahead.
+    /// By how many milliseconds the remote clock is ahead.
     ahead: i64,
-    /// By how many it is ahead at most.
+    /// An upper bound for `ahead`, which the node has measured against a beacon.
     ahead_of_beacon: Option<i64>,
     at: Moment,
 }
 
 impl Clocks {
-    /// Somebody said what the time is there, when it was `own` here.
+    /// Records that the machine `who` reported the time `theirs` when the local time was `own`.
     pub fn heard(&mut self, who: &str, theirs: WallTime, own: WallTime, now: Moment) {
         let ahead = difference(theirs, own);
         let held = self.read.get(who).filter(|held| now.since(held.at) < FRESH);
-        // The reading that came faster; a clock may also have been corrected since.
+
+        // The reading with less delay is kept, unless the difference is so large that the clock may
+        // have been corrected.
         if held.is_some_and(|held| held.ahead > ahead && held.ahead.abs_diff(ahead) < LIMIT_MS) {
             return;
         }
+
         if self.read.len() < limits::FOLLOWERS || self.read.contains_key(who) {
             let ahead_of_beacon = self.read.get(who).and_then(|held| held.ahead_of_beacon);
             self.read.insert(who.to_owned(), Reading { ahead, ahead_of_beacon, at: now });
         }
     }
 
-    /// A node's clock was so many milliseconds ahead of a beacon when that arrived.
+    /// Records by how many milliseconds a node's clock was ahead of a beacon when the beacon
+    /// arrived.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn heard_of_beacon(&mut self, who: &str, ahead: Option<i64>) {
         if let Some(held) = self.read.get_mut(who) {
@@ -57,24 +62,27 @@ impl Clocks {
         self.read.remove(who);
     }
 
-    /// The largest difference to a clock that was heard of lately.
+    /// The largest skew among the clocks that were reported recently.
     pub fn largest(&self, now: Moment) -> Duration {
         let fresh = self.current(now).map(|(_, ahead)| ahead.unsigned_abs());
         Duration::from_millis(fresh.max().unwrap_or(0))
     }
 
-    /// What is wrong: the own clock, where it differs from most others in the same direction.
+    /// Returns a warning if clocks differ. It blames the local clock if most other clocks differ
+    /// from it in the same direction.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn finding(&self, now: Moment) -> Option<Finding> {
         let wrong: Vec<(&str, i64)> =
             self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= LIMIT_MS).collect();
         let (_, first) = *wrong.first()?;
+
         let all = self.current(now).count();
         let is_same = wrong.iter().all(|(_, ahead)| ahead.signum() == first.signum());
         let names: Vec<&str> = wrong.iter().map(|(who, _)| *who).collect();
         let largest = wrong.iter().map(|(_, ahead)| *ahead).max_by_key(|ahead| ahead.abs())?;
         let by = span(Duration::from_millis(largest.unsigned_abs()));
         let others = named(&names, "machines");
+
         let text = match (is_same, largest > 0) {
             (true, is_ahead) if wrong.len() >= 2 && wrong.len() * 2 > all => {
                 let direction = if is_ahead { "behind" } else { "ahead of" };
@@ -84,6 +92,7 @@ impl Clocks {
             (true, false) => format!("{by} behind this orchestrator: the clock of {others}"),
             (false, _) => format!("the clocks of {others} differ by up to {by}"),
         };
+
         let next = "let a time server set the clocks: chronyc tracking, or timedatectl".to_owned();
         Some(Finding::new(Severity::Warning, ProblemKind::Clock, text, next))
     }
@@ -103,12 +112,12 @@ fn difference(theirs: WallTime, own: WallTime) -> i64 {
     signed(theirs).saturating_sub(signed(own))
 }
 
-/// A difference that is no matter: what messages take, and what clocks without a time server lose in a
-/// few days.
+/// Skew below this limit is ignored. The limit allows for message delays, and for a few days of
+/// drift without a time server.
 const LIMIT_MS: u64 = 5_000;
-/// For so long a faster reading counts instead of a slower one.
+/// How long a reading takes precedence over newer readings with more delay.
 const FRESH: Duration = Duration::from_secs(10);
-/// Who said nothing for so long is left out.
+/// Readings older than this are ignored.
 const KEPT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! The other orchestrators of a cluster: which of them answer, and what is wrong with each.
+//! Tracks which of the cluster's other orchestrators respond, and the problems that they report.
 //!
-//! One that ends normally is not named any more and forgotten; one that stopped answering before is
-//! remembered for a day, because somebody has to look at its machine.
+//! An orchestrator that shuts down normally leaves the cluster's list and is forgotten. An
+//! orchestrator that stopped responding before it left is remembered for a day, because an operator
+//! has to check its machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// What is known of them, by URL.
+/// The state of the other orchestrators, by URL.
 #[derive(Clone, Debug, Default)]
 pub struct Colleagues {
     known: BTreeMap<String, Colleague>,
@@ -20,27 +21,28 @@ pub struct Colleagues {
 
 #[derive(Clone, Debug)]
 struct Colleague {
-    /// Since when it does not answer.
+    /// When the orchestrator stopped responding.
     silent: Option<Moment>,
-    /// What it says is wrong there; empty where all is well.
+    /// The problem that the orchestrator reports about itself. Empty if it is healthy.
     trouble: String,
 }
 
 impl Colleagues {
-    /// The cluster names these orchestrators now, without this one.
+    /// Sets the URLs of the other orchestrators that the cluster currently lists.
     pub fn named<'a>(&mut self, urls: impl Iterator<Item = &'a String>, now: Moment) {
         let urls: Vec<&String> = urls.collect();
         self.known.retain(|url, held| {
             let is_dead = |since: Moment| (LEAVING..REMEMBERED).contains(&now.since(since));
             urls.contains(&url) || held.silent.is_some_and(is_dead)
         });
+
         for url in urls {
             let first = || Colleague { silent: Some(now), trouble: String::new() };
             self.known.entry(url.clone()).or_insert_with(first);
         }
     }
 
-    /// One of them answers, and says what is wrong there.
+    /// Records a response from the orchestrator at `url`, and the problem that it reports.
     pub fn heard(&mut self, url: &str, trouble: &str) {
         if let Some(held) = self.known.get_mut(url) {
             held.silent = None;
@@ -50,19 +52,19 @@ impl Colleagues {
         }
     }
 
-    /// One of them does not answer.
+    /// Records that the orchestrator at `url` does not respond.
     pub fn lost(&mut self, url: &str, now: Moment) {
         if let Some(held) = self.known.get_mut(url) {
             held.silent.get_or_insert(now);
         }
     }
 
-    /// How many do not answer.
+    /// The number of orchestrators that do not respond.
     pub fn silent(&self, now: Moment) -> usize {
         self.known.values().filter(|held| held.silent_since(now).is_some()).count()
     }
 
-    /// What needs attention.
+    /// Returns an error for each orchestrator that does not respond or reports a problem.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self, now: Moment) -> Vec<Finding> {
         let problem = |(url, held): (&String, &Colleague)| {
@@ -90,11 +92,12 @@ impl Colleague {
     }
 }
 
-/// One that ends has left the list before.
+/// An orchestrator that shuts down normally leaves the cluster's list within this time of going
+/// silent.
 const LEAVING: Duration = Duration::from_secs(2);
-/// A restart takes less.
+/// How long an orchestrator may be silent before it is reported. A restart takes less time.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// After a day everybody knows.
+/// How long a silent orchestrator is reported.
 const REMEMBERED: Duration = Duration::from_secs(86_400);
 
 #[cfg(test)]

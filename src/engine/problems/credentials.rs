@@ -1,11 +1,11 @@
-//! Credentials that work and should be replaced, as problems: one for each kind.
+//! Reports credentials that still work but should be replaced.
 
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// Credentials that a former cluster key has certified, by who uses them.
+/// Returns a notice that names the holders of credentials which a former cluster key has certified.
 pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
     let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
     let text = format!(
@@ -17,7 +17,7 @@ pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
         .then(|| Finding::new(Severity::Notice, ProblemKind::FormerKey, text, next))
 }
 
-/// Tokens of releases that did not sign what their holders write at nodes.
+/// Returns a notice for each token from a release whose tokens could not sign writes at nodes.
 pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
     let problem = |holder: &String| {
         let (role, name) = holder.split_once(' ').unwrap_or(("writer", holder));
@@ -31,13 +31,15 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
     holders.iter().map(problem).collect()
 }
 
-/// Nodes that would still send the cluster token itself to a peer, though none needs that any more.
+/// Returns a notice if nodes would still send the cluster token to peers, although all nodes accept
+/// signatures.
 pub fn peer_auth_problem(nodes: &Followers) -> Option<Finding> {
     let modes = || nodes.iter().map(|node| node.hello.peer_auth.as_str());
     let sends_token = |mode| mode == "compatible";
     if !modes().any(sends_token) || modes().any(str::is_empty) {
         return None;
     }
+
     let text = "all nodes accept signatures in place of the cluster token".to_owned();
     let next = "restart them with --peer-auth signed".to_owned();
     Some(Finding::new(Severity::Notice, ProblemKind::PeerAuth, text, next))

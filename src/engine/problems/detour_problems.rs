@@ -1,4 +1,4 @@
-//! The detours that nodes take: one problem for each pair of regions, however many nodes have it.
+//! Reports the detours that nodes take, with one problem for each pair of regions.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
 use crate::fleet::problem_kind::ProblemKind;
 
-/// The detours by the regions that they lead from and to. `nodes` has the region and the last links of
-/// each running node.
+/// Returns the detours by source and destination region. `nodes` yields the region and the latest
+/// links of each running node.
 pub fn detours_by_regions<'a>(
     nodes: impl Iterator<Item = (&'a str, &'a NodeLinks)>,
 ) -> BTreeMap<(&'a str, &'a str), &'a DetourLink> {
@@ -25,19 +25,21 @@ pub fn detours_by_regions<'a>(
     found
 }
 
-/// Adds the detours to the problems. One that is the only way explains why the relays of its region
-/// seem degraded, so it replaces that problem.
+/// Adds a finding for each detour. A detour that is the only path to a region explains why the
+/// region's relays seem degraded, so it replaces that problem.
 pub fn add_detours<'a>(
     problems: &mut Vec<Finding>,
     nodes: impl Iterator<Item = (&'a str, &'a NodeLinks)>,
 ) {
     for ((from, to), detour) in detours_by_regions(nodes) {
         let DetourLink { through, rtt, direct_rtt, is_only_path, .. } = detour;
-        // The last round trip of a failing link may be that of a lost packet.
+
+        // The last round-trip time of a failing link may be inflated by packet loss.
         let direct = direct_rtt.filter(|direct| !is_only_path || direct < rtt);
         let direct = direct.map(|it| format!(" instead of {} ms", it.as_millis()));
         let times = format!("{} ms{}", rtt.as_millis(), direct.unwrap_or_default());
         let how = if *is_only_path { "only" } else { "faster" };
+
         let (severity, next) = if *is_only_path {
             problems.retain(|it| {
                 it.kind != ProblemKind::RelayDegraded || it.region.as_deref() != Some(to)
@@ -51,6 +53,7 @@ pub fn add_detours<'a>(
             let next = "nothing, unless the traffic costs too much: --detours off".to_owned();
             (Severity::Notice, next)
         };
+
         let text = format!("{from} reaches {to} {how} through {through} ({times})");
         let found =
             Finding::new(severity, ProblemKind::Detour, text, next).about(format!("{from}/{to}"));

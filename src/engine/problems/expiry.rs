@@ -1,5 +1,5 @@
-//! Certificates and tokens whose time is over, or soon will be: one problem for each, however many
-//! nodes have it.
+//! Reports certificates and tokens that have expired or will expire soon. Each is one problem,
+//! however many nodes are affected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// The certificates that nodes report.
+/// Returns a problem for each expiring certificate that nodes report.
 pub fn certificate_problems<'a>(
     nodes: impl Iterator<Item = (&'a NodeId, &'a [Expiry])>,
     now: WallTime,
@@ -25,6 +25,7 @@ pub fn certificate_problems<'a>(
             at_nodes.push(node.as_str());
         }
     }
+
     let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
         let next = "renew the file: nodes take it by themselves, or their logs say what is wrong";
         let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
@@ -34,7 +35,7 @@ pub fn certificate_problems<'a>(
     found.into_iter().map(problem).collect()
 }
 
-/// The tokens that callers used lately.
+/// Returns a problem for each expiring token that callers have used recently.
 pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
     let problem = |(holder, at): &Expiry| {
         let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));

@@ -1,4 +1,4 @@
-//! What is wrong with the certificates that orchestrators order for the fleet.
+//! Reports problems with the certificates that orchestrators order for the fleet.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
-/// whether this orchestrator orders certificates.
+/// Returns a problem for each name whose certificate is missing or is not renewed in time. `orders`
+/// is true if this orchestrator orders certificates.
 pub fn certificate_problems<'a>(
     names: impl Iterator<Item = (&'a ManagedName, Option<&'a FleetCertificate>)>,
     orders: bool,
@@ -32,6 +32,7 @@ pub fn certificate_problems<'a>(
         });
     }
     problems.extend(Finding::each(&waiting_for_ca, |some| ca_unavailable(some, now)));
+
     if replaced > 0 {
         let text = format!(
             "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
@@ -46,10 +47,11 @@ pub fn certificate_problems<'a>(
             next,
         ));
     }
+
     problems
 }
 
-/// Certificates that are not yet replaced by those of the CA with this directory.
+/// Reports certificates that the CA at the ACME `directory` has not replaced yet.
 pub fn of_other_ca<'a>(
     names: impl Iterator<Item = &'a ManagedName>,
     directory: &str,
@@ -57,6 +59,7 @@ pub fn of_other_ca<'a>(
     let other: Vec<&ManagedName> = names.filter(|name| name.is_of_other_ca(directory)).collect();
     let issuer = &other.first()?.issued_by;
     let names: Vec<&str> = other.iter().map(|state| state.name.as_str()).collect();
+
     let mut text = format!(
         "for {}, clients still get a certificate of {issuer} and not of {directory}",
         named(&names, "names")
@@ -66,18 +69,19 @@ pub fn of_other_ca<'a>(
         text = format!("{text}; {}: {}", failed.name, failed.failure);
         severity = Severity::Error;
     }
+
     let next = Next::run("tradewind certificate list");
     Some(Finding::new(severity, ProblemKind::CertificatesOfFormerCa, text, next))
 }
 
-/// The account cannot be moved to another CA, or cannot get a new key.
+/// Warns that the ACME account cannot be moved to another CA, or cannot get a new key.
 pub fn account_failure(why: &str) -> Finding {
     let text = format!("the ACME account cannot be updated: {why}");
     let next = "check the CA and the --acme flags; the orchestrator tries again".to_owned();
     Finding::new(Severity::Warning, ProblemKind::AcmeAccount, text, next)
 }
 
-/// Another orchestrator has moved the fleet from this one's CA to another.
+/// Warns that another orchestrator has moved the fleet from the CA `own` to the CA `of_fleet`.
 pub fn superseded(own: &str, of_fleet: &str) -> Finding {
     let text = format!(
         "this orchestrator orders no certificates: it has --acme {own}, and another one has moved the \
@@ -87,8 +91,9 @@ pub fn superseded(own: &str, of_fleet: &str) -> Finding {
     Finding::new(Severity::Warning, ProblemKind::AcmeDiffers, text, next)
 }
 
-/// Hosts of rules for which `--acme-rules` orders nothing, each with its cause. That may be intended, as
-/// for a host behind a CDN, so it is a notice.
+/// Reports the hosts for which `--acme-rules` orders no certificate. `causes` pairs each host with
+/// the reason. The finding is only a notice, because skipping may be intended, as for a host behind
+/// a CDN.
 pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
     let (_, why) = causes.first()?;
     let hosts: Vec<&str> = causes.iter().map(|(host, _)| *host).collect();
@@ -97,7 +102,8 @@ pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
     Some(Finding::new(Severity::Notice, ProblemKind::CertificatesSkipped, text, next.to_owned()))
 }
 
-/// Nodes of earlier releases, which neither answer for the fleet's names nor serve their certificates.
+/// Warns about nodes of earlier releases, which neither answer ACME challenges for the fleet's
+/// names nor serve their certificates.
 pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
     let at = Some(named(&names, "nodes")).filter(|_| !names.is_empty())?;
@@ -121,11 +127,13 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
     let problem = |text, next| {
         Finding::new(Severity::Error, ProblemKind::CertificateMissing, text, next).about(name)
     };
+
     if !state.failure.is_empty() {
         let text = format!("there is no certificate for {name}: {}", state.failure);
         return Some(problem(text, again(state, now)));
     }
-    // Another orchestrator begins within a second.
+
+    // If another orchestrator ordered certificates, it would start a due order within a second.
     let is_left = !orders && state.order.is_none() && state.retry <= now;
     is_left.then(|| {
         let text = format!("nobody orders the certificate for {name}");
@@ -148,6 +156,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
             .about(name)
         });
     }
+
     let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
     let is_over = certificate.ends <= now;
     let when = if is_over { format!("expired {time} ago") } else { format!("expires in {time}") };
@@ -156,6 +165,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
         failure => failure,
     };
     let text = format!("the certificate for {name} {when}: {why}");
+
     let severity = if is_over { Severity::Error } else { Severity::Warning };
     Some(
         Finding::new(severity, ProblemKind::CertificateNotRenewed, text, again(state, now))
@@ -163,7 +173,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
     )
 }
 
-/// What to do after the cause was corrected.
+/// Advises the operator to correct the cause and then to renew the certificate.
 fn again(state: &ManagedName, now: WallTime) -> Next {
     let left = Duration::from_millis(state.retry.0.saturating_sub(now.0));
     let name = &state.name;
@@ -177,6 +187,7 @@ fn again(state: &ManagedName, now: WallTime) -> Next {
     } else {
         "correct it"
     };
+
     Next::advise(", then", format!("tradewind certificate renew {name}"))
         .within(correction, &by_itself)
 }

@@ -1,10 +1,11 @@
-//! The nodes of groups, which come and go by themselves: which of them to forget, and what needs
-//! attention.
+//! Decides which nodes of node groups to forget, and reports the problems of groups. These nodes
+//! join and leave without an operator.
 //!
-//! Pure, and without state of its own: everything follows from the known nodes, which are stored and
-//! which orchestrators report to each other. Invariant: a group that has lost all its nodes without a
-//! goodbye keeps one of them until an operator forgets it, so the error survives a restart. Cost:
-//! O(nodes) for each call.
+//! The module is pure and stateless. It derives everything from the known nodes, which
+//! orchestrators store and report to each other. Each call costs O(nodes).
+//!
+//! Invariant: a group that has lost all its nodes without a goodbye keeps one node until an
+//! operator forgets the group, so the error survives a restart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,14 +26,16 @@ use crate::fleet::problem_kind::ProblemKind;
 /// orchestrator, takes less.
 pub const RECONNECT_GRACE: Duration = Duration::from_secs(5);
 
-/// One group, as its nodes show it.
+/// The state of a node group, derived from its nodes.
 #[derive(Clone, Debug)]
 pub struct Group<'a> {
-    /// Its name.
+    /// The name of the group.
     pub name: GroupName,
-    /// The region of its nodes; that of a running one, where tokens differ in it.
+    /// The region of the group's nodes. If their tokens name different regions, a running node
+    /// takes precedence.
     pub region: &'a str,
-    /// The nodes that report, also through neighbours, each with the token of its certificate.
+    /// The nodes that report, directly or through neighbours, each with the group token for which
+    /// its certificate was issued.
     pub running: Vec<(&'a Follower, GroupMembership)>,
     /// The nodes that are silent or gone without a goodbye.
     pub lost: Vec<&'a Follower>,
@@ -42,7 +45,7 @@ pub struct Group<'a> {
     is_leaving: bool,
 }
 
-/// The groups that have a known node, by name.
+/// Returns the groups that have a known node, sorted by name.
 pub fn groups<'a>(followers: &'a Followers, seen: &Observation) -> Vec<Group<'a>> {
     let group = |(name, members): (GroupName, Vec<(&'a Follower, GroupMembership)>)| {
         let mut group = Group {
@@ -69,7 +72,7 @@ pub fn groups<'a>(followers: &'a Followers, seen: &Observation) -> Vec<Group<'a>
     by_group(followers).into_iter().map(group).collect()
 }
 
-/// The nodes to forget now. `written` gives the time of a record of the ledger.
+/// Returns the nodes to forget now. `written` returns when a record of the ledger was written.
 pub fn departed(
     followers: &Followers,
     written: impl Fn(&RuleId) -> Option<WallTime>,
@@ -79,9 +82,11 @@ pub fn departed(
     if followers.iter().all(|node| node.stream.is_some()) {
         return departed;
     }
+
     for members in by_group(followers).into_values() {
         let is_there = |node: &Follower| node.stream.is_some() || node.fed(now).is_some();
         let has_stream = members.iter().any(|(node, _)| is_there(node));
+
         let (mut left, mut lost) = (Vec::new(), Vec::new());
         for (node, membership) in members.into_iter().filter(|(node, _)| !is_there(node)) {
             if node.shut_down || membership.is_revoked(&written) {
@@ -90,22 +95,26 @@ pub fn departed(
                 lost.push(node);
             }
         }
+
         let last = |nodes: &[&Follower]| nodes.iter().map(|node| lost_since(node)).max();
-        // Without the node that left last, the earlier losses would look like the loss of the group.
+        // If the last node left cleanly, the lost nodes are forgotten with it. Otherwise they would
+        // look like the loss of the whole group.
         let is_scaled_to_zero = !has_stream && last(&left) >= last(&lost);
         if !is_scaled_to_zero {
             if !has_stream {
-                // By name, so that all orchestrators keep the same one.
+                // The nodes are sorted by name, so all orchestrators keep the same node.
                 lost.pop();
             }
             lost.retain(|node| now.since(lost_since(node)) >= LOST_RETENTION);
         }
+
         departed.extend(lost.into_iter().chain(left).map(|node| node.hello.node.clone()));
     }
+
     departed
 }
 
-/// What needs attention in these groups. `written` gives the time of a record of the ledger.
+/// Returns the problems of `groups`. `written` returns when a record of the ledger was written.
 pub fn group_problems(
     groups: &[Group<'_>],
     written: impl Fn(&RuleId) -> Option<WallTime>,
@@ -123,8 +132,9 @@ pub fn group_problems(
     problems
 }
 
-/// The groups that use a token which one of these cluster keys has signed. Lost nodes count only while
-/// their group has no connected node, as in the first seconds after an orchestrator has started.
+/// Returns the groups that use a token signed by one of `keys`. Lost nodes are considered only
+/// while their group has no connected node, as in the first seconds after an orchestrator has
+/// started.
 pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<GroupName> {
     let mut groups = by_group(followers);
     groups.retain(|_, members| {
@@ -136,7 +146,7 @@ pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<Gr
 }
 
 impl Group<'_> {
-    /// The error that running nodes use a token which one of these retired cluster keys has signed.
+    /// Returns an error if running nodes use a token signed by one of the `retired` cluster keys.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn retired_token_finding(&self, retired: &[PublicKey]) -> Option<Finding> {
         let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));
@@ -144,6 +154,7 @@ impl Group<'_> {
         if nodes.is_empty() {
             return None;
         }
+
         let text = format!(
             "a retired cluster key has signed the token of group {} at {}: no node joins or renews \
              its certificate with it",
@@ -165,12 +176,14 @@ impl Group<'_> {
         let since = self.lost.iter().map(|node| lost_since(node)).max()?;
         let name = &self.name;
         let is_empty = self.running.is_empty() && !self.is_leaving;
+
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
             let mut text = format!("group {name} has lost all its nodes without a goodbye");
             let forget =
                 Next::advise("; if it was removed", format!("tradewind forget --group {name}"));
             let mut next =
                 forget.clone().within("check its autoscaler, its machines and their network", "");
+
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());
             if let Some(at) = tokens.map(|token| token.token_expires).max()
                 && at <= wall
@@ -179,6 +192,7 @@ impl Group<'_> {
                 let advice = "they may still serve, and reconnect without a restart if you ";
                 next = self.replace_token().within(advice, &forget.text);
             }
+
             Finding::new(Severity::Error, ProblemKind::GroupLost, text, next)
         } else {
             let text = format!(
@@ -188,6 +202,7 @@ impl Group<'_> {
             );
             Finding::new(Severity::Notice, ProblemKind::GroupNodesLost, text, String::new())
         };
+
         Some(problem.with_since(since))
     }
 
@@ -195,6 +210,7 @@ impl Group<'_> {
         let ending = self.running.iter().filter(|(_, token)| token.is_token_ending(now));
         let at = ending.clone().map(|(_, token)| token.token_expires).min()?;
         let nodes: Vec<&Follower> = ending.map(|(node, _)| *node).collect();
+
         let mut text = format!(
             "the token of group {} {} at {}: without a valid one, no node joins or renews its \
              certificate",
@@ -205,6 +221,7 @@ impl Group<'_> {
         if nodes.iter().any(|node| node.stream.is_none()) {
             text.push_str("; they still serve, and reconnect without a restart once they have one");
         }
+
         Some(expiry_problem(ProblemKind::TokenExpires, text, self.replace_token(), at <= now))
     }
 
@@ -214,6 +231,7 @@ impl Group<'_> {
         if nodes.is_empty() {
             return None;
         }
+
         let text = format!(
             "the token of group {} is revoked at {}: certificates that are not renewed expire \
              within seven days",
@@ -233,7 +251,6 @@ impl Group<'_> {
     }
 }
 
-/// The nodes of each group, by name.
 fn by_group(followers: &Followers) -> BTreeMap<GroupName, Vec<(&Follower, GroupMembership)>> {
     let mut groups: BTreeMap<GroupName, Vec<_>> = BTreeMap::new();
     for node in followers.iter() {
@@ -244,8 +261,8 @@ fn by_group(followers: &Followers) -> BTreeMap<GroupName, Vec<(&Follower, GroupM
     groups
 }
 
-/// When the stream of a node ended, or when a silent one last reported. For a node that has not
-/// connected since this orchestrator started, it is that start.
+/// When the node's stream ended, or when a silent node last reported. Returns the orchestrator's
+/// start time for a node that has not connected since then.
 fn lost_since(node: &Follower) -> Moment {
     node.lost.or(node.last_seen).unwrap_or(Moment::START)
 }

@@ -1,4 +1,4 @@
-//! The hosts of rules that have no certificate, and those whose certificate clients reject.
+//! Reports hosts of rules that have no certificate, or whose certificate clients reject.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +13,21 @@ use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_row::NodeRow;
 
-/// How a fleet gets certificates, beside uploads and files.
+/// Which certificates a fleet orders with ACME.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ordering {
-    /// It orders none.
+    /// The fleet orders no certificates.
     Off,
-    /// It orders those for the names that operators add.
+    /// The fleet orders certificates for the names that operators add.
     AddedNames,
-    /// It also orders those for the hosts of rules.
+    /// The fleet orders certificates for added names and for the hosts of rules.
     RuleHosts,
 }
 
-/// The problems, with one for all hosts that have the same. A certificate for a host that `is_ordered` is on its
-/// way, or its order has a problem of its own.
+/// Returns the certificate problems of hosts, and groups hosts with the same problem.
+///
+/// A missing certificate is ignored if `is_ordered` is true for its host: the order is either under
+/// way, or is reported as a problem of its own.
 pub fn host_problems(
     traffic: &FleetTraffic,
     ordering: Ordering,
@@ -43,6 +45,7 @@ pub fn host_problems(
                 (false, None) if watch.redirects => (Severity::Error, "nodes redirect it to HTTPS"),
                 (false, None) => (Severity::Notice, "it only works over plain HTTP"),
             };
+
             let group = groups.entry((host.has_certificate, severity)).or_default();
             group.entry(&host.name).or_default().push((host, node, effect, incident));
         }
@@ -99,6 +102,7 @@ impl Ordering {
     fn next_step(self, name: &str) -> Next {
         let (upload, add) =
             ("tradewind certificate put FILE", format!("tradewind certificate add {name}"));
+
         match self {
             Ordering::Off => Next::advise(
                 "start the orchestrator with --acme and --acme-rules, or upload one",

@@ -1,4 +1,4 @@
-//! What needs attention in rules with priorities or `balance.regions`: standbys that get requests, and
+//! Reports problems of rules with priorities or `balance.regions`: standbys that get requests, and
 //! regions whose nodes may use no target.
 //!
 //! Pure. Cost: O(regions times targets) for each such rule with traffic.
@@ -12,7 +12,7 @@ use crate::fleet::problem::{Finding, Next, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::overview::{Overview, Rules};
 
-/// The problems of the rules with traffic.
+/// Returns warnings about standbys in use and regions without a target, for the rules with traffic.
 pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
     let with_traffic = rules.iter().filter(|(id, _)| overview.rules.contains_key(*id));
     let problems = with_traffic.flat_map(|(id, (_, rule))| {
@@ -21,7 +21,7 @@ pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
     problems.flatten().collect()
 }
 
-/// The targets of a rule that have had requests lately from nodes for which they are standbys.
+/// Returns the targets of a rule that have recently received requests as standbys.
 pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> Vec<&'r Target> {
     let has_requests = |target: &&Target| {
         target.priority > 0
@@ -31,7 +31,9 @@ pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> 
     if standbys.is_empty() {
         return standbys;
     }
-    // Where `balance.regions` leaves out all of priority 0, a later priority is the first.
+
+    // If `balance.regions` excludes all targets of priority 0 for a region, the next priority is
+    // the primary one there.
     let first = |region: &String| allowed(rule, region).map(|target| target.priority).min();
     let firsts: Vec<(&String, u8)> =
         overview.regions.keys().filter_map(|region| Some((region, first(region)?))).collect();
@@ -47,6 +49,7 @@ pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> 
 fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> {
     let standbys = standbys_in_use(id, rule, overview);
     let Target { address, priority, .. } = standbys.first()?;
+
     let others = match standbys.len() - 1 {
         0 => String::new(),
         more => format!(" and to {more} more"),
@@ -57,6 +60,7 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> 
         "{id}: requests go to the standby {address} (priority {priority}){others}, because too few \
          targets with a lower priority number are available{leaving}"
     );
+
     let next = "check those targets; `tradewind explain URL` shows their state".to_owned();
     let problem = Finding::new(Severity::Warning, ProblemKind::StandbyInUse, text, next);
     Some(problem.with_rule(id.clone()))
@@ -68,8 +72,9 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
     if entries.is_empty() || !fails || rule.targets().iter().all(|target| target.weight == 0) {
         return None;
     }
+
     let lacks_target = |region: &&str| {
-        // Summaries have no labels, so those of the selector are taken to match.
+        // Summaries do not include node labels, so the selector's labels are assumed to match.
         rule.nodes.selects(region, &rule.nodes.labels) && allowed(rule, region).next().is_none()
     };
     let regions: Vec<&str> =
@@ -78,6 +83,7 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
         None => "no entry of balance.regions is for them",
         Some(_) => "balance.regions leaves out every target that has a weight",
     };
+
     let text =
         format!("{id}: the nodes in {} answer 503, because {why}", named(&regions, "regions"));
     let next =
@@ -86,7 +92,7 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
     Some(problem.with_rule(id.clone()))
 }
 
-/// The targets with a weight that the nodes of a region may use.
+/// Returns the targets with a non-zero weight that the nodes of `region` may use.
 fn allowed<'r>(rule: &'r Rule, region: &'r str) -> impl Iterator<Item = &'r Target> {
     let targets = rule.targets().iter();
     targets.filter(move |target| target.weight > 0 && rule.allows_region(region, &target.region))

@@ -1,4 +1,5 @@
-//! Nodes and regions whose visitors have vanished while other nodes keep theirs, as behind a closed port.
+//! Reports nodes and regions that lose their visitors while other nodes do not, for example because
+//! a firewall has closed a port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +15,31 @@ use crate::traffic::node_row::NodeRow;
 use crate::traffic::timelines::{ChartOutcome, Subject};
 use crate::traffic::window::STEP;
 
-/// The part of its requests that a node has lost. Health checks and open connections remain.
+/// The share of its requests that a node must lose to be reported. It is below 1, because health
+/// checks and open connections remain.
 const LOST_SHARE: f64 = 0.75;
-/// The visitors have moved to other nodes if the fleet lacks less than this part of their requests.
+/// Visitors are considered to have moved to other nodes if the fleet's traffic falls by less than
+/// this share of their requests.
 const MISSING_SHARE: f64 = 0.5;
-/// The fleet's traffic may have grown by this part meanwhile, which would hide the loss of a small node.
+/// The fraction by which the fleet's traffic may have grown during a loss. Such growth would hide
+/// the loss of a small node.
 const DRIFT: f64 = 0.1;
-/// The steps before and after the loss whose requests are compared.
+/// How many history steps before and after the loss are compared.
 const COMPARED_STEPS: usize = 6;
-/// The growth that may hide the death of a node, whose time is known exactly.
+/// The fraction by which the fleet's traffic may have grown when a node dies. It is small, because
+/// the time of death is known exactly.
 const SUDDEN_DRIFT: f64 = 0.02;
-/// The part of a dead node's requests by which the fleet may have more than before.
+/// The largest gain in the fleet's traffic that still suggests that a dead node's visitors have
+/// moved, as a share of that node's requests.
 const SURPLUS_SHARE: f64 = 0.75;
-/// A node had no visitors if it served none in so many steps.
+/// A node had no visitors if it served no request in this many history steps.
 const VISITED_STEPS: u32 = 90;
-/// The fleet's figures from before an earlier death are gone. Whoever had to be woken has been by then.
+/// The visitors of a node that has been dead for this long are assumed to have moved. The fleet's
+/// figures from before the death have expired, and operators have been paged by then.
 const MOVED_SECONDS: u64 = 3_000;
 
-/// The nodes that get no visitors on purpose. `is_drained` also gets the region of a node.
+/// Returns the nodes that are meant to get no visitors. `is_drained` receives a node and its
+/// region.
 pub fn drained_nodes(
     traffic: &FleetTraffic,
     is_drained: impl Fn(&NodeId, &str) -> bool,
@@ -43,7 +51,8 @@ pub fn drained_nodes(
     drained.map(|(node, _)| node.clone()).collect()
 }
 
-/// One problem for each region with such nodes, apart from those that are drained.
+/// Returns a problem for each region in which nodes have lost their visitors. Ignores the `drained`
+/// nodes.
 pub fn lost_visitors(
     traffic: &FleetTraffic,
     drained: &BTreeSet<NodeId>,
@@ -60,7 +69,8 @@ pub fn lost_visitors(
         let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
         let is_explained = || causes.iter().any(|it| it.incident(second).is_some());
         match watch.visitors.incident(second) {
-            // When all nodes lose their visitors, that shows a little later at some.
+            // The report waits briefly, because a loss at all nodes is detected a little later at
+            // some of them.
             Some(loss)
                 if loss.lost >= LOST_SHARE
                     && second >= loss.found + MIN_SILENCE / 2
@@ -75,11 +85,13 @@ pub fn lost_visitors(
 
     regions.retain(|_, lost| visited.iter().any(|(_, last)| *last > lost[0].1.found));
     let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
+
     let problem = |region: &str, lost: &[(&NodeId, Incident)]| {
         let loss = lost[0].1;
         let rate: f64 = lost.iter().map(|(_, loss)| loss.rate).sum();
         let decrease = fleet_decrease(traffic, loss.since, DRIFT, now);
         let has_moved = decrease.is_some_and(|it| it < missing * MISSING_SHARE);
+
         let mut subject =
             named(&Vec::from_iter(lost.iter().map(|(node, _)| node.as_str())), "nodes");
         if lost.len() > 1 && !region.is_empty() && visited.iter().all(|(it, _)| *it != region) {
@@ -90,11 +102,13 @@ pub fn lost_visitors(
         } else {
             "other nodes keep theirs"
         };
+
         let text = format!("{subject}: visitors with {rate:.1} requests/s no longer arrive");
         let next = Next::advise(
             "check the firewall before the client ports, the load balancer and DNS",
             "tradewind top",
         );
+
         let is_certain = loss.is_certain && decrease.is_some() && !has_moved;
         let severity = if is_certain { Severity::Warning } else { Severity::Notice };
         let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
@@ -103,13 +117,15 @@ pub fn lost_visitors(
         found.region = (!region.is_empty()).then(|| region.to_owned());
         found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
     };
+
     regions
         .iter()
         .flat_map(|(region, lost)| Finding::each(lost, |some| problem(region, some)))
         .collect()
 }
 
-/// Whether a node that has died in this second had visitors who do not seem to have moved to others.
+/// Whether a node that died in the second `died` had visitors who do not seem to have moved to
+/// other nodes.
 pub(super) fn may_have_stranded_visitors(
     traffic: &FleetTraffic,
     node: &NodeId,
@@ -121,6 +137,7 @@ pub(super) fn may_have_stranded_visitors(
         let interval = traffic.series(&subject, (died / STEP.as_secs()) as u32 + 1, steps, 1)[0]?;
         Some(f64::from(interval.rate(ChartOutcome::Served) + interval.rate(ChartOutcome::Failed)))
     };
+
     let Some(lately) = rate_in(VISITED_STEPS) else { return true };
     if lately == 0.0 || second(now) > died + MOVED_SECONDS {
         return false;
@@ -133,15 +150,18 @@ pub(super) fn may_have_stranded_visitors(
         .is_none_or(|decrease| !(-rate * SURPLUS_SHARE..rate * MISSING_SHARE).contains(&decrease))
 }
 
-/// By how many requests a second the traffic of the whole fleet may have fallen in this second.
+/// Estimates by how many requests per second the fleet's traffic fell at the second `since`,
+/// assuming that it would otherwise have grown by the fraction `drift`.
 fn fleet_decrease(traffic: &FleetTraffic, since: u64, drift: f64, now: Moment) -> Option<f64> {
     let requests: Vec<u64> =
         traffic.hour(now).iter().map(|step| step.map_or(0, |it| it.requests.answered)).collect();
     let steps_ago = second(now) / STEP.as_secs() - since / STEP.as_secs();
     let at = requests.len().checked_sub(steps_ago as usize)?;
-    // The first step of all is incomplete.
+
+    // The very first step is skipped, because it is incomplete.
     let before = requests.get(at.saturating_sub(COMPARED_STEPS).max(1)..at)?;
     let after = requests.get(at + 1..requests.len().min(at + 1 + COMPARED_STEPS))?;
+
     let rate = |steps: &[u64]| {
         Some(steps.iter().sum::<u64>().checked_div(steps.len() as u64)? as f64 / STEP.as_secs_f64())
     };

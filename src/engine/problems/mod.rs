@@ -1,4 +1,4 @@
-//! What needs attention in a fleet, by subject: the findings of `check` and the dashboard.
+//! Produces the findings that `check` and the dashboard show, with one module for each subject.
 
 pub mod assessment;
 pub mod auth_problems;

@@ -1,5 +1,7 @@
-//! Requests that a rule no longer gets. If a commit has led them to another rule of their hosts, they are
-//! judged there, although that rule has no past of its own. Traffic that merely ends is a notice.
+//! Examines the traffic that a rule no longer receives.
+//!
+//! If a commit has moved the requests to another rule for the same hosts, they are judged at that
+//! rule, although it has no baseline. Traffic that merely ends produces a notice.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::outcome_counts::Symptom;
@@ -19,16 +21,18 @@ use crate::refusals::changes::{Change, reroutings};
 /// leave after an error.
 const MIN_MOVED_SHARE: f64 = 0.25;
 
-/// A commit after which a rule answers badly what another one has served.
+/// A commit that has moved requests from a rule that served them to a rule that answers them badly.
 pub(super) struct Takeover<'a> {
     pub(super) from: &'a RuleId,
     pub(super) change: Change<'a>,
     pub(super) symptom: Symptom,
-    /// It is certain if the other rule has lost as many requests.
+    /// The incident at the new rule. It is certain if the rule `from` has lost a matching amount of
+    /// traffic.
     pub(super) incident: Incident,
 }
 
-/// Where the requests come from that this rule answers badly.
+/// Finds the rule and the commit from which the rule `to` has taken over the requests that it
+/// answers badly.
 pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a>> {
     let Facts { traffic, now, .. } = *facts;
     let watch = traffic.watch(to)?;
@@ -40,25 +44,31 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
         let (former, changed) = (traffic.watch(from).filter(|_| from != to)?, change.second(now)?);
         let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
         let before = change.outline_before().filter(|_| change.id == from).map(|it| &it.hosts);
+
         let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
             change.is_within(&traffic_drop.causes(0), now)
                 && incident.rate >= traffic_drop.rate * MIN_MOVED_SHARE
         });
-        // A new rule for one path takes too few requests for the other rule to miss them. It may also be
-        // for sign-ins or streams.
+
+        // A new rule for one path takes too few requests to cause a visible drop at the former
+        // rule. Only some symptoms are suspicious, because the new rule may be for sign-ins or
+        // streams.
         let is_suspected = change.creates_rule()
             && matches!(symptom, Symptom::Rejected | Symptom::Failed | Symptom::Abandoned)
             && incident.share >= NEARLY_ALL
             && former.last_served >= Some(changed.saturating_sub(second(now) - changed));
+
         // A rule that has served its visitors after the commit fails for another reason.
         let has_begun_with_it = incident.since <= watch.first.max(changed) + MIN_SILENCE
             || watch.last_served <= Some(changed);
+
         let ports = &RuleExtensions::of(rule).ports;
         let shares_port = facts
             .rules
             .get(from)
             .map(|(_, it)| &RuleExtensions::of(it).ports)
             .is_none_or(|other| other == ports || other.iter().any(|it| ports.contains(it)));
+
         let incident = Incident { is_certain, since: incident.since.max(changed), ..incident };
         // A rule that has had requests before may have scanners or long polls of its own.
         let is_unused = watch.first >= changed
@@ -67,6 +77,7 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
         (has_moved && has_begun_with_it && shares_port && overlap(before.or(current)?, hosts))
             .then_some(Takeover { from, change, symptom, incident })
     };
+
     let found = reroutings(facts.versions).flat_map(|change| {
         let others =
             traffic.watches().map(|(id, _)| id).take(if change.id == to { usize::MAX } else { 0 });
@@ -75,7 +86,8 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
     found.min_by_key(|it| (!it.incident.is_certain, it.change.after.age))
 }
 
-/// Notices for the rules that had steady traffic and now have next to none, apart from those `explained`.
+/// Returns notices for the rules whose steady traffic has almost stopped, except for the
+/// `explained` rules.
 pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Vec<Finding> {
     let second = second(facts.now);
     let rules = facts.traffic.watches().filter_map(|(id, watch)| {
@@ -89,6 +101,7 @@ pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Vec<Finding> {
             && !explained.contains(&id))
         .then_some((id, traffic_drop))
     });
+
     Finding::each(&Vec::from_iter(rules), stopped)
 }
 
@@ -97,16 +110,18 @@ fn stopped(rules: &[(&RuleId, Incident)]) -> Finding {
         rules.iter().max_by(|one, other| one.1.rate.total_cmp(&other.1.rate)).unwrap_or(&rules[0]);
     let names: Vec<&str> = rules.iter().map(|(id, _)| id.as_str()).collect();
     let rate: f64 = rules.iter().map(|(_, traffic_drop)| traffic_drop.rate).sum();
+
     let text =
         format!("{}: the traffic of {rate:.1} requests/s has stopped", named(&names, "rules"));
     let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
     let next = Next::advise(advice, "tradewind rule history");
+
     let found = Finding::new(Severity::Notice, ProblemKind::TrafficStopped, text, next);
     let found = found.with_rules(rules.iter().map(|(id, _)| *id));
     found.with_rule((*first).clone()).with_since(traffic_drop.began())
 }
 
-/// Whether two rules have a host in common.
+/// Whether two lists of host patterns match a common host.
 fn overlap(one: &[HostPattern], other: &[HostPattern]) -> bool {
     let [one, other] = [one, other].map(|it| Outline { hosts: it.to_vec(), ..Outline::default() });
     let mut hosts = HostIndex::default();

@@ -1,6 +1,7 @@
-//! What needs attention about `ready` rules and drained regions.
+//! Reports problems of `ready` rules and drained regions.
 //!
-//! Pure. Nodes report their answers in their traffic summaries, and the caller reads the rules.
+//! The module is pure. Nodes report their readiness in their traffic summaries, and the caller
+//! supplies the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,31 +24,31 @@ use crate::traffic::overview::Overview;
 /// A rule with the action `ready`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadyRule {
-    /// Which rule.
+    /// The id of the rule.
     pub id: RuleId,
-    /// The nodes that it is for.
+    /// The nodes to which the rule applies.
     pub nodes: NodeSelector,
-    /// The rules that need a usable target.
+    /// The rules that must have a usable target for a node to be ready.
     pub rules: Vec<RuleId>,
 }
 
 /// A rule that a `ready` rule names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequiredRule {
-    /// The nodes that it is for.
+    /// The nodes to which the rule applies.
     pub nodes: NodeSelector,
-    /// Whether it has `health.active`.
+    /// Whether the rule has `health.active`.
     pub has_health_check: bool,
 }
 
 /// A region that an operator has drained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrainedRegion {
-    /// What its rule says.
+    /// The settings of the drain rule.
     pub drain: Drain,
     /// When the drain began.
     pub since: WallTime,
-    /// Who wrote the rule; empty if that is not known.
+    /// The author of the drain rule. Empty if unknown.
     pub author: String,
 }
 
@@ -55,7 +56,7 @@ pub struct DrainedRegion {
 pub type NotReadyNodes<'a> = BTreeMap<NotReadyCause, Vec<(&'a NodeId, &'a NotReady)>>;
 
 impl DrainedRegion {
-    /// Whether it is the region with this name.
+    /// Whether the drained region has this name, ignoring case.
     pub fn is(&self, region: &str) -> bool {
         self.drain.region.eq_ignore_ascii_case(region)
     }
@@ -73,7 +74,8 @@ pub fn not_ready_regions(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, 
     regions
 }
 
-/// A problem for each region and cause for which nodes answer 503, except for drained regions.
+/// Returns a problem for each region and cause that makes nodes answer 503. Ignores drained
+/// regions.
 pub fn not_ready_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     let regions = not_ready_regions(traffic, now);
     let problems = regions.iter().flat_map(|(region, causes)| {
@@ -86,6 +88,7 @@ pub fn not_ready_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
 fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Finding> {
     let (first, NotReady { rule, cause, failed_rule }) = nodes.first()?;
     let concerned = failed_rule.as_ref().unwrap_or(rule);
+
     let (severity, why, next) = match cause {
         NotReadyCause::Drained => return None,
         NotReadyCause::NoTarget => (
@@ -110,9 +113,11 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
             (Severity::Notice, "draining or shutting down".to_owned(), Next::default())
         }
     };
+
     let names: Vec<&str> = nodes.iter().map(|(node, _)| node.as_str()).collect();
     let in_region = if region.is_empty() { String::new() } else { format!("region {region}: ") };
     let text = format!("{in_region}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
+
     Some(
         Finding::new(severity, ProblemKind::NotReady, text, next)
             .about(region)
@@ -122,8 +127,10 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
     )
 }
 
-/// A notice for each drained region, with the requests that still arrive there. `wall` is the wall
-/// clock at `now`. `uncounted` names the nodes of a region whose requests `overview` lacks.
+/// Returns a notice for each drained region, with the rate of requests that still arrive there.
+///
+/// `wall` is the wall-clock time at `now`. `uncounted` names the nodes of a region whose requests
+/// are missing from `overview`.
 pub fn drain_notices(
     drains: &[DrainedRegion],
     overview: &Overview,
@@ -133,10 +140,12 @@ pub fn drain_notices(
 ) -> Vec<Finding> {
     let notice = |drained: &DrainedRegion| {
         let DrainedRegion { drain: Drain { region, message }, since, author } = drained;
+
         let sums = overview.regions.iter().filter(|(name, _)| drained.is(name));
         let requests: u64 = sums.map(|(_, (requests, _))| requests.answered).sum();
-        // Rounded up, so that 0 means that no request arrives.
+        // The rate is rounded up, so that 0 means that no request arrives.
         let rate = requests.saturating_mul(1_000).div_ceil(millis(overview.covered).max(1));
+
         let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
         let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
         let arriving = match rate {
@@ -151,6 +160,7 @@ pub fn drain_notices(
             }
             Some(nodes) => format!("{arriving}, and an unknown number at {nodes}"),
         };
+
         let text = format!("region {region} is drained{by}{why}: {arriving}");
         let age = Duration::from_millis(wall.0.saturating_sub(since.0));
         let next = Next::run(format!("tradewind undrain --region {region}"));
@@ -158,6 +168,7 @@ pub fn drain_notices(
             .with_region(region.clone())
             .with_since(Some(now - age).filter(|since| *since > Moment::START))
     };
+
     drains.iter().map(notice).collect()
 }
 
@@ -173,7 +184,7 @@ pub fn unreported_nodes(
     names(in_region.filter(|node| !reporting.contains(&node.node)))
 }
 
-/// Drains that do not move the clients of all their nodes, or leave no region in service.
+/// Reports drains that have no effect at some nodes, or that leave no region in service.
 pub fn drain_problems(
     drains: &[DrainedRegion],
     ready: &[ReadyRule],
@@ -187,6 +198,7 @@ pub fn drain_problems(
             let problem = Finding::new(severity, kind, text, next.to_owned());
             problems.push(problem.with_region(region.clone()));
         };
+
         if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
             let text = format!(
                 "region {region} is drained, but the release of {older} knows neither drain nor \
@@ -195,6 +207,7 @@ pub fn drain_problems(
             let next = "update these nodes, or remove their addresses from DNS by hand";
             add(Severity::Error, ProblemKind::DrainIgnored, text, next);
         }
+
         let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
         if let Some(lacking) = names(nodes().filter(lacks_rule)) {
             let text = format!(
@@ -206,6 +219,7 @@ pub fn drain_problems(
             add(Severity::Warning, ProblemKind::DrainWithoutEffect, text, next);
         }
     }
+
     let is_drained = |node: &Hello| drains.iter().any(|drained| drained.is(&node.region));
     if let Some(node) = running(followers).next()
         && running(followers).all(is_drained)
@@ -214,10 +228,11 @@ pub fn drain_problems(
         let next = Next::run(format!("tradewind undrain --region {}", node.region));
         problems.push(Finding::new(Severity::Warning, ProblemKind::AllRegionsDrained, text, next));
     }
+
     problems
 }
 
-/// Warnings about rules that `ready` rules name, but that readiness does not depend on.
+/// Warns about entries of `ready.rules` that have no effect on readiness.
 pub fn ignored_rule_problems(
     ready: &[ReadyRule],
     required: impl Fn(&RuleId) -> Option<RequiredRule>,
@@ -237,6 +252,7 @@ pub fn ignored_rule_problems(
                 (why, "give both rules the same `nodes`".to_owned())
             }
         };
+
         let text = format!("rule {} ignores rule {id} in its ready.rules: {id} {why}", ready.id);
         let next = format!("{remedy}, or remove {id} from ready.rules");
         let problem = Finding::new(Severity::Warning, ProblemKind::ReadyRuleIgnored, text, next);
@@ -247,7 +263,7 @@ pub fn ignored_rule_problems(
 
 /// Warnings about `ready` rules whose checks an `access` filter keeps refusing.
 ///
-/// Checks that are answered are not counted, so the share of the refused ones is unknown.
+/// Successful checks are not counted, so the share of refused checks is unknown.
 pub fn refused_check_problems(
     ready: &[ReadyRule],
     traffic: &FleetTraffic,
@@ -262,6 +278,7 @@ pub fn refused_check_problems(
         if ongoing.active_seconds < MIN_REFUSED_SECONDS {
             return None;
         }
+
         let by = reason.by.as_ref()?;
         let noun = if by == rule { "rule" } else { "site" };
         let text = format!(
@@ -272,6 +289,7 @@ pub fn refused_check_problems(
             "allow the addresses of your health checkers in {noun} {by}, or exempt their path with \
              the filter's `when`"
         );
+
         let problem = Finding::new(Severity::Warning, ProblemKind::ReadyChecksRefused, text, next);
         Some(problem.with_rule(rule.clone()))
     });
@@ -293,7 +311,8 @@ fn names<'a>(nodes: impl Iterator<Item = &'a Hello>) -> Option<String> {
     (!names.is_empty()).then(|| named(&names, "nodes"))
 }
 
-/// A health checker keeps asking. Refusals in fewer different seconds are those of a stray client.
+/// Refusals must occur in this many different seconds to come from a health checker rather than a
+/// stray client.
 const MIN_REFUSED_SECONDS: u32 = 3;
 
 #[cfg(test)]

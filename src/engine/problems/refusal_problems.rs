@@ -28,22 +28,24 @@ use crate::refusals::rise::{
 };
 use crate::traffic::fleet_traffic::FleetTraffic;
 
-/// Below this share of refused requests, the recent ones are too few to find the reason.
+/// If a smaller share of the requests is refused, the whole incident is examined, because the
+/// recent refusals are too few to find the reason.
 const PARTIAL_SHARE: f64 = 0.5;
 /// A reason explains an incident if it has at least as many refusals as all others together.
 const MAIN_REASON_SHARE: f64 = 0.5;
-/// A rise is an error for this long after its commit. By then the refusals are probably intended, and
-/// it is a warning until `BLAME_PERIOD` ends.
+/// How long after its commit a rise in refusals is an error. After that the refusals are probably
+/// intended, and the rise is a warning until `BLAME_PERIOD` ends.
 pub const ERROR_PERIOD: Duration = Duration::from_secs(1_800);
-/// From this share on, refusals are judged by their clients too, and not only by their rise.
+/// At this share of refused requests, the refused clients are examined even if no rise was
+/// detected.
 const SHARE_MIN: f64 = 0.2;
-/// Fewer clients beyond a rate limit are not "most clients", even if there are no others.
+/// A rate limit must refuse at least this many clients to be reported as refusing most clients.
 const LIMITED_CLIENTS_MIN: usize = 4;
 
 /// The refusals of one rule's requests that need attention.
 struct Judged<'a> {
     rule: &'a RuleId,
-    /// The rule or site whose settings lead to them.
+    /// The rule or site whose settings cause the refusals.
     subject: &'a RuleId,
     cause: RefusalCause,
     ongoing: Ongoing,
@@ -55,20 +57,23 @@ struct Judged<'a> {
 enum Verdict<'a> {
     /// A commit has locked clients out.
     Rise(Rise<'a>),
-    /// Since this second, authentication refuses the clients that it accepted, and no commit is the cause.
+    /// Authentication has refused previously accepted clients since the given second, and no commit
+    /// is the cause.
     CredentialsRefused(u64),
     /// A rate limit refuses most clients.
     MostClientsLimited,
     /// A rate limit refuses the only clients, which have private addresses.
     OnlyClientLimited,
-    /// Since this second, refusals have replaced served requests, and no commit is the cause.
+    /// Refusals have replaced served requests since the given second, and no commit is the cause.
     Loss(u64),
     /// Nearly all requests are refused, and no recent commit is the cause.
     NearlyAll,
 }
 
-/// The rules and sites whose versions `refusal_problems` needs, the most suspicious first, and then the
-/// rules whose requests they refuse. It also uses the versions of their auth services.
+/// Returns the rules and sites whose versions `refusal_problems` needs. The refusing rules and
+/// sites come first, most suspicious first, followed by the rules whose requests they refuse.
+///
+/// `refusal_problems` also uses the versions of their auth services.
 pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
     let mut suspects: Vec<(&RuleId, f64)> = Vec::new();
     for (rule, history, reason) in traffic.refusal_reasons() {
@@ -79,18 +84,21 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
             suspects.extend([(subject, share), (rule, share - 1.0)]);
         }
     }
+
     suspects.sort_by(|one, other| other.1.total_cmp(&one.1));
     let mut seen = BTreeSet::new();
     suspects.into_iter().filter(|(id, _)| seen.insert(*id)).map(|(id, _)| id.clone()).collect()
 }
 
-/// The refusals that need attention, the worst first. Without `versions`, no commit is named.
+/// Returns the refusals that need attention, worst first. No commit is blamed if `versions` is
+/// empty.
 pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
     let reasons = traffic.refusal_reasons();
     let mut findings: Vec<Judged<'_>> = reasons
         .filter_map(|(rule, history, reason)| judge(traffic, rule, history, reason, versions, now))
         .collect();
     findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
+
     let mut groups: BTreeMap<(&RuleId, ProblemKind, Option<Revision>), Vec<usize>> =
         BTreeMap::new();
     for (index, finding) in findings.iter().enumerate() {
@@ -99,6 +107,7 @@ pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment
     }
     let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
     groups.sort();
+
     let problems = groups.iter().map(|indexes| {
         let group: Vec<&Judged<'_>> = indexes.iter().map(|index| &findings[*index]).collect();
         problem(&group, traffic, now)
@@ -106,7 +115,8 @@ pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment
     problems.collect()
 }
 
-/// The rule or site whose change can lead to these refusals; none if the node decides alone.
+/// Returns the rule or site whose settings can cause these refusals, or `None` if the node refuses
+/// by itself.
 fn subject<'a>(rule: &'a RuleId, reason: &'a RefusalReason) -> Option<&'a RuleId> {
     if reason.cause == RefusalCause::NoRule { Some(rule) } else { reason.by.as_ref() }
 }
@@ -124,22 +134,28 @@ fn judge<'a>(
     let changes = relevant_changes(versions, rule, subject, cause);
     let from = changes.first().map_or(0, |newest| effective_from(history, newest, now));
     let incident = history.incident(second(now));
+
     let is_large = |it: &Ongoing| {
         it.refused >= MIN_BASELINE
             && it.active_seconds >= MIN_ACTIVE_SECONDS
             && it.share() >= SHARE_MIN
     };
     let recent = history.ongoing(reason, from..second(now), RECENT_BAD).filter(is_large);
-    // The refusals of a smaller part of the clients take more requests to tell.
+
+    // If only some clients are refused, finding the reason takes the requests of the whole
+    // incident.
     let partial =
         incident.filter(|it| it.share < PARTIAL_SHARE && cause != RefusalCause::RateLimit);
     let all = partial
         .and_then(|it| history.ongoing(reason, from.max(it.since)..second(now), f64::INFINITY));
     let ongoing =
         all.filter(|all| all.refused >= all.all_refused * MAIN_REASON_SHARE).or(recent)?;
-    // A rule may have one partner as its only client, and scanners send no certificates.
+
+    // An expired certificate is evidence even from one client: a rule may serve a single partner,
+    // and scanners send no certificates.
     let has_expired = ongoing.auth_failure.as_deref() == Some(CERTIFICATE_EXPIRED);
-    // A ban of a few addresses is probably intended, and so is whatever has lasted for an hour.
+    // A ban of a few addresses is probably intended, and so are refusals that have lasted for an
+    // hour.
     let is_ban = !are_real_clients(&ongoing)
         && changes.first().is_some_and(|it| it.after.age < BLAME_PERIOD);
     let is_sign_in =
@@ -149,8 +165,9 @@ fn judge<'a>(
     let loss = incident
         .filter(|it| is_reason && it.is_lasting_loss() && now.since(it.began()) < BLAME_PERIOD);
     let loss = loss.map(|it| Verdict::Loss(it.since));
+
     let without_commit = match cause {
-        // A limit that stops a few clients does its job, also if a commit has just added it.
+        // A limit that stops a few clients works as intended, even if a commit has just added it.
         RefusalCause::RateLimit => Some(judge_limit(&ongoing, loss)?),
         RefusalCause::NoCredentials => None,
         _ if ongoing.share() < NEARLY_ALL || !(are_real_clients(&ongoing) || has_expired) => None,
@@ -160,6 +177,7 @@ fn judge<'a>(
         }
         _ => Some(Verdict::NearlyAll),
     };
+
     let senders = traffic
         .watch(rule)
         .and_then(|it| it.locator.locate(Symptom::Refused, second(now)).senders());
@@ -172,6 +190,7 @@ fn judge<'a>(
         now,
     )
     .map(Verdict::Rise);
+
     let verdict = match (rise, without_commit) {
         // The limit remains an error for as long as it refuses most clients.
         (Some(Verdict::Rise(rise)), Some(Verdict::MostClientsLimited))
@@ -182,23 +201,27 @@ fn judge<'a>(
         (None, Some(Verdict::NearlyAll)) => loss.unwrap_or(Verdict::NearlyAll),
         (rise, without_commit) => rise.or(without_commit).or(loss)?,
     };
+
     Some(Judged { rule, subject, cause, ongoing, incident, verdict })
 }
 
-/// Counts clients and not requests, because one abusive client can send most of the requests.
+/// Judges the refusals of a rate limit. Counts clients rather than requests, because one abusive
+/// client can send most of the requests.
 fn judge_limit<'a>(ongoing: &Ongoing, loss: Option<Verdict<'a>>) -> Option<Verdict<'a>> {
     let (refused, clients) = (ongoing.limited.refused(), ongoing.limited.clients());
     if refused >= LIMITED_CLIENTS_MIN {
         return if refused * 2 > clients { Some(Verdict::MostClientsLimited) } else { loss };
     }
+
     (refused == clients && ongoing.clients.has_private()).then_some(Verdict::OnlyClientLimited)
 }
 
-/// The problem for findings with the same subject and kind. The first one is the worst.
+/// Builds one problem from findings with the same subject and kind. `group` is sorted worst first.
 fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Finding {
     let first = group[0];
     let Judged { subject, cause, .. } = *first;
     let (share, requests) = refused_requests(group);
+
     let mut clauses = Vec::new();
     let (mut text, next) = match &first.verdict {
         Verdict::Rise(rise) => {
@@ -226,9 +249,11 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
             Next::advise("to see which clients", format!("tradewind tap --rule {subject}")),
         ),
     };
+
     if let Some(reason) = &first.ongoing.auth_failure {
         text.push_str(&format!(" (auth_failure {reason})"));
     }
+
     let watch = traffic.watch(first.rule);
     let location =
         watch.map(|it| it.locator.locate(Symptom::Refused, second(now))).unwrap_or_default();
@@ -244,27 +269,32 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         | Verdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
         _ => None,
     };
+
     let mut found = Finding { clauses, ..Finding::new(first.severity(), first.kind(), text, next) }
         .with(Role::Place, location.clauses(&[]));
     found.harm = first.incident.map(|it| it.harm);
     found.share = Some(share);
     (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
-    // The others are probably intended.
+
+    // Refusals with any other verdict are probably intended, so they are not counted as affected.
     if first.severity() == Severity::Error
         || matches!(first.verdict, Verdict::Rise(Rise { is_certain: false, .. }) | Verdict::Loss(_))
     {
         found.affected =
             group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
     }
+
     found.located(&location).about(subject).with_rules(group.iter().map(|it| it.rule))
 }
 
-/// Their share, and a text such as `40 % of the requests for shop` or `all of its requests`.
+/// Returns the share of refused requests, and a phrase such as `40 % of the requests for shop` or
+/// `all of its requests`.
 fn refused_requests(group: &[&Judged<'_>]) -> (f64, String) {
     let refused: f64 = group.iter().map(|it| it.ongoing.refused).sum();
     let requests: BTreeMap<&str, f64> =
         group.iter().map(|it| (it.rule.as_str(), it.ongoing.requests)).collect();
     let share = refused / requests.values().sum::<f64>();
+
     let Judged { rule, subject, cause, .. } = *group[0];
     let is_own = requests.len() == 1 && rule == subject && cause != RefusalCause::NoRule;
     let rules = named(&requests.into_keys().collect::<Vec<_>>(), "rules");
@@ -291,10 +321,12 @@ fn rise_text(
             "{subject} refuses {requests} {since}, which changed its auth service {service}: {why}"
         );
     }
+
     let Some(outline) = outline.as_ref().filter(|_| cause != RefusalCause::NoRule) else {
         let what = if outline.is_some() { "changed what it matches" } else { "deleted it" };
         return format!("{requests} get 404 (no rule matches) {since}, which {what}");
     };
+
     let noun = outline.noun();
     let text = format!("{noun} {subject} refuses {requests} {since}: {}", cause_text(cause));
     if let Some(share) = rise.share_before {
@@ -306,6 +338,7 @@ fn rise_text(
             "the site has no match.hosts, so it applies to every host".to_owned(),
         ));
     }
+
     text
 }
 
@@ -320,6 +353,7 @@ fn credentials_texts(
 ) -> (String, Next) {
     let text =
         format!("{subject} refuses {requests}: it no longer accepts the clients' credentials");
+
     let mut faults = auth_problems(traffic, now).into_iter();
     match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
         Some(fault) => {
@@ -350,6 +384,7 @@ fn limit_texts(
         _ => "every client address",
     };
     let text = format!("the rate limit of {subject} refuses {whom}, and {requests}");
+
     let raise = "raise `rate` in its rateLimit and apply it again";
     clauses.extend(address.map(|it| (Role::Cause, format!("all clients are counted as {it}"))));
     let advice = match address {
@@ -362,7 +397,8 @@ fn limit_texts(
     (text, Next::advise(&advice, format!("tradewind get {subject}")))
 }
 
-/// The address of the refused clients, if the rate limits of a rule or site see only one.
+/// Returns the client address if all requests that the rate limits of `subject` refuse come from
+/// one address.
 fn shared_address(
     subject: &RuleId,
     cause: RefusalCause,

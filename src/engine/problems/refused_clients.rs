@@ -1,4 +1,4 @@
-//! Clients that have reached a rate limit, for the overview: which limit refuses whom.
+//! Reports which clients each rate limit refuses, for the overview.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use crate::fleet::problem::Finding;
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
-/// Those with the most requests beyond a limit, at all nodes together.
+/// Returns notices for the clients with the most requests over a rate limit, summed over all nodes.
 pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     let mut found: BTreeMap<(&RuleId, &str, &str, bool), f64> = BTreeMap::new();
     for (_, node) in traffic.nodes(now) {
@@ -23,9 +23,11 @@ pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
             *found.entry(key).or_default() += rate;
         }
     }
+
     let mut found: Vec<_> = found.into_iter().collect();
     found.sort_by_key(|(_, rate)| Reverse(rate.round() as u64));
     found.truncate(SHOWN);
+
     let problem = |((rule, limit, client, is_dry_run), rate): ((&RuleId, _, _, bool), f64)| {
         let does = if is_dry_run { "would refuse" } else { "refuses" };
         let text = format!("the limit {limit} of {rule} {does} {client}: {rate:.0} requests/s");
@@ -37,7 +39,7 @@ pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     found.into_iter().map(problem).collect()
 }
 
-/// Clients that are named.
+/// The maximum number of clients that are reported.
 const SHOWN: usize = 3;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Regions whose targets nodes cannot reach over relays: one problem for each region and cause,
-//! however many nodes have it.
+//! Reports regions whose targets cannot be reached over relays. There is one problem for each
+//! region and cause, however many nodes are affected.
 //!
-//! Nodes report what they observe, so a rule that only nodes of the target's region use is no
-//! problem. An orchestrator adds what it knows about the nodes of the region.
+//! The problems come from the observations of nodes, so none arises if only nodes in the target's
+//! own region use a rule. An orchestrator adds its knowledge of the region's nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,8 @@ pub(super) struct Reported<'a> {
     pub(super) nodes: Vec<&'a NodeId>,
 }
 
-/// The problems that nodes have reported lately, the worst first. A node has no `regions`.
+/// Returns the relay problems that nodes have reported recently, worst first. `regions` is `None`
+/// when a node calls this function.
 pub fn relay_problems(
     traffic: &FleetTraffic,
     regions: Option<&RelayRegions<'_>>,
@@ -51,7 +52,8 @@ fn cut_off_relay(relay: &str, region: &str) -> Finding {
         .with_region(region.to_owned())
 }
 
-/// The problems on the way to the targets of one rule, named for that rule.
+/// Returns the relay problems that affect the targets of one rule, and attributes them to that
+/// rule.
 pub fn relay_problems_of_rule(
     traffic: &FleetTraffic,
     regions: &RelayRegions<'_>,
@@ -64,7 +66,8 @@ pub fn relay_problems_of_rule(
     problems(found, Some(regions), now)
 }
 
-/// The reports about the regions of a rule's targets, from the regions in which the rule applies.
+/// Returns the relay problems for the regions of a rule's targets, as reported by nodes in regions
+/// where the rule applies.
 pub(super) fn reported_for_rule<'a>(
     traffic: &'a FleetTraffic,
     rule: &Rule,
@@ -75,17 +78,20 @@ pub(super) fn reported_for_rule<'a>(
     if regions.is_empty() {
         return Vec::new();
     }
+
     reported(traffic, now, |own_region, problem| {
-        // Summaries have no labels, so those of the selector are taken to match.
+        // Summaries do not include node labels, so the selector's labels are assumed to match.
         regions.contains(&problem.region.as_str())
             && rule.nodes.selects(own_region, &rule.nodes.labels)
             && rule.allows_region(own_region, &problem.region)
     })
 }
 
-/// Whether the failures of a target say nothing about it, because all attempts at it came from regions
-/// with nodes that reach no relay of its region. Nodes of earlier releases report such failures as
-/// the target's, and so does any node for requests that were under way when the last relay died.
+/// Whether unreachable relays explain the failures of a target: all attempts came from regions with
+/// nodes that reach no relay of the target's region.
+///
+/// Nodes of earlier releases attribute such failures to the target. So does any node for requests
+/// that were in flight when the last relay died.
 pub(super) fn is_hidden_by_relays(
     target: &TargetAddress,
     overview: &Overview,
@@ -93,6 +99,7 @@ pub(super) fn is_hidden_by_relays(
     now: Moment,
 ) -> bool {
     let Some(via) = target.via.as_deref() else { return false };
+
     // Relays that refuse the requests for one target may forward those for others.
     let is_blocking = |it: &RelayProblem| {
         it.region == via && it.fault.blocks_requests() && it.fault != RelayFault::Refused
@@ -100,13 +107,15 @@ pub(super) fn is_hidden_by_relays(
     let nodes = traffic.nodes(now).map(|(_, node)| node);
     let cut_off = nodes.filter(|node| node.relay_problems.iter().any(is_blocking));
     let cut_off: BTreeSet<&String> = cut_off.map(|node| &node.region).collect();
+
     let is_witness = |(region, address): &(String, TargetAddress)| {
         address == target && !cut_off.contains(region)
     };
     !cut_off.is_empty() && !overview.flows.keys().any(is_witness)
 }
 
-/// The reports for which `is_wanted` holds, which gets the region of the reporting node.
+/// Collects the reported relay problems that `is_wanted` accepts. `is_wanted` also receives the
+/// region of the reporting node.
 pub(super) fn reported(
     traffic: &FleetTraffic,
     now: Moment,
@@ -115,7 +124,7 @@ pub(super) fn reported(
     let mut found: BTreeMap<_, Reported<'_>> = BTreeMap::new();
     for (node, summary) in traffic.nodes(now) {
         for problem in summary.relay_problems.iter().filter(|it| is_wanted(&summary.region, it)) {
-            // Nodes that miss different relays of a working region have different problems.
+            // Nodes that fail to reach different relays of a working region have separate problems.
             let is_partial = problem.fault == RelayFault::PartlyUnreachable;
             let relays = is_partial.then_some(&problem.unreachable);
             let entry = found.entry((problem.fault, &problem.region, relays));
@@ -123,11 +132,12 @@ pub(super) fn reported(
             entry.or_insert_with(first).nodes.push(node);
         }
     }
+
     found.into_values().collect()
 }
 
 impl Reported<'_> {
-    /// `fra1`, or `2 nodes (fra1, fra2)`.
+    /// Formats the nodes as `fra1` or `2 nodes (fra1, fra2)`.
     pub(super) fn node_names(&self) -> String {
         named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
     }
@@ -148,12 +158,13 @@ fn problem(
 ) -> Option<Finding> {
     let fault = reported.problem.fault;
     if let (RelayFault::PartlyUnreachable, Some(regions)) = (fault, regions) {
-        // An operator has stopped those on purpose, and the region has others.
+        // Relays that were shut down on purpose are no problem while the region has other relays.
         reported.problem.unreachable.retain(|relay| !regions.is_shut_down(&relay.node));
         if reported.problem.unreachable.is_empty() {
             return None;
         }
     }
+
     let problem = &reported.problem;
     let known = match (fault, regions) {
         (RelayFault::NoRelay, Some(regions)) => regions.missing_relay(&problem.region),
@@ -166,6 +177,7 @@ fn problem(
     let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));
     let command = (fault == RelayFault::Refused).then(|| "tradewind status".to_owned());
     let next = Next { text: next, command };
+
     let (severity, kind) = match fault {
         RelayFault::NoCertificate => (Severity::Error, ProblemKind::RelayNeedsCertificate),
         RelayFault::NoRelay => (Severity::Error, ProblemKind::RelayMissing),
@@ -175,6 +187,7 @@ fn problem(
             (Severity::Warning, ProblemKind::RelayDegraded)
         }
     };
+
     Some(
         Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
             .about(&problem.region)

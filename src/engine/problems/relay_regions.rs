@@ -1,6 +1,6 @@
-//! Why a region has no relay, or nodes cannot reach one, judged by the nodes that an orchestrator knows.
+//! Diagnoses why a region has no reachable relay, from the nodes that an orchestrator knows.
 //!
-//! A relay that has lost its stream is not taken for dead: other nodes may still reach it.
+//! A relay that has lost its stream is not considered dead, because other nodes may still reach it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ pub struct RelayRegions<'a> {
     pub closest: for<'c> fn(&str, &[&'c str]) -> Option<&'c str>,
 }
 
-/// A cause and what to do about it, both for people.
+/// The cause of a problem and the next step, as text for operators.
 pub(super) struct Diagnosis {
     pub(super) cause: String,
     pub(super) next: String,
@@ -40,13 +40,14 @@ pub fn relay_address(follower: &Follower) -> Option<SocketAddr> {
 }
 
 impl RelayRegions<'_> {
-    /// Why a region has no running relay; `None` if it may have one.
+    /// Explains why a region has no running relay. Returns `None` if a relay may be running.
     pub(super) fn missing_relay(&self, region: &str) -> Option<Diagnosis> {
         let nodes: Vec<&Follower> =
             self.followers.iter().filter(|node| node.hello.region == region).collect();
         if nodes.is_empty() {
             return Some(self.unknown_region(region));
         }
+
         let relays: Vec<&Follower> =
             nodes.iter().copied().filter(|node| relay_address(node).is_some()).collect();
         if relays.is_empty() {
@@ -60,6 +61,7 @@ impl RelayRegions<'_> {
                 ),
             });
         }
+
         relays.iter().all(|relay| relay.shut_down).then(|| Diagnosis {
             cause: "all relays of the region are shut down".to_owned(),
             next: format!(
@@ -69,8 +71,8 @@ impl RelayRegions<'_> {
         })
     }
 
-    /// The diagnosis if a relay that nodes cannot reach is known to run, because it reports to an
-    /// orchestrator. Then something between them is wrong.
+    /// Blames the network if an unreachable relay still reports to an orchestrator, and must
+    /// therefore be running.
     pub(super) fn blocked_port(&self, problem: &RelayProblem, now: Moment) -> Option<Diagnosis> {
         let is_running = |relay: &&RelayName| {
             let follower = NodeId::parse(&relay.node).and_then(|node| self.followers.get(&node));
@@ -78,6 +80,7 @@ impl RelayRegions<'_> {
             seen.is_some_and(|seen| now.since(seen) < RUNNING_WITHIN)
         };
         let RelayName { node, address } = problem.unreachable.iter().find(is_running)?;
+
         Some(Diagnosis {
             cause: format!("{}, although {node} is running", problem.cause()),
             next: format!(
@@ -96,6 +99,7 @@ impl RelayRegions<'_> {
             let mut relayed = overview.targets.keys().filter(|target| target.via.is_some());
             let target = relayed.find(|target| target.to_string() == *blamed);
             let Some(region) = target.and_then(|target| target.via.as_deref()) else { continue };
+
             let nodes = self.followers.iter().filter(|node| node.hello.region == region);
             let relays: Vec<&Follower> = nodes.filter(|it| relay_address(it).is_some()).collect();
             let is_tried_directly =
@@ -104,6 +108,7 @@ impl RelayRegions<'_> {
             {
                 continue;
             }
+
             problem.clauses.push((
                 Role::Cause,
                 format!(
@@ -114,7 +119,7 @@ impl RelayRegions<'_> {
         }
     }
 
-    /// Whether the relay of this name has ended normally, was forgotten, or has left its group.
+    /// Whether the relay `node` has shut down normally, was forgotten, or has left its group.
     pub(super) fn is_shut_down(&self, node: &str) -> bool {
         match NodeId::parse(node).and_then(|node| self.followers.get(&node)) {
             Some(relay) => {
@@ -133,6 +138,7 @@ impl RelayRegions<'_> {
             None if known.is_empty() => "no node has a region".to_owned(),
             None => format!("the fleet has {}", named(&known, "regions")),
         };
+
         Diagnosis {
             cause: format!("no node is in that region, so it has no relay ({hint})"),
             next: format!(
@@ -143,10 +149,10 @@ impl RelayRegions<'_> {
     }
 }
 
-/// `sin1`, or `2 nodes (sin1, sin2)`.
+/// Formats the nodes as `sin1` or `2 nodes (sin1, sin2)`.
 pub(super) fn names(nodes: &[&Follower]) -> String {
     named(&nodes.iter().map(|node| node.hello.node.as_str()).collect::<Vec<_>>(), "nodes")
 }
 
-/// A node reports every second, so one that is frozen is not taken to run for longer than this.
+/// A node is considered running for this long after its last report. Nodes report every second.
 const RUNNING_WITHIN: Duration = Duration::from_secs(3);

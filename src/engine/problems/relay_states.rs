@@ -13,31 +13,31 @@ use crate::fleet::problem::named;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 words! {
-    /// The state of a relay, the worst last.
+    /// The state of a relay, ordered from best to worst.
     pub enum RelayCondition {
-        /// No node reports a problem with it.
+        /// No node reports a problem with the relay.
         Live = "live",
-        /// It is being taken out of service.
+        /// The relay is being taken out of service.
         Draining = "draining",
-        /// It has shut down, or has lost its orchestrator.
+        /// The relay has shut down, or has lost its orchestrator.
         Gone = "gone",
-        /// It is connected to an orchestrator, but some nodes cannot connect to it.
+        /// The relay is connected to an orchestrator, but some nodes cannot connect to the relay.
         Unreachable = "unreachable",
     }
 }
 
-/// One relay.
+/// The identity and state of one relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayOverview {
-    /// Its name.
+    /// The name of the relay.
     pub node: NodeId,
-    /// The region that it forwards requests into.
+    /// The region into which the relay forwards requests.
     pub region: String,
-    /// Its `--relay-listen`.
+    /// The relay's `--relay-listen` address.
     pub address: SocketAddr,
-    /// How it is.
+    /// The state of the relay.
     pub state: RelayCondition,
-    /// For people; empty if nothing is wrong.
+    /// An explanation of the state for operators. Empty if nothing is wrong.
     pub detail: String,
 }
 
@@ -53,18 +53,21 @@ pub fn relay_overviews(
             missed_by.entry(&relay.node).or_default().push(node.as_str());
         }
     }
+
     let overview = |relay: &Follower| {
         let address = relay_address(relay)?;
         let (node, region) = (relay.hello.node.clone(), relay.hello.region.clone());
         let (state, detail) = condition(relay, missed_by.get(node.as_str()));
         Some(RelayOverview { node, region, address, state, detail })
     };
+
     let mut relays: Vec<RelayOverview> = followers.iter().filter_map(overview).collect();
     relays.sort_by_key(|relay| (std::cmp::Reverse(relay.state), relay.region.clone()));
     relays
 }
 
-/// For each region, the number of nodes that need its targets and reach them over no relay.
+/// Counts, for each region, the nodes that need the region's targets but cannot reach them over any
+/// relay.
 pub fn cut_off_nodes(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
     let problems = traffic.nodes(now).flat_map(|(_, summary)| &summary.relay_problems);

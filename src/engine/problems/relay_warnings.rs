@@ -16,20 +16,21 @@ use crate::fleet::followers::Follower;
 use crate::protection::warnings::Warning;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
-/// What a rule needs relays for.
+/// The parts of a rule that decide which relays it needs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RelayUse {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// Where it applies.
+    /// The nodes to which the rule applies.
     pub nodes: NodeSelector,
-    /// The regions of its targets that have `via: region` and get traffic.
+    /// The regions of the rule's targets that have `via: region` and get traffic.
     pub regions: BTreeSet<String>,
-    /// Its `balance.regions`, which may keep some nodes from those targets.
+    /// The rule's `balance.regions`, which may prevent some nodes from using the relayed targets.
     pub preferences: Vec<RegionPreference>,
 }
 
-/// The warnings about these rules. Of several rules with the same warning, the first one gets it.
+/// Returns the warnings for the `written` rules. A warning that applies to several rules is
+/// attached to the first of them.
 pub fn relay_warnings(
     written: &[RelayUse],
     regions: &RelayRegions<'_>,
@@ -43,6 +44,7 @@ pub fn relay_warnings(
             alike.entry(key).or_default().push(one);
         }
     }
+
     let mut warnings = Vec::new();
     for ((region, ..), rules) in alike {
         let others = match rules.len() - 1 {
@@ -50,6 +52,7 @@ pub fn relay_warnings(
             1 => " (the same applies to 1 more rule)".to_owned(),
             more => format!(" (the same applies to {more} more rules)"),
         };
+
         for (nodes, Diagnosis { cause, next }) in obstacles(rules[0], region, regions, traffic, now)
         {
             let text = format!(
@@ -58,10 +61,12 @@ pub fn relay_warnings(
             warnings.push((rules[0].rule.clone(), text));
         }
     }
+
     warnings
 }
 
-/// What keeps nodes that use a rule from one of its regions, each with the names of these nodes.
+/// Returns the reasons why nodes that use a rule cannot reach `region`, each with the names of the
+/// affected nodes.
 fn obstacles(
     written: &RelayUse,
     region: &str,
@@ -82,11 +87,13 @@ fn obstacles(
         .iter()
         .filter(needs_relay)
         .partition(|node| node.hello.certified_by.is_some());
+
     let mut found = Vec::new();
     if !uncertified.is_empty() {
         let problem = RelayProblem::new(RelayFault::NoCertificate, region, &written.rule, &[]);
         found.push((names(&uncertified), Diagnosis::from(&problem)));
     }
+
     if certified.is_empty() {
         return found;
     }
@@ -94,6 +101,7 @@ fn obstacles(
         found.push((names(&certified), diagnosis));
         return found;
     }
+
     let is_unreachable =
         |_: &str, it: &RelayProblem| it.fault == RelayFault::Unreachable && it.region == region;
     for mut report in reported(traffic, now, is_unreachable) {
@@ -102,5 +110,6 @@ fn obstacles(
             found.push((report.node_names(), Diagnosis::from(&report.problem)));
         }
     }
+
     found
 }

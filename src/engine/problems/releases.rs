@@ -1,4 +1,4 @@
-//! Tells operators that the fleet runs more than one release, as it does during an upgrade.
+//! Reports that the fleet runs more than one release, as it does during an upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// A notice if the connected nodes and the orchestrator, which runs `own`, differ in their releases.
+/// Returns a notice unless all connected nodes run the orchestrator's release, `own`.
 pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for follower in followers.iter().filter(|follower| follower.stream.is_some()) {
@@ -18,13 +18,15 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
             nodes.entry(&hello.program_version).or_default().push(hello.node.as_str());
         }
     }
+
     let releases = || nodes.keys().copied().chain([own]).map(split);
     let versions: BTreeSet<&str> = releases().map(|(version, _)| version).collect();
-    // A build that does not know its commit may be the same as one that does.
+    // Builds without a commit id are ignored, because they may be identical to the other builds.
     let commits: BTreeSet<&str> = releases().filter_map(|(_, commit)| commit).collect();
     if versions.len() == 1 && commits.len() <= 1 {
         return None;
     }
+
     let mut text = format!("the fleet runs mixed versions: {own} at this orchestrator");
     for (release, names) in nodes.iter().take(LISTED) {
         text.push_str(&format!(", {release} at {}", named(names, "nodes")));
@@ -32,11 +34,11 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
     if nodes.len() > LISTED {
         text.push_str(&format!(", and {} more", nodes.len() - LISTED));
     }
+
     let next = "finish the upgrade, orchestrators first; older nodes lack newer features";
     Some(Finding::new(Severity::Notice, ProblemKind::MixedVersions, text, next.to_owned()))
 }
 
-/// The most releases that the notice names.
 const LISTED: usize = 5;
 
 #[cfg(test)]

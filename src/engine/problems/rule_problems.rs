@@ -1,6 +1,7 @@
-//! The rules of which too many requests go wrong, each with its probable cause: a commit, its targets,
-//! the relays that lead to them, or what nodes lack to authenticate. Rules with the same cause are one
-//! problem.
+//! Reports rules with too many bad requests, and their probable cause.
+//!
+//! The cause may be a commit, a target, the relays on the way to a target, or something that nodes
+//! need for authentication. Rules with the same cause form one problem.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,7 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::{Rules, recoveries};
 use crate::traffic::rule_watch::RuleWatch;
 
-/// What rules are judged by.
+/// The inputs from which the problems of rules are derived.
 pub(super) struct Facts<'a> {
     pub(super) traffic: &'a FleetTraffic,
     pub(super) rules: &'a Rules,
@@ -49,16 +50,17 @@ struct Trouble<'a> {
     taken_from: Option<&'a RuleId>,
     causes: Causes<'a>,
     location: Location<'a>,
-    /// Whether the rule passes connections through, which have no status.
+    /// Whether the rule passes connections through, so that there is no HTTP status.
     is_passed: bool,
 }
 
-/// What is known to be wrong with the things that a rule depends on.
+/// The known faults of a rule's dependencies, such as targets and relays.
 #[derive(Default)]
 struct Causes<'a> {
     targets: Vec<&'a TargetAddress>,
-    /// Targets that fail only at some nodes or addresses, and the text about the first of them.
+    /// Targets that fail only at some nodes or replicas.
     partial: Vec<&'a TargetAddress>,
+    /// The description of the first target in `partial`.
     partial_text: Option<String>,
     /// A region that nodes cannot reach over relays.
     cut_off: Option<String>,
@@ -66,7 +68,8 @@ struct Causes<'a> {
     next: Option<Next>,
 }
 
-/// The rules whose edits can change what happens to the requests of this one: itself and its pools.
+/// Returns the rules whose edits can affect the requests of the rule `id`: the rule itself and its
+/// pools.
 pub fn sources<'a>(id: &'a RuleId, rules: &'a Rules) -> Vec<&'a RuleId> {
     let mut ids = vec![id];
     if let Some((_, rule)) = rules.get(id) {
@@ -77,7 +80,8 @@ pub fn sources<'a>(id: &'a RuleId, rules: &'a Rules) -> Vec<&'a RuleId> {
 }
 
 impl<'a> Facts<'a> {
-    /// The problems, and the targets that they name as a cause, each with the id of one such problem.
+    /// Returns the problems of rules, and a map from each blamed target to the id of one problem
+    /// that blames it.
     pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
         let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
         let recoveries = LazyCell::new(|| recoveries(self.traffic, self.rules));
@@ -92,14 +96,18 @@ impl<'a> Facts<'a> {
                 let change = self.edit_before(id, watch, symptom, &incident);
                 self.trouble((id, watch), symptom, incident, change)
             });
+
             let taken = moved_traffic::takeover(self, id).and_then(|it| {
-                // Failures are certain by themselves.
+                // Failures are certain even without a drop at the former rule.
                 let is_certain = it.incident.is_certain || it.symptom == Symptom::Failed;
                 let incident = Incident { is_certain, ..it.incident };
                 let trouble = self.trouble((id, watch), it.symptom, incident, Some(it.change))?;
                 Some(Trouble { taken_from: Some(it.from), ..trouble })
             });
             let Some(worst) = taken.into_iter().chain(own).min_by(Trouble::order) else { continue };
+
+            // Rules are grouped by their commit, or else by their cause. A rule with neither stays
+            // alone.
             let revision = worst.change.map(|change| change.after.revision);
             let Causes { targets, clauses, .. } = &worst.causes;
             let text = clauses.concat();
@@ -129,15 +137,16 @@ impl<'a> Facts<'a> {
         let explained: Vec<_> = all().filter_map(|it| it.taken_from).collect();
         let mut found = moved_traffic::ended(self, &explained);
         for mut group in groups.into_values() {
-            // Not by their rates: rules with similar traffic would take turns in the text.
+            // Sorting by rate would make rules with similar traffic alternate in the text.
             group.sort_by_key(|it| (it.severity, is_muted(it), it.id));
             found.extend(Finding::each(&group, finding));
         }
+
         (found, blamed)
     }
 
-    /// Whether a target has failed other rules along with this one, and has since served them for a while. A
-    /// quiet rule would otherwise remain an error until its next request.
+    /// Whether a target of the rule has recovered since the incident, as the requests of other
+    /// rules show. A quiet rule would otherwise remain an error until its next request.
     fn has_target_back(
         &self,
         id: &RuleId,
@@ -181,6 +190,7 @@ impl<'a> Facts<'a> {
         let rule = self.rules.get(id).map(|(_, rule)| &**rule);
         let location = watch.locator.locate(symptom, second(self.now));
         let causes = rule.map(|rule| self.causes(id, rule, symptom, &location)).unwrap_or_default();
+
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.clauses.is_empty();
         let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
@@ -191,12 +201,15 @@ impl<'a> Facts<'a> {
                 || symptom == Symptom::Rejected
                     && broken_path
                         .is_some_and(|path| is_rejected_write(path, watch.rejected_with)));
-        // That rules out a scanner. But each sign-in begins with a 401.
+
+        // Many senders rule out a scanner. A 401 is no evidence, because each sign-in begins with
+        // one.
         let hits_many = location.senders() == Some(Senders::Many)
             && location.value(Dimension::Status) != Some("401");
         let is_loss = is_massive || incident.is_lasting_loss() || is_broken_path;
 
-        // Clients cause most of these symptoms themselves, and services choose the others.
+        // Most symptoms need strong evidence to be an error, because clients may cause them or the
+        // service may intend them.
         let severity = match symptom {
             Symptom::Rejected | Symptom::Redirected | Symptom::Empty if is_outage => {
                 Severity::Error
@@ -221,7 +234,8 @@ impl<'a> Facts<'a> {
             _ => Severity::Warning,
         };
 
-        // On a quiet site, the others may have been served at another node, or may not have come yet.
+        // On a quiet site, other clients may have been served at another node, or may not have
+        // arrived yet.
         incident.harm.is_of_one_client = !is_broken_path
             && match location.senders() {
                 Some(Senders::OneAmongOthers) => true,
@@ -230,6 +244,7 @@ impl<'a> Facts<'a> {
                 }
                 Some(Senders::Many) | None => false,
             };
+
         Some(Trouble {
             id,
             symptom,
@@ -268,6 +283,7 @@ impl<'a> Facts<'a> {
         addresses.sort_by_key(|it| self.faults.get(it).is_some_and(|fault| !fault.fails_requests));
         for address in addresses {
             let Some(fault) = self.faults.get(address) else { continue };
+
             let can_be_partial =
                 matches!(symptom, Symptom::Failed | Symptom::Abandoned | Symptom::Slow);
             if fault.is_partial() && can_be_partial && !is_of_path {
@@ -276,10 +292,12 @@ impl<'a> Facts<'a> {
                 }
                 causes.partial.push(address);
             }
+
             // A target that gets no requests is not the reason why one path fails.
             if !fault.explains(id, symptom) || is_of_path && !fault.fails_requests {
                 continue;
             }
+
             if causes.targets.len() < NAMED_CAUSES {
                 causes.clauses.push(format!("{address} {}", fault.text));
             }
@@ -288,9 +306,11 @@ impl<'a> Facts<'a> {
             }
             causes.targets.push(address);
         }
+
         if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {
             causes.clauses.push(format!("likewise {}", plural(more, "more target")));
         }
+
         if symptom != Symptom::Failed {
             if let [only] = rule.targets()
                 && location.origin().is_none()
@@ -300,11 +320,13 @@ impl<'a> Facts<'a> {
             }
             return causes;
         }
+
         self.add_obstacles(id, rule, &mut causes);
         causes
     }
 
-    /// Adds what keeps the requests of a rule from its targets.
+    /// Adds the causes that keep requests from reaching any target: relays, `limits.maxInFlight`
+    /// and authentication faults.
     fn add_obstacles(&self, id: &RuleId, rule: &Rule, causes: &mut Causes<'a>) {
         let relays = reported_for_rule(self.traffic, rule, self.now).into_iter();
         for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
@@ -313,6 +335,7 @@ impl<'a> Facts<'a> {
             causes.cut_off.get_or_insert_with(|| region.clone());
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());
         }
+
         if let Some(by) =
             self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
         {
@@ -320,6 +343,7 @@ impl<'a> Facts<'a> {
             let advice = "raise that limit, unless the targets have become slow";
             causes.next.get_or_insert_with(|| Next::advise(advice, format!("tradewind get {by}")));
         }
+
         if let Some(auth) = auth_problems::blocking_rule(self.traffic, id, self.now) {
             causes.clauses.push(auth.cause());
             causes.next.get_or_insert_with(|| auth.next_step().into());
@@ -337,22 +361,26 @@ fn is_total_loss(
     let was_serving =
         watch.last_served.is_some_and(|last| last.abs_diff(incident.since) <= MIN_SILENCE);
     let is_sudden = incident.is_collapse() || incident.is_lasting_loss() && was_serving;
-    // A health check may still succeed. A path without a good past may be a new link that is meant to redirect.
+
+    // A health check may still succeed, so a smaller loss is enough for a broken path. A path that
+    // has never worked may be a new link that is meant to redirect.
     let is_total = if is_broken_path {
         incident.lost >= MASSIVE_SHARE
     } else {
         incident.lost >= NEARLY_ALL
             && watch.last_served.is_none_or(|last| last + 2 * MIN_SILENCE <= incident.last)
     };
+
     is_sudden && is_total && matches!(location.senders(), None | Some(Senders::Many))
 }
 
-/// Whether a broken path is one like a payment hook, and has not been removed or limited on purpose.
+/// Whether a broken path receives `POST` requests, like a payment webhook, and its status does not
+/// suggest an intended removal or rate limit.
 fn is_rejected_write(path: &str, status: u16) -> bool {
     path.starts_with("POST ") && !matches!(status, 404 | 410 | 429)
 }
 
-/// The problem of rules with the same cause.
+/// Builds one problem for rules with the same cause.
 fn finding(group: &[Trouble<'_>]) -> Finding {
     let first = &group[0];
     let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
@@ -392,6 +420,7 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
         .with(Role::Evidence, first.taken_from.map(|from| format!("{from} served them before")))
         .with(Role::Place, place)
         .with(Role::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
+
     found.affected = affected;
     found.harm = Some(first.incident.harm);
     found.rule = Some(first.id.clone());
@@ -400,6 +429,7 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
     found.since = group.iter().map(|it| it.incident.began()).min();
     found.cut_off.clone_from(&first.causes.cut_off);
     found.share = Some(Incident::common_share(&incidents));
+
     if has_one_origin {
         found = found.located(&first.location);
     }
@@ -409,17 +439,18 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
     found
         .host
         .take_if(|host| group.iter().any(|it| it.location.value(Dimension::Host) != Some(host)));
+
     found.with_rules(group.iter().map(|it| it.id))
 }
 
-/// The highest median latency of a rule from any region, and what that usually is, in milliseconds.
+/// Returns the latest and the usual median latency from the rule's slowest region, in milliseconds.
 fn slowest(watch: &RuleWatch) -> (f64, f64) {
     let medians = watch.medians.iter().map(|(_, it)| (it.last_ms, it.usual_ms));
     medians.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap_or_default()
 }
 
 impl Trouble<'_> {
-    /// The worst first. Slow responses come after those that are wrong.
+    /// Sorts the worst trouble first. Slow responses come after wrong responses.
     fn order(&self, other: &Self) -> std::cmp::Ordering {
         let rank = |it: &Self| (it.severity, it.taken_from.is_none(), it.symptom == Symptom::Slow);
         rank(self).cmp(&rank(other)).then(other.incident.rate.total_cmp(&self.incident.rate))
@@ -440,6 +471,7 @@ impl Trouble<'_> {
         let commonest = self.location.value(Dimension::Status).and_then(|it| it.parse().ok());
         let failed_with = commonest.unwrap_or(self.watch.failed_with);
         let rejected_with = commonest.unwrap_or(self.watch.rejected_with);
+
         match self.symptom {
             Symptom::Failed if self.is_passed => "fail".into(),
             Symptom::Failed if failed_with == 0 => {
@@ -483,6 +515,7 @@ impl Trouble<'_> {
         let mut tap = format!("tradewind tap --rule {}", self.id);
         tap.extend((self.symptom == Symptom::Failed).then_some(" --status 5xx"));
         tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
+
         let is_answered =
             matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
         let advice =
@@ -502,17 +535,18 @@ impl Trouble<'_> {
                 }
                 _ => "to see their targets and paths".to_owned(),
             };
+
         Next::advise(&advice, tap)
     }
 }
 
 /// From this share of bad requests on, a few odd clients no longer explain a symptom.
 const MASSIVE_SHARE: f64 = 0.5;
-/// Browsers cancel fewer requests than this by themselves.
+/// The share of cancelled requests that normal browser behaviour does not reach.
 const UNUSUAL_CANCELLED_SHARE: f64 = 0.15;
-/// Targets and regions that are named as the cause.
+/// The maximum number of targets, and of regions, that a problem names as its cause.
 const NAMED_CAUSES: usize = 2;
-/// The default time for a response head.
+/// The default timeout for a response head.
 const TIMEOUT_SECONDS: u64 = 60;
-/// Below this latency, in milliseconds, a slow rule is no error.
+/// The latency below which a slow rule is only a warning.
 const UNBEARABLE_MS: f64 = 1_000.0;

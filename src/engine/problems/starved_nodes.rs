@@ -1,4 +1,5 @@
-//! Nodes that lack CPU time. All targets seem slow to them, so they are named instead of those.
+//! Finds nodes that lack CPU time. All targets seem slow to such a node, so the node is blamed
+//! instead of the targets.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 
 pub(super) const ADVICE: &str = "give the node more cores or a higher CPU limit, or add nodes";
 
-/// Such as `fra1 lacks CPU time`, if the bad requests of a rule are at such nodes.
+/// Returns a cause such as `fra1 lacks CPU time` if the bad requests of a rule occur at starved
+/// nodes.
 pub(super) fn of_rule(
     traffic: &FleetTraffic,
     id: &RuleId,
@@ -38,7 +40,8 @@ pub(super) fn of_rule(
     (!starved.is_empty()).then(|| text(&starved))
 }
 
-/// The starved nodes that have most requests of their regions, and so decide the latencies from there.
+/// Returns the starved nodes of each region in which they handle most requests, and therefore
+/// dominate the measured latencies.
 pub(super) fn by_region(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, Vec<&NodeId>> {
     let mut regions: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for (node, last) in traffic.nodes(now) {
@@ -59,7 +62,8 @@ pub(super) fn finding(nodes: &[&NodeId]) -> Finding {
         .with_nodes(nodes.iter().copied())
 }
 
-/// The starved ones of these nodes, if they have at least half of these requests.
+/// Returns the starved nodes among `nodes` if they handle at least half of the requests, and
+/// otherwise no nodes.
 fn if_prevailing<'a>(
     traffic: &FleetTraffic,
     nodes: impl IntoIterator<Item = (&'a NodeId, u64)>,

@@ -2,7 +2,7 @@
 //!
 //! Processes are not tracked one by one: a source is live while any of its processes works, so
 //! replicas, restarts and rolling updates need no special case. Only a source that is registered in
-//! the ledger can be silent. Any other is forgotten when its heartbeats end.
+//! the ledger can be silent. An unregistered source is forgotten when its heartbeats end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,36 +43,36 @@ struct Heard {
 pub struct TooManySources;
 
 words! {
-    /// The state of a source, the worst last.
+    /// The state of a source, ordered from best to worst.
     pub enum SourceState {
         /// A process has worked within the timeout.
         Live = "live",
-        /// Its processes have reported nothing but failures for the timeout.
+        /// The source's processes have reported only failures for the whole timeout.
         Failing = "failing",
         /// No process has reported within the timeout.
         Silent = "silent",
     }
 }
 
-/// What is known about one source.
+/// The status of one source of `sync`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceStatus {
-    /// The prefix of the ids of its rules.
+    /// The id prefix of the source's rules.
     pub prefix: String,
-    /// Which source.
+    /// The identity and the heartbeat timeout of the source.
     pub source: SyncSource,
-    /// How it is.
+    /// The state of the source.
     pub state: SourceState,
-    /// None if this orchestrator has had no heartbeat since it started.
+    /// When the last heartbeat arrived. `None` if none has arrived since this orchestrator started.
     pub last_heard: Option<Moment>,
-    /// Since when the rules may be out of date.
+    /// The time since which the rules may be out of date.
     pub since: Moment,
     /// The failure in the last heartbeat.
     pub failure: Option<SyncFailure>,
 }
 
 impl SyncSources {
-    /// No heartbeat has arrived yet. Registered sources get their timeout from `now` on.
+    /// Creates an empty set of heartbeats. The timeouts of registered sources start at `now`.
     pub fn new(now: Moment) -> SyncSources {
         SyncSources { started: now, heard: BTreeMap::new() }
     }
@@ -93,6 +93,7 @@ impl SyncSources {
         if markers.has_other_owner(&source) {
             return Ok(());
         }
+
         let limit = if markers.is_owned_by(&source) { MAX_SOURCES } else { MAX_WITHOUT_RULES };
         if !self.heard.contains_key(&prefix) && self.heard.len() >= limit {
             self.heard.retain(|_, heard| !heard.is_silent(now));
@@ -100,6 +101,7 @@ impl SyncSources {
                 return Err(TooManySources);
             }
         }
+
         let worked = match self.heard.get(&prefix) {
             Some(before) if failure.is_some() && before.is_of(&source) => before.worked,
             _ => now,
@@ -108,7 +110,7 @@ impl SyncSources {
         Ok(())
     }
 
-    /// The warnings of the live sources. Those of the others may be out of date.
+    /// Returns the warnings of live sources. The warnings of other sources may be out of date.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn warnings(&self, statuses: &[SourceStatus]) -> Vec<Finding> {
         let mut findings = Vec::new();
@@ -125,8 +127,9 @@ impl SyncSources {
         findings
     }
 
-    /// A problem for each flag that the address lists of a source rely on, and that connected nodes
-    /// lack. Such a node takes the load balancer for the client, and a list may allow that one.
+    /// Returns a problem for each flag that a source's address lists need, and that connected nodes
+    /// lack. Such a node mistakes the load balancer for the client, and a list may allow the
+    /// balancer's address.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn missing_node_flags(&self, statuses: &[SourceStatus], nodes: &Followers) -> Vec<Finding> {
         let mut findings = Vec::new();
@@ -136,6 +139,7 @@ impl SyncSources {
             let Some(SourceStatus { prefix, .. }) = statuses.iter().find(needs_it) else {
                 continue;
             };
+
             let connected = || nodes.iter().filter(|it| it.stream.is_some());
             let names = |state| {
                 let nodes = connected().filter(|it| it.balancer.map(has) == state);
@@ -146,6 +150,7 @@ impl SyncSources {
                 (_, older) if older.is_empty() => continue,
                 (_, older) => (Severity::Warning, "may be missing, and is not reported,", older),
             };
+
             let text = format!(
                 "the address lists in the rules {prefix}* may admit everybody: ingress-nginx got the \
                  client's address from a load balancer, but {flag} {state} at {}",
@@ -160,11 +165,15 @@ impl SyncSources {
                 Finding::new(severity, ProblemKind::BalancerNotTrusted, text, next).about(flag),
             );
         }
+
         findings
     }
 
-    /// All sources, the worst first. `registered` has each prefix with a heartbeat marker, and when
-    /// that was written if it was after the start. `markers` reads the markers of a prefix.
+    /// Returns the status of all sources, worst first.
+    ///
+    /// `registered` maps each prefix with a heartbeat marker to the time at which the marker was
+    /// written, or to `None` if that was before the orchestrator started. `markers` reads the
+    /// markers of a prefix.
     pub fn statuses(
         &self,
         registered: &BTreeMap<String, Option<Moment>>,
@@ -184,6 +193,7 @@ impl SyncSources {
                 }
             }
         };
+
         let mut statuses: Vec<SourceStatus> = prefixes.into_iter().filter_map(status).collect();
         statuses.sort_by_key(|status| std::cmp::Reverse(status.state));
         statuses
@@ -207,6 +217,7 @@ impl Heard {
         } else {
             (SourceState::Live, self.worked)
         };
+
         SourceStatus {
             prefix: prefix.to_owned(),
             source: self.source.clone(),
@@ -218,7 +229,7 @@ impl Heard {
     }
 }
 
-/// The status of a registered source whose first heartbeat has been expected `since` then.
+/// The status of a registered source that has sent no heartbeat yet. Its timeout starts at `since`.
 fn not_heard(prefix: &str, source: SyncSource, since: Moment, now: Moment) -> SourceStatus {
     let is_overdue = now.since(since) >= source.timeout;
     let state = if is_overdue { SourceState::Silent } else { SourceState::Live };
@@ -233,7 +244,7 @@ fn not_heard(prefix: &str, source: SyncSource, since: Moment, now: Moment) -> So
 }
 
 impl SourceStatus {
-    /// What is wrong, for people; empty if nothing is.
+    /// Describes the source's problem for operators. Empty if nothing is wrong.
     pub fn detail(&self, now: Moment) -> String {
         let time = span(now.since(self.since));
         match (self.state, &self.failure) {
@@ -254,6 +265,7 @@ impl SourceStatus {
         let SourceStatus { prefix, source, .. } = self;
         let command = format!("`sync {}`", source.kind.as_str());
         let correction = self.failure.as_ref().map(|failure| failure.next.as_str());
+
         let (kind, what, next) = match self.state {
             SourceState::Live => return None,
             SourceState::Failing => {
@@ -274,6 +286,7 @@ impl SourceStatus {
                 (ProblemKind::SyncSilent, "has stopped or is cut off".to_owned(), next)
             }
         };
+
         // A failure may concern only the TLS Secrets or the published addresses.
         let is_partial =
             source.kind == SourceKind::Kubernetes && self.state == SourceState::Failing;
@@ -292,7 +305,7 @@ pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Finding> {
     statuses.iter().filter_map(|one| one.problem(now)).collect()
 }
 
-/// A flag of nodes, its value in the chart, and whether settings have it.
+/// A flag of nodes, its key in the Helm chart, and a function that tests whether the flag is set.
 type BalancerFlag = (&'static str, &'static str, fn(BalancerSettings) -> bool);
 
 const BALANCER_FLAGS: [BalancerFlag; 2] = [

@@ -17,10 +17,11 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 use crate::traffic::rule_target::TargetPlace;
 
-/// From this many targets on, those with the same fault are shown as one problem.
+/// The minimum number of targets with the same fault that are shown as one problem.
 const MANY: usize = 3;
 
-/// The problems of the targets. Those that are `blamed` are parts of the problems with those ids.
+/// Returns the problems of targets. The problem of a target in `blamed` becomes part of the problem
+/// whose id is stored there.
 pub(super) fn findings(
     faults: &TargetFaults<'_>,
     blamed: &BTreeMap<&TargetAddress, String>,
@@ -41,7 +42,7 @@ pub(super) fn findings(
     let users = users(faults, traffic, rules, now);
     let mut found = Vec::new();
     for ((.., whole), mut same) in alike {
-        // The text is about the first one, and the latest is the news.
+        // The text describes the first target, so the most recent fault goes first.
         same.sort_by_key(|(_, fault)| Reverse(fault.since));
         for group in same.chunks(if same.len() < MANY { 1 } else { same.len() }) {
             found.extend(Finding::each(group, |some| Finding {
@@ -50,18 +51,19 @@ pub(super) fn findings(
             }));
         }
     }
+
     found
 }
 
-/// The rules of a target with a fault, and what it does to them.
+/// The rules that use a faulty target, and how the fault affects them.
 #[derive(Default)]
 struct Users<'a> {
     rules: Vec<&'a RuleId>,
     region: Option<&'a String>,
-    /// Whether one of them, which is not muted, has no other target that works.
+    /// Whether at least one of the rules is not muted and has no working target.
     is_last_target: bool,
     fails_check: bool,
-    /// The failed attempts of the rule that has had the most.
+    /// The harm to the rule with the most failed attempts.
     harm: Harm,
 }
 
@@ -102,6 +104,7 @@ fn users<'a>(
             }
         }
     }
+
     all
 }
 
@@ -141,6 +144,7 @@ fn finding(
     found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
     found.is_of_last_target = users.is_last_target;
     found.harm = (fault.kind == FaultKind::Unreachable && !users.fails_check).then_some(users.harm);
+
     let rules = same.iter().flat_map(|(address, _)| &all_users[address].rules);
     found
         .with_rules(rules.copied())

@@ -1,4 +1,4 @@
-//! What is wrong with single targets.
+//! Finds the faults of individual targets.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,42 +24,42 @@ use crate::traffic::window::WINDOW;
 const PASSED_HANDSHAKE: &str =
     "fails the TLS handshake, which passthrough (`ssl-passthrough` on an Ingress) leaves to it";
 
-/// By target.
+/// The worst fault of each target.
 pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
 
 /// What is wrong with a target.
 pub struct Fault<'a> {
     pub(super) kind: FaultKind<'a>,
-    /// What follows the URL.
+    /// The description of the fault, worded to follow the target's URL.
     pub text: String,
-    /// Since when, if that is known.
+    /// When the fault began, if known.
     pub since: Option<Moment>,
     pub(super) fails_requests: bool,
-    /// Requests a second.
+    /// The affected requests per second.
     pub(super) affected: f64,
-    /// The advice if a hash gives the target far more than its share.
+    /// Advice for the operator if hash balancing sends the target far more than its share.
     pub(super) hot_key: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FaultKind<'a> {
     Unreachable,
-    /// It rejects the requests of this rule.
+    /// The target rejects the requests of the given rule.
     Rejects(&'a RuleId),
-    /// Its last addresses still serve.
+    /// The target's name no longer resolves, but its last addresses still serve.
     NameGone,
     Ejected,
-    /// Some of its addresses are out of use.
+    /// Some of the target's replicas are out of use.
     Replicas,
-    /// It has taken itself out of service, and others serve its rules.
+    /// The target has taken itself out of service, and other targets serve its rules.
     Planned,
-    /// Some nodes reach it only through relays.
+    /// Some nodes reach the target only through relays.
     Fallback,
     Slow,
 }
 
 impl FaultKind<'_> {
-    /// The severity, the kind and the next step of its problem.
+    /// Returns the severity, the problem kind and the next step for this fault.
     pub(super) fn problem(self, address: &TargetAddress) -> (Severity, ProblemKind, String) {
         let (kind, next) = match self {
             FaultKind::Unreachable => (
@@ -93,6 +93,7 @@ impl FaultKind<'_> {
                 (ProblemKind::TargetSlow, format!("check the load of the service at {address}"))
             }
         };
+
         (
             if self == FaultKind::Unreachable { Severity::Error } else { Severity::Warning },
             kind,
@@ -102,7 +103,8 @@ impl FaultKind<'_> {
 }
 
 impl Fault<'_> {
-    /// Whether only some nodes or replicas have it, so that the target as a whole is not to blame.
+    /// Whether the fault affects only some nodes or replicas, so that the target as a whole is not
+    /// to blame.
     pub(super) fn is_partial(&self) -> bool {
         matches!(self.kind, FaultKind::Ejected | FaultKind::Replicas | FaultKind::Fallback)
     }
@@ -111,7 +113,7 @@ impl Fault<'_> {
         self.kind == FaultKind::Slow
     }
 
-    /// Whether it can be why requests go wrong in this way.
+    /// Whether the fault can cause `symptom` in the requests of `rule`.
     pub(super) fn explains(&self, rule: &RuleId, symptom: Symptom) -> bool {
         match self.kind {
             FaultKind::Unreachable => {
@@ -205,6 +207,7 @@ pub fn faults<'a>(
             );
         }
     }
+
     faults
 }
 
@@ -234,17 +237,19 @@ fn passthrough_targets(rules: &Rules) -> BTreeSet<&TargetAddress> {
     passing.flat_map(|(_, rule)| rule.targets()).map(|target| &target.address).collect()
 }
 
-/// The kind and the text for a target of which some replicas are out of use.
+/// Returns the kind and the text of the fault if some replicas of a target are out of use.
 fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(FaultKind<'static>, String)> {
     let unused = rows.iter().filter(|(_, nodes)| !nodes.is_empty());
     let addresses: Vec<String> = unused.map(|(address, _)| address.to_string()).collect();
     if addresses.is_empty() {
         return None;
     }
+
     let is_planned = |nodes: &Vec<_>| {
         nodes.is_empty() || nodes.iter().any(|(_, it)| *it == ReplicaFault::Planned)
     };
     let kind = if rows.values().all(is_planned) { FaultKind::Planned } else { FaultKind::Replicas };
+
     let nodes = node_names(&rows.values().flatten().map(|(node, _)| *node).collect());
     let listed = named(&Vec::from_iter(addresses.iter().map(String::as_str)), "addresses");
     Some((
@@ -261,7 +266,8 @@ fn node_names(nodes: &BTreeSet<&NodeId>) -> String {
     named(&Vec::from_iter(nodes.iter().map(|node| node.as_str())), "nodes")
 }
 
-/// The targets of the rules that fail, or have no working target. Their downtime is never harmless.
+/// Returns the targets of rules that fail or have no working target. The downtime of such a target
+/// is never harmless.
 fn indispensable<'a>(
     overview: &Overview,
     traffic: &FleetTraffic,
@@ -272,6 +278,7 @@ fn indispensable<'a>(
         let state = overview.targets.get(&target.address).map(|it| &it.state);
         target.weight > 0 && !matches!(state, Some(TargetState::Unreachable { .. }))
     };
+
     let unserved = rules.iter().filter(|(id, (_, rule))| {
         let watch = traffic.watch(id).into_iter();
         let fails =
@@ -283,8 +290,10 @@ fn indispensable<'a>(
     unserved.flat_map(|(_, (_, rule))| rule.targets()).map(|it| &it.address).collect()
 }
 
-/// Targets at which requests hang, with since when: those that a rule has alone, and that end no attempt.
-/// Nodes cannot eject them, and the problem is reported for the rule.
+/// Returns the targets at which requests hang, and when the hang began.
+///
+/// Such a target is the only target of a rule, and completes no attempt. Nodes cannot eject it, and
+/// the problem is reported for the rule.
 pub fn hanging<'a>(
     overview: &Overview,
     traffic: &FleetTraffic,
@@ -302,7 +311,8 @@ pub fn hanging<'a>(
     sole.collect()
 }
 
-/// The targets that reject what others in their region serve. A scanner reaches all of those alike.
+/// Finds targets that reject requests while the rule's other targets in the same region serve them.
+/// A scanner cannot explain that, because it reaches all targets alike.
 fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> TargetFaults<'a> {
     let mut faults = TargetFaults::new();
     for (id, (version, rule)) in rules {
@@ -330,6 +340,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             });
             let serves: Vec<bool> = siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED).collect();
             let serving = serves.iter().filter(|serves| **serves).count();
+
             if serving > 0 && serving as f64 >= serves.len() as f64 * MIN_SERVING_SIBLINGS {
                 let status = traffic.watch(id).map_or(0, |watch| watch.rejected_with);
                 let answer =
@@ -347,10 +358,13 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             }
         }
     }
+
     faults
 }
 
-/// Unless this share of the other targets serves, the requests are at fault and not one target.
+/// The share of the other targets that must serve requests before one target is blamed. Below this
+/// share, the requests themselves are at fault.
 const MIN_SERVING_SIBLINGS: f64 = 0.5;
-/// A target rejects at least this share, and serves as much.
+/// The share of its requests that a target must reject to be faulty. Another target must serve the
+/// same share to be considered healthy.
 const REJECTED: f64 = 0.8;

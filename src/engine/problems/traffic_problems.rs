@@ -1,6 +1,7 @@
-//! What needs attention in the traffic of the fleet: in its rules, its targets and at its nodes.
+//! Collects the problems in the fleet's traffic at rules, targets and nodes.
 //!
-//! A target that fails is named with the rule that fails for it, or by itself where its rules have others.
+//! A failing target is reported with the rule that it breaks, or by itself if its rules have other
+//! targets.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +24,8 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_watch::NodeWatch;
 use crate::traffic::overview::{Overview, Rules};
 
-/// Everything that is wrong with traffic, what affects most requests first. A commit in `versions` is
-/// named if it came just before.
+/// Returns all traffic problems, starting with those that affect the most requests. A commit in
+/// `versions` is blamed if it came just before a problem.
 pub fn traffic_problems(
     overview: &Overview,
     traffic: &FleetTraffic,
@@ -34,6 +35,7 @@ pub fn traffic_problems(
 ) -> Vec<Finding> {
     let mut faults = target_problems::faults(overview, traffic, rules, now);
     let starved = excuse_slow_targets(&mut faults, overview, traffic, now);
+
     let (mut found, blamed) = Facts { traffic, rules, versions, faults: &faults, now }.findings();
     found.extend(failing_nodes(&found));
     found.extend(starved);
@@ -63,18 +65,22 @@ fn excuse_slow_targets(
         if !fault.is_slowness() {
             return true;
         }
+
         let has_used_it =
             |region: &str| overview.flows.contains_key(&(region.to_owned(), (*address).clone()));
         let Some((_, of_region)) = starved.iter().find(|(region, _)| has_used_it(region)) else {
             return true;
         };
+
         nodes.extend(of_region);
         false
     });
+
     Finding::each(&Vec::from_iter(nodes), starved_nodes::finding)
 }
 
-/// The nodes at which alone a rule fails, as parts of that rule's problem.
+/// Returns a finding for each node to which the failures of a rule are limited. The finding is part
+/// of the rule's problem.
 fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
     let mut found = BTreeMap::new();
     for whole in of_rules
@@ -97,6 +103,7 @@ fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
             },
         );
     }
+
     found.into_values().collect()
 }
 
@@ -107,7 +114,8 @@ fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
     of_nodes(traffic, |node| node.shed.incident(second), ProblemKind::NodeOverloaded, what, advice)
 }
 
-/// Nodes whose requests no longer reach any rule, as after a change in front of them.
+/// Reports nodes whose requests no longer reach any rule, for example after a change at a load
+/// balancer.
 fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
     let malformed = (
         "requests are refused as malformed",
@@ -117,6 +125,7 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
         "requests match no rule, and get 404",
         "check which Host the load balancer or CDN sends; `tradewind tap --status 404` shows it",
     );
+
     [(true, malformed), (false, unknown)].into_iter().flat_map(
         move |(are_malformed, (what, advice))| {
             let incident = |node: &NodeWatch| {
@@ -128,7 +137,7 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
     )
 }
 
-/// Nodes at which clients do not get as far as a request.
+/// Reports nodes at which connections are refused, or fail before the first request.
 fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
     let what = "connections are closed at once, because --max-connections or the limit of open files is reached, \
         or the CPU cannot keep up with TLS handshakes";
@@ -140,6 +149,7 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
         what,
         "raise these limits, or add capacity; the node's log names the cause",
     );
+
     let failing = ConnectionFault::ALL.into_iter().flat_map(move |fault| {
         let incident = |node: &NodeWatch| {
             let incident = node.unusable.incident(second).filter(|_| node.fault == Some(fault));
@@ -149,16 +159,18 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
             "the node's log names clients and errors; check the certificates and the load balancer";
         let what = format!("connections {}", fault.as_str());
         let mut found = of_nodes(traffic, incident, ProblemKind::ConnectionsFail, &what, advice);
-        // Scanners try out protocols and ciphers.
+
+        // Failed handshakes are only a warning, because scanners try out protocols and ciphers.
         if fault == ConnectionFault::Handshake {
             found.iter_mut().for_each(|it| it.severity = Severity::Warning);
         }
         found
     });
+
     full.into_iter().chain(failing)
 }
 
-/// The problems of the nodes with such an incident.
+/// Returns a problem for each node for which `incident` finds an incident.
 fn of_nodes(
     traffic: &FleetTraffic,
     incident: impl Fn(&NodeWatch) -> Option<Incident>,
@@ -172,6 +184,7 @@ fn of_nodes(
         let since = incidents.iter().map(Incident::began).min();
         let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
         let (affected, part) = Incident::together(&incidents);
+
         let text = format!("{}: {part} {what}", named(&names, "nodes"));
         let next = Next::advise(advice, "tradewind top");
         let found = Finding {
@@ -183,7 +196,8 @@ fn of_nodes(
     })
 }
 
-/// Without earlier responses, a service that hangs cannot be told from one that only has long polls.
+/// Reports rules whose clients all leave without a response. These are only notices: without
+/// earlier responses, a hanging service looks the same as a service with only long polls.
 fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     let mut rules = traffic.recent_unanswered(now).rules;
     rules.retain(|id, left| {
@@ -191,6 +205,7 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> V
             && overview.rules.get(id).is_none_or(|it| it.requests.answered == 0)
     });
     traffic.rules_with_incidents(now).for_each(|id| _ = rules.remove(id));
+
     Finding::each(&Vec::from_iter(rules.keys()), |ids| {
         let first = ids[0];
         let names: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
@@ -199,6 +214,7 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> V
             "unless these are long polls, check the targets",
             format!("tradewind tap --rule {first}"),
         );
+
         let mut found = Finding::new(Severity::Notice, ProblemKind::NoResponses, text, next);
         found.rule = Some(first.clone());
         found.with_rules(ids.iter().copied())

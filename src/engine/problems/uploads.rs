@@ -1,4 +1,5 @@
-//! What is wrong with uploaded certificates. The fleet cannot renew them, so people have to act.
+//! Reports problems of uploaded certificates. The fleet cannot renew them, so an operator has to
+//! act.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,11 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// Nodes that know this format of rules also serve uploaded certificates.
+/// The first rule format whose nodes serve uploaded certificates.
 const FIRST_FORMAT: u32 = 6;
 
-/// Of the valid certificates for a name, nodes serve the one with the highest rank: whether it has an
-/// issuer, and when it expires.
+/// The precedence of a certificate, as `(is not self-signed, expiry)`. Nodes serve the valid
+/// certificate with the highest rank for a name.
 type Rank = (bool, WallTime);
 
 fn rank(upload: &Upload) -> Rank {
@@ -31,6 +32,7 @@ fn best_ranks<'a>(
 ) -> BTreeMap<&'a str, Rank> {
     let uploads = uploads.iter().copied().map(|upload| (&upload.certificate, rank(upload)));
     let ordered = ordered.iter().copied().map(|issued| (issued, (true, issued.ends)));
+
     let mut best: BTreeMap<&str, Rank> = BTreeMap::new();
     for (certificate, rank) in uploads.chain(ordered).filter(|(it, _)| counts(it)) {
         let known = best.entry(&certificate.name).or_insert(rank);
@@ -39,8 +41,8 @@ fn best_ranks<'a>(
     best
 }
 
-/// The names for which a Secret is served in place of a valid certificate of the operator. Its issuer
-/// may be one that clients do not trust.
+/// Warns about names for which a Kubernetes Secret is served instead of the operator's valid
+/// certificate. Clients may not trust the Secret's issuer.
 pub fn displaced_problem(
     uploads: &[&Upload],
     ordered: &[&FleetCertificate],
@@ -50,6 +52,7 @@ pub fn displaced_problem(
     let (manual, secrets): (Vec<&Upload>, Vec<&Upload>) =
         uploads.iter().copied().partition(|upload| upload.is_manual());
     let of_operator = best_ranks(&manual, ordered, is_valid);
+
     let displaces = |secret: &&Upload| {
         is_valid(&secret.certificate)
             && of_operator.get(secret.name()).is_some_and(|own| *own < rank(secret))
@@ -59,6 +62,7 @@ pub fn displaced_problem(
     if lines.is_empty() {
         return None;
     }
+
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
     let text = format!(
         "clients get the certificate of a Secret in place of an uploaded or ordered one for {}",
@@ -85,6 +89,7 @@ pub fn expiry_problems(
             ending.entry((*ends, upload.source.as_str())).or_default().push(name);
         }
     }
+
     let problem = |(ends, source): (WallTime, &str), names: &[&str]| {
         let (shown, when) = (named(names, "names"), expires(ends, now));
         let (from, next) = if source == MANUAL_SOURCE {
@@ -96,20 +101,23 @@ pub fn expiry_problems(
             );
             (source, next)
         };
+
         let text = format!("the certificate for {shown}, from {from}, {when}");
         expiry_problem(ProblemKind::CertificateExpires, text, next, ends <= now).about(names[0])
     };
+
     ending
         .iter()
         .flat_map(|(key, names)| Finding::each(names, |some| problem(*key, some)))
         .collect()
 }
 
-/// The uploads for these names have private keys that somebody else may know.
+/// Warns that the private keys of the uploaded certificates for `names` may be exposed.
 pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
     if names.is_empty() {
         return None;
     }
+
     let text = format!(
         "a revoked node, or anyone with a former cluster key, may know the private keys of the \
          uploaded certificates for {}",
@@ -117,6 +125,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
     );
     let next = "issue them again with new private keys, and revoke the old ones at their CA; \
                 they are marked in";
+
     Some(Finding::new(
         Severity::Warning,
         ProblemKind::CertificatesExposed,
@@ -125,7 +134,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
     ))
 }
 
-/// The connected nodes of earlier releases, which ignore uploaded certificates.
+/// Warns about connected nodes of earlier releases, which ignore uploaded certificates.
 pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
     let connected = followers.iter().filter(|node| node.stream.is_some());
     let older = connected.filter(|node| node.hello.rule_format < FIRST_FORMAT);
@@ -133,6 +142,7 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
     if names.is_empty() {
         return None;
     }
+
     let at = named(&names, "nodes");
     let text = format!("an earlier release runs at {at}: it does not serve uploaded certificates");
     let next = "update the program there".to_owned();

@@ -1,9 +1,9 @@
 //! The recent changes of a rule or site that can make requests go wrong, and the commands that undo them.
 //!
-//! A change is relevant to a cause if it alters which requests the rule is for, or its filters for
-//! that cause. Other edits, such as a new target, neither get the blame nor hide an earlier change.
-//! Neither do the versions of a site that are for other hosts. Every edit of an auth service's rule is
-//! relevant, because its targets decide who is admitted.
+//! A change is *relevant* to a refusal cause if it alters which requests the rule matches, or the
+//! rule's filters for that cause. Other edits, such as a new target, are not blamed and do not hide
+//! an earlier change. Versions of a site that apply only to other hosts are ignored too. Every edit
+//! of an auth service's rule is relevant, because its targets decide who is admitted.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,40 +18,41 @@ use crate::detector::{Incident, MIN_SILENCE, second};
 use crate::fleet::problem::Next;
 use crate::protection::host_index::HostIndex;
 
-/// For this long, a change can be named as the cause of refusals.
+/// How long after its commit a change can be blamed for refusals.
 pub const BLAME_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// One version in the history of a rule or site.
 #[derive(Clone, Debug)]
 pub struct PastVersion {
-    /// Its number.
+    /// The version number.
     pub version: Version,
-    /// The commit that made it.
+    /// The commit that created this version.
     pub revision: Revision,
     /// The time since the commit, or since the beginning of its rollout.
     pub age: Duration,
-    /// Who wrote it; may be empty.
+    /// The author of this version. May be empty.
     pub author: String,
-    /// What the `sync` that wrote it follows, such as `the Docker daemon of vm`.
+    /// The source of the `sync` process that wrote this version, such as `the Docker daemon of vm`.
     pub sync_source: Option<String>,
-    /// None if the commit deleted the rule. In a rollout it is that of the new version.
+    /// The outline of the rule, or `None` if the commit deleted it. During a rollout, this is the
+    /// outline of the new version.
     pub outline: Option<Outline>,
-    /// Whether it created the rule.
+    /// Whether this version created the rule.
     pub is_first: bool,
-    /// Whether it is being rolled out, or was.
+    /// Whether this version is or was part of a rollout.
     pub is_staged: bool,
     /// Whether the commit also removed protection from another rule, and can still be undone as a
     /// whole. Undoing this version alone would leave the other rule open.
     pub has_moved_protection: bool,
 }
 
-/// A relevant change.
+/// A change of a rule or site that may be blamed for a problem.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change<'v> {
     /// The rule or site that was changed.
     pub(crate) id: &'v RuleId,
     pub(crate) after: &'v PastVersion,
-    /// None if the change created the rule.
+    /// The previous version, or `None` if the change created the rule.
     before: Option<&'v PastVersion>,
     /// The version that is in force now.
     current: &'v PastVersion,
@@ -66,8 +67,8 @@ pub(crate) struct Change<'v> {
 /// The versions of rules and sites, each with the newest first.
 pub type Versions = BTreeMap<RuleId, Vec<PastVersion>>;
 
-/// The changes within `BLAME_PERIOD` that are relevant to the requests of `rule` which `subject` refuses
-/// for this cause, the newest first.
+/// Returns the changes within `BLAME_PERIOD` that may explain why `subject` refuses requests of
+/// `rule` for `cause`, newest first.
 pub(crate) fn relevant_changes<'v>(
     versions: &'v Versions,
     rule: &RuleId,
@@ -76,11 +77,13 @@ pub(crate) fn relevant_changes<'v>(
 ) -> Vec<Change<'v>> {
     let current = |id: &RuleId| versions.get(id)?.first()?.outline.as_ref();
     let refused_rule = current(rule);
+
     let mut changes = recent_changes(versions, subject, refused_rule);
     changes.retain(|change| {
         let (before, after) = (change.outline_before(), change.after.outline.as_ref());
         !is_alike(before, after, cause) && (change.applies(before) || change.applies(after))
     });
+
     if protection_kind(cause) == Some(ProtectionKind::Authentication) {
         for service in current(subject).into_iter().flat_map(|outline| &outline.auth_rules) {
             let edits = recent_changes(versions, service, refused_rule);
@@ -88,10 +91,12 @@ pub(crate) fn relevant_changes<'v>(
         }
         changes.sort_by_key(|change| change.after.age);
     }
+
     changes
 }
 
-/// The edits of these rules, the newest first. The end of a rollout is none.
+/// Returns the recent edits of these rules, newest first. The commit that ends a rollout is not an
+/// edit.
 pub(crate) fn edits<'v>(
     versions: &'v Versions,
     ids: impl Iterator<Item = &'v RuleId>,
@@ -103,7 +108,7 @@ pub(crate) fn edits<'v>(
     edits
 }
 
-/// The changes that have created or deleted a rule, or altered which requests it takes.
+/// Returns the changes that have created or deleted a rule, or altered which requests it matches.
 pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>> {
     versions.keys().flat_map(|id| recent_changes(versions, id, None)).filter(|change| {
         let (before, after) = (change.outline_before(), change.after.outline.as_ref());
@@ -112,8 +117,11 @@ pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>
     })
 }
 
-/// Of changes with the newest first, the likely cause of an incident that shows after `delay` seconds. If no request
-/// was served between several of them it is the first, so that undoing it leads to a version that worked.
+/// Returns the likely cause of an incident that appears `delay` seconds after a change. `changes`
+/// is sorted newest first.
+///
+/// If no request was served between several changes, the oldest of them is blamed, so that undoing
+/// it restores a version that worked.
 pub(crate) fn blamed<'v>(
     changes: &[Change<'v>],
     (incident, delay): (&Incident, u64),
@@ -123,24 +131,31 @@ pub(crate) fn blamed<'v>(
     // On a quiet rule, the first request after a change may come much later.
     let (start, Incident { since, found, .. }) = (*incident.causes(delay).start(), *incident);
     let start = last_served.unwrap_or(u64::MAX).min(start);
-    // If all service has ended, a change that had served for a while is not why.
+
+    // If the rule has stopped serving entirely, a change after which it still served for a while is
+    // not the cause.
     let ended = last_served.filter(|served| *served < found).unwrap_or(0);
     let first =
         start.max(ended.saturating_sub(MIN_SILENCE + delay))..=found.min(since + MIN_SILENCE);
-    // A scanner may have begun the incident. Then a change has only caused it if it was found right afterwards.
+
+    // A scanner may have started the incident. A later change is then blamed only if the incident
+    // was detected right after that change.
     let last = found.saturating_sub(MIN_SILENCE + delay).max(start)..=found;
+
     let within = changes.iter().find(|it| it.is_within(&first, now) || it.is_within(&last, now))?;
     Some(first_untried(changes, last_served, now).unwrap_or(*within))
 }
 
-/// Of changes with the newest first, the oldest one that came after the last served request.
+/// Returns the oldest change after the last served request. `changes` is sorted newest first.
 pub(crate) fn first_untried<'v>(
     changes: &[Change<'v>],
     last_served: Option<u64>,
     now: Moment,
 ) -> Option<Change<'v>> {
     let (served, newest) = (last_served?, changes.first()?.second(now)?);
-    // Requests are reported a second late. In a quick series, they may also be those of a change that worked.
+
+    // Requests are reported a second late, so those reported just after a change may predate it. In
+    // a quick series of changes, they may instead belong to a change that worked.
     let is_untried = |change: &&Change<'_>| {
         let is_apart = served + 1 < newest || std::ptr::eq(*change, &changes[0]);
         let tried = change.second(now).map(|at| if is_apart { at + 2 } else { at });
@@ -156,6 +171,7 @@ fn recent_changes<'v>(
     refused_rule: Option<&'v Outline>,
 ) -> Vec<Change<'v>> {
     let Some(versions) = versions.get(id) else { return Vec::new() };
+
     let recent = versions.iter().enumerate().take_while(|(_, one)| one.age < BLAME_PERIOD);
     let changes = recent.filter_map(|(index, after)| {
         let before = versions.get(index + 1);
@@ -173,13 +189,14 @@ fn recent_changes<'v>(
 }
 
 impl Change<'_> {
-    /// Whether the change can be why requests are refused now: it has added or altered what refuses
-    /// them, and has not been undone.
+    /// Whether the change may be the cause of the current refusals: it has added or altered the
+    /// refusing setting, and has not been undone.
     pub(crate) fn is_suspect(&self, cause: RefusalCause) -> bool {
         let before = self.outline_before();
         if self.is_of_auth_service {
             return before.is_some() && self.after.outline.is_some();
         }
+
         let can_refuse = match (cause, &self.after.outline) {
             (RefusalCause::NoRule, _) => before.is_some(),
             (_, None) => false,
@@ -189,29 +206,31 @@ impl Change<'_> {
                 None => after.has_limits,
             },
         };
+
         can_refuse && !self.later.iter().any(|it| is_alike(before, it.outline.as_ref(), cause))
     }
 
-    /// Whether it restores what was in force before an earlier change of the same rule.
+    /// Whether this change restores the settings from before the `earlier` change of the same rule.
     pub(crate) fn undoes(&self, earlier: &Change<'_>, cause: RefusalCause) -> bool {
         self.id == earlier.id
             && !self.is_of_auth_service
             && is_alike(earlier.outline_before(), self.after.outline.as_ref(), cause)
     }
 
-    /// The second of its commit; none if that was before the start.
+    /// The second of the commit, or `None` if the commit predates this process.
     pub(crate) fn second(&self, now: Moment) -> Option<u64> {
         Some(now.since(Moment::START).checked_sub(self.after.age)?.as_secs())
     }
 
-    /// Whether it began to reach nodes in these seconds. A rollout does so until it ends.
+    /// Whether the change reached new nodes during `seconds`. A rollout reaches new nodes until it
+    /// ends.
     pub(crate) fn is_within(&self, seconds: &RangeInclusive<u64>, now: Moment) -> bool {
         let end = now.since(Moment::START).checked_sub(self.time_in_force().unwrap_or_default());
         self.second(now) <= Some(*seconds.end())
             && end.is_some_and(|it| it.as_secs() >= *seconds.start())
     }
 
-    /// Such as `since revision 12 by anna`.
+    /// Describes the commit, as in `since revision 12 by anna`.
     pub(crate) fn since_text(&self) -> String {
         let PastVersion { revision, author, sync_source, .. } = self.after;
         let by = match sync_source {
@@ -222,7 +241,7 @@ impl Change<'_> {
         format!("since revision {}{by}", revision.0)
     }
 
-    /// How to undo it.
+    /// Advises the operator how to undo the change.
     pub(crate) fn undo_step(&self) -> Next {
         let id = self.id;
         if let Some(source) = &self.after.sync_source {
@@ -231,32 +250,36 @@ impl Change<'_> {
                  the right labels, or check its Kubernetes objects"
             ));
         }
+
         let Some(command) = self.undo_command() else {
             let advice = "if that is not intended, correct the rule and apply it again";
             return Next::advise(advice, format!("tradewind get {id}"));
         };
+
         let later = if self.has_successors() { " and the later ones" } else { "" };
         Next::advise(&format!("if that is not intended, undo this change{later}"), command)
     }
 
-    /// Whether it created a rule. A new site is different: it applies to requests of existing rules.
+    /// Whether the change created a rule. False for a new site, which applies to the requests of
+    /// existing rules.
     pub(crate) fn creates_rule(&self) -> bool {
         self.before.is_none() && self.after.outline.as_ref().is_some_and(|after| !after.is_site)
     }
 
-    /// Whether somebody created a rule that has no protection of its own.
+    /// Whether the change created a rule without protection of its own, and was not made by `sync`.
     pub(crate) fn creates_open_rule(&self) -> bool {
         let is_open = self.current.outline.as_ref().is_some_and(|it| !it.protects());
         self.creates_rule() && is_open && self.after.sync_source.is_none()
     }
 
-    /// Whether undoing it also undoes later changes of the rule. The end of its rollout is none.
+    /// Whether undoing the change would also undo later changes of the rule. The commit that ends
+    /// its rollout is ignored.
     fn has_successors(&self) -> bool {
         let own = u64::from(self.after.is_staged);
         self.current.version.get() > self.after.version.get() + own
     }
 
-    /// For how long it has been in force at all nodes; none while it is being rolled out.
+    /// How long the change has been in force at all nodes. `None` while it is being rolled out.
     pub(crate) fn time_in_force(&self) -> Option<Duration> {
         let mut versions = std::iter::once(self.after).chain(self.later.iter().rev());
         versions.find(|version| !version.is_staged).map(|version| version.age)
@@ -273,6 +296,7 @@ impl Change<'_> {
         if is_current && self.after.has_moved_protection {
             return Some(format!("tradewind rollback {} --yes", self.after.revision.0));
         }
+
         match self.before.map(|before| before.version.get()) {
             Some(version) => Some(format!("tradewind rule rollback {id} --to {version}")),
             None => (!self.creates_rule()).then(|| format!("tradewind rule delete {id}")),
@@ -283,6 +307,7 @@ impl Change<'_> {
     fn applies(&self, version: Option<&Outline>) -> bool {
         let Some(version) = version else { return false };
         let Some(rule) = self.refused_rule.filter(|_| version.is_site) else { return true };
+
         let mut hosts = HostIndex::default();
         hosts.insert_rule(version, ());
         !hosts.overlapping_rule(rule).is_empty()
@@ -293,9 +318,11 @@ impl Change<'_> {
     }
 }
 
-/// Whether two versions refuse the same requests for this cause. `None` stands for no rule.
+/// Whether two versions refuse the same requests for this cause. `None` means that the rule does
+/// not exist.
 fn is_alike(one: Option<&Outline>, other: Option<&Outline>, cause: RefusalCause) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
+
     let has_same_settings = match protection_kind(cause) {
         Some(kind) => {
             let [one, other] = [one, other].map(|outline| outline.protections.iter());
@@ -304,6 +331,7 @@ fn is_alike(one: Option<&Outline>, other: Option<&Outline>, cause: RefusalCause)
         // An outline does not have the values of `limits`, so every edit may have changed them.
         None => cause == RefusalCause::NoRule || !(one.has_limits || other.has_limits),
     };
+
     has_same_settings
         && one.hosts == other.hosts
         && one.alternatives == other.alternatives

@@ -9,44 +9,44 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::{RefusalReason, SiteRequests, StatusClasses};
 use tradewind_model::reports::traffic::share;
 
-/// The refusals of some seconds at all nodes.
+/// The recent refusals, summed over all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct RefusalSums {
-    /// Of all requests.
+    /// The refusals among all requests.
     pub total: RefusedShare,
-    /// By region of the nodes.
+    /// The refusals by the region of the node.
     pub regions: BTreeMap<String, RefusedShare>,
-    /// By the rule that matched.
+    /// The refusals by the rule that matched.
     pub rules: BTreeMap<RuleId, RefusedShare>,
-    /// By the site that applied.
+    /// The requests by the site that applied.
     pub sites: BTreeMap<RuleId, SiteRequests>,
-    /// Whether a site that is missing here may have had requests.
+    /// Whether a site that is missing from `sites` may have had requests.
     pub has_more_sites: bool,
     /// Refused requests by their reason.
     pub reasons: BTreeMap<RefusalReason, u64>,
 }
 
-/// One step of the last hour.
+/// The refusals and statuses in one step of the last hour.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RefusalStep {
-    /// Of all requests.
+    /// The refusals among all requests.
     pub total: RefusedShare,
-    /// All responses.
+    /// All responses, by status class.
     pub by_status: StatusClasses,
 }
 
 /// How many requests there were, and how many of them were refused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RefusedShare {
-    /// Those with a response.
+    /// The number of requests that got a response.
     pub answered: u64,
-    /// Those that a node refused.
+    /// The number of requests that a node refused.
     pub refused: u64,
 }
 
 impl RefusedShare {
-    /// The share that was refused; none without requests. A node can count a refusal one summary
-    /// earlier than its request, so the share is capped.
+    /// The share of refused requests, or `None` without requests. The share is capped at 1, because
+    /// a node can report a refusal one summary earlier than its request.
     pub fn share(self) -> Option<f64> {
         (self.answered > 0).then(|| share(self.refused, self.answered).min(1.0))
     }

@@ -1,4 +1,4 @@
-//! How many requests a rule has served and refused lately, at all nodes together, and whose they were.
+//! Records the recently served and refused requests of a rule, and their clients, across all nodes.
 //!
 //! Times are the seconds in which summaries arrived.
 
@@ -12,28 +12,27 @@ use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals, R
 
 use crate::detector::{Detector, Incident, MIN_BASELINE, MIN_SILENCE, NEARLY_ALL};
 
-/// The seconds with requests that are kept of a rule.
+/// How many seconds with requests are kept for each rule.
 const STEPS: usize = 30;
-/// The reasons of one rule in one second.
+/// The maximum number of refusal reasons that are kept per rule and second.
 const REASONS_MAX: usize = 16;
-/// Refusals have ended after this many of the usual gaps between requests without one.
+/// Refusals have ended after a pause of `MIN_SILENCE` plus this many average gaps between requests.
 const SILENCE_GAPS: u64 = 8;
 
-/// The history of one rule.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleHistory {
-    /// The oldest first. Seconds without requests have no step.
+    /// One step for each second with requests, oldest first.
     steps: VecDeque<Step>,
-    /// It has counted all steps but the newest.
+    /// Detects a rise in refusals. It has counted all steps except the newest.
     pub(crate) detector: Detector,
-    /// The seconds that the last summary covered, rounded up.
+    /// The time that the last summary covered, rounded to whole seconds and at least 1.
     pub(crate) summary_seconds: u64,
-    /// The first second with requests, and the last one with a served request.
+    /// The first second with requests.
     pub(crate) first: u64,
     pub(crate) last_served: Option<u64>,
-    /// Whether there was a second in which it did not refuse nearly all.
+    /// Whether there was a second in which the rule did not refuse nearly all requests.
     pub(crate) has_served: bool,
-    /// Why it has last refused credentials.
+    /// The latest reason for which authentication refused credentials.
     auth_failure: Option<String>,
 }
 
@@ -43,30 +42,33 @@ struct Step {
     second: u64,
     served: u64,
     refused: u64,
-    /// The reasons, and the clients that rate limits have checked.
+    /// The refusals by reason, and the clients that rate limits have checked.
     details: Option<Box<(Vec<Refusals>, ClientSample)>>,
 }
 
-/// Refusals for one reason that are going on.
+/// The ongoing refusals of a rule for one reason.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ongoing {
-    /// The time that it covers, all requests of the rule in it, and all refused ones.
+    /// The length of the period that these counts cover.
     pub(crate) seconds: f64,
+    /// All requests of the rule.
     pub(crate) requests: f64,
+    /// The requests that were refused for any reason.
     pub(crate) all_refused: f64,
-    /// Those refused for this reason.
+    /// The requests that were refused for this reason.
     pub(crate) refused: f64,
-    /// The seconds in which that happened.
+    /// The number of seconds with a refusal for this reason.
     pub(crate) active_seconds: u32,
     pub(crate) clients: ClientSet,
-    /// Why authentication has refused one of the last.
+    /// The latest reason for which authentication refused credentials.
     pub(crate) auth_failure: Option<String>,
     /// The clients that rate limits have checked.
     pub(crate) limited: ClientSample,
 }
 
 impl RuleHistory {
-    /// Counts the requests of a summary that has refusals, and covers this time.
+    /// Counts the requests of a summary that has refusals. `window` is the time that the summary
+    /// covers.
     pub(crate) fn add(&mut self, rule: &RuleRefusals, window: Duration, second: u64) {
         self.summary_seconds = (window.as_secs_f64().round() as u64).max(1);
         self.count(second, rule.answered + rule.unmatched(), rule.refused());
@@ -95,16 +97,18 @@ impl RuleHistory {
         reasons.find(|reason| reason.cause == RefusalCause::ConcurrencyLimit)?.by.as_ref()
     }
 
-    /// The rise of its refusals that is going on in this second.
+    /// Returns the rise in refusals that is ongoing at `second`, if any.
     pub(crate) fn incident(&self, second: u64) -> Option<Incident> {
         let mut detector = self.detector.clone();
         self.steps.back()?.count_in(&mut detector);
         detector.incident(second)
     }
 
-    /// The refusals for this reason within these seconds; none if they have ended. What is recent is
-    /// measured in requests, so that a quiet rule is judged like a busy one: `enough` of them, in five seconds
-    /// or more.
+    /// Sums the latest refusals for `reason` in the seconds `within`. Returns `None` if the
+    /// refusals have ended.
+    ///
+    /// The sum goes back until it covers `enough` requests and at least five seconds, so that a
+    /// quiet rule is judged like a busy one.
     pub(crate) fn ongoing(
         &self,
         reason: &RefusalReason,
@@ -112,14 +116,17 @@ impl RuleHistory {
         enough: f64,
     ) -> Option<Ongoing> {
         let (mut ongoing, mut seconds, mut last_refusal) = (Ongoing::default(), Vec::new(), None);
+
         for step in self.steps.iter().rev().filter(|step| step.second < within.end) {
-            // Clients that were admitted before a change are part of the sample, because a few seconds
-            // have all of the busiest clients, but few of the others.
+            // The client sample also includes steps from before a change, because a few seconds
+            // contain all of the busiest clients but few of the others.
             step.details.iter().for_each(|details| ongoing.limited.merge(&details.1));
+
             let has_enough = seconds.len() as f64 >= MIN_BASELINE && ongoing.requests >= enough;
             if has_enough || step.second < within.start {
                 continue;
             }
+
             seconds.push(step.second);
             ongoing.requests += (step.served + step.refused) as f64;
             ongoing.all_refused += step.refused as f64;
@@ -130,9 +137,11 @@ impl RuleHistory {
                 last_refusal.get_or_insert(step.second);
             }
         }
+
         if reason.cause == RefusalCause::Authentication {
             ongoing.auth_failure.clone_from(&self.auth_failure);
         }
+
         let (last, first) = (*seconds.first()?, *seconds.last()?);
         ongoing.seconds = (within.end - first) as f64;
         let gap = (last - first) / (seconds.len() as u64 - 1).max(1);
@@ -153,6 +162,7 @@ impl RuleHistory {
                 (self.first, self.steps) = (second, [Step { second, ..Step::default() }].into())
             }
         }
+
         let Some(step) = self.steps.back_mut() else { return };
         step.served += requests.saturating_sub(refused);
         step.refused += refused;
@@ -173,7 +183,8 @@ impl Step {
         self.details.as_ref().map_or(&[], |details| &details.0)
     }
 
-    /// Each sign-in begins with a 401, which is only bad if no served request follows.
+    /// Passes this step's requests to `detector`. Each sign-in begins with a 401, which is only a
+    /// bad request if no served request follows.
     fn count_in(&self, detector: &mut Detector) {
         let sign_ins =
             self.causes().iter().filter(|it| it.reason.cause == RefusalCause::NoCredentials);

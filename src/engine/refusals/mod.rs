@@ -1,8 +1,9 @@
-//! What the nodes of a fleet refuse, and whether somebody has to act on it.
+//! Tracks the requests that nodes refuse, and decides whether an operator has to act.
 //!
-//! Pure. `figures` adds up the summaries for display, and `history` keeps the recent requests of each rule.
-//! `changes` finds the changes of a rule that can lead to refusals, `rise` decides which of them
-//! has locked clients out, and `engine/problems/refusal_problems.rs` reports that.
+//! The module is pure. `figures` adds up the summaries for display, and `history` keeps the recent
+//! requests of each rule. `changes` finds the changes of a rule that can cause refusals, and `rise`
+//! decides which change has locked clients out. `engine/problems/refusal_problems.rs` reports the
+//! result.
 
 pub mod changes;
 pub mod figures;

@@ -1,8 +1,8 @@
 //! Decides which change has locked out the clients of a rule, and whether those are real clients.
 //!
-//! The detector says whether served requests have turned into refused ones, and since when. It has no verdict
-//! without earlier requests. Then nearly all requests must be refused, and their clients must not look like a
-//! scanner.
+//! The detector reports whether served requests have turned into refused ones, and since when.
+//! Without earlier requests it has no verdict. In that case, a change is blamed only if nearly all
+//! requests are refused, and the clients do not look like a scanner.
 
 use std::time::Duration;
 
@@ -13,14 +13,17 @@ use super::changes::{Change, blamed, first_untried};
 use super::history::{Ongoing, RuleHistory};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 
-/// Each sign-in begins with a 401, so these refusals only matter if few sign-ins follow.
+/// The share of requests at which refusals for missing credentials matter. It is high because each
+/// sign-in begins with a 401.
 pub(crate) const NO_CREDENTIALS_SHARE_MIN: f64 = 0.8;
-/// Fewer public addresses may be a scanner, or a client that was banned on purpose.
+/// The number of public addresses at which refused clients are considered real. Fewer may be a
+/// scanner, or clients that were banned on purpose.
 const MANY_CLIENTS: u32 = 8;
-/// A new rate limit admits requests until its burst is used up.
+/// How long after its commit a new rate limit may begin to refuse. It admits requests until its
+/// burst is used up.
 const LIMIT_DELAY_SECONDS: u64 = 110;
-/// A change from before the start of this process may have served clients unseen, so it is only blamed
-/// for this long.
+/// How long a change from before the start of this process can be blamed. The rule may have served
+/// clients after the change, without this process observing it.
 const UNOBSERVED_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// A change after which clients are refused.
@@ -29,14 +32,15 @@ pub(crate) struct Rise<'v> {
     pub(crate) change: Change<'v>,
     /// The second in which the refusals began.
     pub(crate) onset: u64,
-    /// The refused share before; none if there were too few requests.
+    /// The share of refused requests before the change. `None` if there were too few requests.
     pub(crate) share_before: Option<f64>,
-    /// Otherwise a scanner may have begun at the same time.
+    /// Whether the change is certainly the cause. If false, a scanner may have started at the same
+    /// time.
     pub(crate) is_certain: bool,
 }
 
-/// The change that has led to these refusals, if there is one. `changes` has the newest first.
-/// `are_many` says that no single client has a large part of the refusals.
+/// Finds the change that has caused the refusals, if any. `changes` is sorted newest first.
+/// `are_many` is true if no single client has a large share of the refusals.
 pub(crate) fn find_rise<'v>(
     (history, incident): (&RuleHistory, Option<&Incident>),
     are_many: bool,
@@ -48,14 +52,18 @@ pub(crate) fn find_rise<'v>(
     if cause == RefusalCause::NoCredentials && ongoing.share() < NO_CREDENTIALS_SHARE_MIN {
         return None;
     }
-    // A repair that a further change has followed was no fault, even if no request has shown that.
+
+    // A change that undid an earlier one is not suspected once a newer change follows, even if no
+    // request has confirmed the repair.
     let repairs =
         changes.get(1..).unwrap_or_default().windows(2).filter(|it| it[0].undoes(&it[1], cause));
     let repairs: Vec<_> = repairs.map(|it| it[0].after.revision).collect();
     let is_suspect =
         |it: &&Change<'_>| it.is_suspect(cause) && !repairs.contains(&it.after.revision);
     let suspects: Vec<Change<'v>> = changes.iter().filter(is_suspect).copied().collect();
-    // The clients of a rate limit have been counted, and a few abusive ones do not get here.
+
+    // The caller has already counted the clients of a rate limit, and ignores a limit that refuses
+    // only a few.
     let is_limit = cause == RefusalCause::RateLimit;
     let of_incident = |incident: &Incident| {
         // A ban of a few addresses is probably intended, unless they were all the clients.
@@ -64,6 +72,7 @@ pub(crate) fn find_rise<'v>(
             && incident.since >= history.first + MIN_SILENCE;
         let delay = if is_limit { LIMIT_DELAY_SECONDS } else { 0 };
         let change = blamed(&suspects, (incident, delay), history.last_served, now)?;
+
         let Incident { since: onset, share_before, is_certain, .. } = *incident;
         (is_limit || are_all || are_real_clients(ongoing)).then_some(Rise {
             change,
@@ -72,8 +81,10 @@ pub(crate) fn find_rise<'v>(
             is_certain: is_certain || are_many,
         })
     };
+
     let unproven = without_verdict(history, cause, ongoing, &suspects, now);
-    // These refusals are routine, so a suspicion is not enough.
+    // Refusals by rate limits and for missing credentials are routine, so their incident must be
+    // certain.
     let is_routine = is_limit || cause == RefusalCause::NoCredentials;
     match incident.filter(|it| it.is_certain || !is_routine).and_then(of_incident) {
         Some(rise) => Some(Rise { is_certain: rise.is_certain || unproven.is_some(), ..rise }),
@@ -84,7 +95,8 @@ pub(crate) fn find_rise<'v>(
     }
 }
 
-/// The change since which the rule has refused real clients and served nobody.
+/// Finds a change without the detector's help: the change since which the rule has refused real
+/// clients and served nobody.
 fn without_verdict<'v>(
     history: &RuleHistory,
     cause: RefusalCause,
@@ -96,18 +108,22 @@ fn without_verdict<'v>(
     let is_seen = |it: &&Change<'_>| it.time_in_force().is_none_or(|age| age <= observed);
     let mut suspects = suspects.iter().filter(is_seen).filter(|_| ongoing.share() >= NEARLY_ALL);
     let is_sign_in = cause == RefusalCause::NoCredentials;
+
     if history.has_served {
         let unserved = first_untried(&Vec::from_iter(suspects.copied()), history.last_served, now);
         return unserved.filter(|_| are_real_clients(ongoing) && !is_sign_in);
     }
+
     let change = *suspects.find(|it| it.second(now) <= Some(history.first))?;
     // The author of a new rule or password tries it out, and is refused on purpose.
     let may_be_trial = change.creates_rule() || is_sign_in;
+
     // Scanners find a new host within minutes, from many addresses, and `access` is meant for them.
     // A site without hosts is the exception, because forgotten hosts are the usual mistake.
     let outline = change.after.outline.as_ref();
     let covers_all_hosts = outline.is_some_and(|it| it.is_site && it.hosts.is_empty());
     let may_be_scanners = cause == RefusalCause::Access && !covers_all_hosts;
+
     let are_many = ongoing.clients.at_least() >= MANY_CLIENTS && !may_be_scanners;
     (are_many || ongoing.clients.has_private() && !may_be_trial).then_some(change)
 }

@@ -1,4 +1,4 @@
-//! A summary that has arrived, taken apart by rule and by target, so that each is looked up once.
+//! Splits a received summary by rule and by target, so that each row is looked up only once.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,13 @@ use tradewind_model::reports::places::{Place, ReplicaSet};
 use tradewind_model::reports::refusal::{RuleRefusals, SiteRequests};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition, TrafficSummary};
 
-/// Further regions count as the last of these.
+/// The maximum number of distinct regions. Further regions share the last index.
 const MAX_REGIONS: usize = 4_096;
 
-/// The number of a region of nodes.
+/// Identifies a region of nodes by its index in `Regions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Region(u16);
 
-/// The names of the regions, by their numbers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Regions(Vec<String>);
 
@@ -30,13 +29,13 @@ pub(crate) struct Arrival<'a> {
     pub(crate) region: Region,
     pub(crate) region_name: &'a str,
     pub(crate) summary: &'a TrafficSummary,
-    /// None from releases up to 0.2.0.
+    /// The outcomes of the requests. Releases up to 0.2.0 do not report them.
     pub(crate) outcomes: Option<&'a OutcomeSummary>,
     pub(crate) now: Moment,
     pub(crate) second: u64,
 }
 
-/// Everything that a summary says about one rule.
+/// The parts of a summary that concern one rule.
 #[derive(Default)]
 pub(crate) struct RuleReport<'a> {
     pub(crate) traffic: SmallVec<[&'a RuleTraffic; 1]>,
@@ -49,13 +48,13 @@ pub(crate) struct RuleReport<'a> {
     pub(crate) places: Option<&'a [Place]>,
 }
 
-/// Everything that a summary says about one target, apart from its rules.
+/// The parts of a summary that concern one target, independent of rules.
 #[derive(Default)]
 pub(super) struct TargetReport<'a> {
     pub(super) attempts: Option<&'a OtherAttempts>,
     pub(super) error: Option<TargetError>,
     pub(super) replicas: Option<&'a ReplicaSet>,
-    /// Why its health check fails.
+    /// Why the target's health check fails.
     pub(super) failing_check: Option<&'a str>,
     /// Whether the check failed in the node's previous summary.
     pub(super) had_failing_check: bool,
@@ -118,10 +117,12 @@ impl<'a> Arrival<'a> {
         for found in &all.places {
             rules.entry(&found.rule).or_default().places = Some(&found.places);
         }
+
         rules
     }
 
-    /// The reports by URL. `failed_before` has the failing checks of the node's previous summary.
+    /// Splits the summary by target URL. `failed_before` lists the failing checks of the node's
+    /// previous summary.
     pub(super) fn by_target(
         &self,
         failed_before: &'a [(String, String)],
@@ -138,6 +139,7 @@ impl<'a> Arrival<'a> {
         for set in &all.replicas {
             targets.entry(&set.url).or_default().replicas = Some(set);
         }
+
         for (url, reason) in &all.failing_checks {
             targets.entry(url).or_default().failing_check = Some(reason);
         }
@@ -147,6 +149,7 @@ impl<'a> Arrival<'a> {
         for url in &all.planned_downtimes {
             targets.entry(url).or_default().is_planned_downtime = true;
         }
+
         targets
     }
 

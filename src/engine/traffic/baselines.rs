@@ -1,4 +1,5 @@
-//! Carries what was usual before an incident over a restart, after which the incident would seem usual.
+//! Preserves the baselines of ongoing incidents across a restart. A new process would otherwise
+//! learn the incident as normal traffic.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
@@ -10,11 +11,13 @@ use crate::detector::second;
 
 const MAX_BASELINES: usize = 1_000;
 
-/// Plain values for a file: a rule, a symptom, the usual counts, and the usual latency from each region.
+/// A baseline in a form that can be stored: the rule, the symptom, the usual counts, and the usual
+/// latency from each region.
 pub type Baseline = (String, String, [f64; 5], Vec<(String, f64)>);
 
 impl FleetTraffic {
-    /// Those of the incidents that are going on. Failures need none.
+    /// Exports the baselines of the ongoing incidents. `Symptom::Failed` is left out, because it
+    /// needs no baseline.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn baselines(&self, now: Moment) -> Vec<Baseline> {
         let watched =
@@ -32,10 +35,11 @@ impl FleetTraffic {
                 Some((id.to_string(), symptom.as_str().to_owned(), usual, latencies.collect()))
             })
         });
+
         all.take(MAX_BASELINES).collect()
     }
 
-    /// Takes those of an earlier process.
+    /// Restores the baselines that an earlier process has exported.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn resume(&mut self, baselines: &[Baseline], now: Moment) {
         for (rule, symptom, usual, latencies) in baselines {
@@ -51,6 +55,7 @@ impl FleetTraffic {
             for (region, ms) in latencies {
                 watch.medians.follow(self.regions.number(region), *ms, now);
             }
+
             match watch.detector_mut(symptom) {
                 Some(detector) => detector.resume(*usual),
                 None => row.refusals.detector.resume(*usual),

@@ -11,36 +11,37 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// Reasons not to store that are kept for each rule.
+/// The maximum number of reasons for not storing a response that are kept per rule.
 const REASONS_MAX: usize = 16;
-/// A single failure of a target is no problem of its rule.
+/// The minimum number of hidden failures that is reported, so that a single failure is ignored.
 const HIDDEN_FAILURES_MIN: u64 = 2;
-/// From this share of the requests that needed a target on, hidden failures are reported.
+/// Hidden failures are reported once they are this share of the requests that needed a target.
 const HIDDEN_SHARE_MIN: f64 = 0.05;
 
-/// What the caches of all nodes did in some seconds.
+/// The recent cache results, summed over all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct CacheSums {
     /// The requests of all rules with a cache.
     pub total: CacheRequests,
-    /// The rules that summaries have named.
+    /// The results for each rule that summaries have listed.
     pub rules: BTreeMap<RuleId, RuleCacheSums>,
 }
 
 /// What the caches did with the requests of one rule.
 #[derive(Clone, Debug, Default)]
 pub struct RuleCacheSums {
-    /// Its requests.
+    /// The rule's requests, by cache result.
     pub requests: CacheRequests,
     unstored: BTreeMap<String, u64>,
 }
 
 impl CacheSums {
-    /// The rules whose targets fail while their clients get stale responses, the worst first.
+    /// Warns about rules whose targets fail while their clients get stale responses, worst first.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self) -> Vec<Finding> {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
         hiding.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.requests.hidden_failures));
+
         let problems = hiding.into_iter().map(|(id, rule)| {
             let percent = 100.0 * share(rule.requests.hidden_failures, rule.requests.total());
             let text = format!(
@@ -56,6 +57,7 @@ impl CacheSums {
                 Finding::new(Severity::Warning, ProblemKind::CacheServesStale, text, next);
             problem.with_rule(id.clone())
         });
+
         problems.collect()
     }
 }
@@ -85,7 +87,8 @@ impl RuleCacheSums {
         Some((reason, *count))
     }
 
-    /// Compares with the requests that needed a target, because hits say nothing about its health.
+    /// Whether stale responses hide a significant share of target failures. Cache hits are
+    /// excluded, because they reveal nothing about a target's health.
     fn hides_failures(&self) -> bool {
         let hidden = self.requests.hidden_failures;
         let at_targets = self.requests.total() - self.requests.reused() + hidden;

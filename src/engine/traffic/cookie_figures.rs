@@ -1,4 +1,4 @@
-//! Finds the rules whose `cache` filter needs `sessionCookies`, or lacks a name there.
+//! Finds the rules whose `cache` filter needs `sessionCookies`, or lacks a cookie in that list.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::cache_traffic::{CacheResult, RuleCacheTraffic, RuleCookies};
@@ -7,7 +7,7 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
 use crate::fleet::problem_kind::ProblemKind;
 
-/// Fewer misses are not worth a notice.
+/// The minimum number of misses caused by cookies that is worth a notice.
 const COOKIE_MISSES_MIN: u64 = 10;
 
 #[derive(Clone, Debug, Default)]
@@ -40,8 +40,9 @@ impl CookieSums {
     }
 
     pub(super) fn finding(&self, id: &RuleId) -> Option<Finding> {
-        // A report may have had no room for the rule's total.
+        // The count is capped, because a summary may have had no room for the rule's total misses.
         let cookie_misses = self.cookie_misses.min(self.misses);
+
         let finding = if let Some(name) = &self.dropped {
             let text = format!(
                 "{id}: the cache removes the cookie {name} from requests, and has dropped a \
@@ -59,6 +60,7 @@ impl CookieSums {
         } else {
             return None;
         };
+
         Some(finding.with_rule(id.clone()))
     }
 }

@@ -1,4 +1,5 @@
-//! Tells a dead target from one that only some nodes cannot reach, although no other node uses it now.
+//! Distinguishes a dead target from a target that only some nodes cannot reach, even if no other
+//! node currently uses it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,15 +13,16 @@ use super::fleet_traffic::FleetTraffic;
 use super::node_row::{NodeRow, NodeTraffic};
 use super::rule_target::TargetPlace;
 
-/// Reports of different nodes may cross by this much.
+/// How far out of order the reports of different nodes may arrive.
 const REPORT_SKEW: Duration = Duration::from_secs(2);
-/// A silent target has to fail for this long, in which other nodes of its region may reach it.
+/// How long a silent target must fail to be considered dead. Other nodes of its region may reach it
+/// during this time.
 const CONTRADICTION_TIME: Duration = Duration::from_secs(10);
 
-/// What speaks for the targets that get no request through.
+/// Evidence that a seemingly unreachable target is healthy.
 pub(super) struct Disputes<'a> {
     traffic: &'a FleetTraffic,
-    /// The nodes that have given up on a target which has answered others since.
+    /// The nodes that have stopped using a target which has since answered other nodes.
     cut_off: BTreeSet<&'a NodeId>,
     now: Moment,
 }
@@ -32,12 +34,14 @@ impl<'a> Disputes<'a> {
                 traffic.rule_target(key).and_then(|it| it.last_answer) > Some(*since + REPORT_SKEW)
             })
         };
+
         let cut_off =
             traffic.nodes(now).filter(|(_, node)| is_cut_off(node)).map(|(id, _)| id).collect();
         Disputes { traffic, cut_off, now }
     }
 
-    /// Whether the fault is more probably on the way from the nodes that report it.
+    /// Whether the fault is more likely in the network path of the reporting nodes than in the
+    /// target.
     pub(super) fn doubts_witnesses(
         &self,
         key: &TargetPlace,
@@ -49,11 +53,14 @@ impl<'a> Disputes<'a> {
         if witnesses.iter().all(|node| self.cut_off.contains(node)) {
             return true;
         }
-        // Silence from another region may be that of the link, unless a node there confirms it.
+
+        // A timeout across regions may be caused by the link, unless a node in the target's region
+        // confirms it.
         let error = self.traffic.target_error(&target.address);
         if target.region.is_empty() || !matches!(error, None | Some(TargetError::ConnectTimeout)) {
             return false;
         }
+
         let local = self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region);
         let confirms: Vec<bool> = local.map(|(node, _)| witnesses.contains(node)).collect();
         confirms.contains(&false)

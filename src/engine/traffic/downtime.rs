@@ -1,21 +1,23 @@
-//! Whether a target is out of service on purpose.
+//! Tracks whether a target is out of service on purpose.
 //!
-//! An announcement holds while the health check keeps failing, even if the node that saw it has restarted.
+//! A target's announcement of its downtime stays valid while its health check keeps failing, even
+//! if the node that saw the announcement has restarted.
 
 use tradewind_model::reports::outcome_counts::{MAX_PLANNED_DOWNTIME, OutcomeSummary};
 
 use super::arrival::TargetReport;
 
-/// What nodes have reported about a target outlasts its return, and a node's restart takes some time.
+/// How long a downtime stays valid after its last report. This allows for node restarts, and for
+/// failure reports that remain after the target has returned.
 const GRACE_SECONDS: u64 = 20;
-/// Nodes up to 0.4.0 report an announcement only in these words.
+/// The health check failure by which nodes up to 0.4.0 report an announced downtime.
 const RELEASED_ANNOUNCEMENT: &str = "status 503";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Downtime {
     since: u64,
     last: u64,
-    /// A later failure needs an announcement of its own.
+    /// Whether the target is back in service. A later failure then needs a new announcement.
     has_returned: bool,
 }
 

@@ -24,9 +24,9 @@ use crate::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
 /// Requests whose clients left before the response head.
 #[derive(Clone, Debug, Default)]
 pub struct Unanswered {
-    /// By region of the nodes.
+    /// The unanswered requests by the region of the node.
     pub regions: BTreeMap<String, u64>,
-    /// By rule.
+    /// The unanswered requests by rule.
     pub rules: BTreeMap<RuleId, u64>,
     /// The requests of each rule that its targets rejected in the same time.
     pub rejected: BTreeMap<RuleId, u64>,
@@ -39,7 +39,8 @@ impl FleetTraffic {
         Duration::from_secs(first.map_or(1, |first| second(now) - first))
     }
 
-    /// Whether a rule without recent figures may only be waiting for its turn.
+    /// Whether nodes have recently left rules out of their summaries for lack of room. A rule
+    /// without figures may then still have traffic.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_waiting_rules(&self, now: Moment) -> bool {
         self.seconds.within(recent_seconds(now)).any(|it| it.has_waiting_rules)
@@ -73,7 +74,7 @@ impl FleetTraffic {
         sums
     }
 
-    /// The late requests of a rule in the last minute, if there were any.
+    /// The hedging results of a rule in the last minute. `None` if no request was late.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
         let mut sums: Option<HedgeCounts> = None;
@@ -96,6 +97,7 @@ impl FleetTraffic {
         for (region, more) in self.region_seconds(now) {
             add_to(&mut sums.regions, &region, more.unanswered);
         }
+
         for (id, row) in self.rules.iter() {
             for more in row.seconds.within(recent_seconds(now)) {
                 add_to(&mut sums.rules, id, more.unanswered);
@@ -113,6 +115,7 @@ impl FleetTraffic {
             sums.total.add(refused);
             sums.regions.entry(region).or_default().add(refused);
         }
+
         for more in self.seconds.within(recent_seconds(now)) {
             sums.has_more_sites |= more.has_more_sites;
             more.reasons
@@ -126,10 +129,12 @@ impl FleetTraffic {
             if refused != RefusedShare::default() {
                 sums.rules.insert(id.clone(), refused);
             }
+
             for requests in row.site.within(recent_seconds(now)) {
                 sums.sites.entry(id.clone()).or_default().add(*requests);
             }
         }
+
         sums
     }
 
@@ -137,6 +142,7 @@ impl FleetTraffic {
     pub fn recent_cache(&self, now: Moment) -> CacheSums {
         let mut sums = CacheSums::default();
         self.seconds.within(recent_seconds(now)).for_each(|more| sums.total.add(&more.cache));
+
         for (id, row) in self.rules.iter() {
             for more in row.cache.within(recent_seconds(now)) {
                 sums.rules.entry(id.clone()).or_default().add(more);
@@ -153,12 +159,13 @@ impl FleetTraffic {
             row.cookies.current(step(now)).for_each(|more| sums.add(more));
             found.extend(sums.finding(id));
         }
+
         found.sort_by_key(|finding| finding.severity);
         found
     }
 
-    /// The last hour in steps of `STEP`, the oldest first; none where nothing was heard. The last
-    /// step is the last one that is over.
+    /// Returns the completed steps of the last hour, oldest first. A step lasts for `STEP`, and is
+    /// `None` if no summary arrived during it.
     pub fn hour(&self, now: Moment) -> Vec<Option<&Step>> {
         self.steps_of_hour(now).map(|step| Some(&step?.figures)).collect()
     }
@@ -168,14 +175,14 @@ impl FleetTraffic {
         self.steps_of_hour(now).map(|step| step?.refusals.as_ref()).collect()
     }
 
-    /// The cache and the number of nodes in each step of `hour`.
+    /// The cache results and the number of nodes in each step of `hour`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn detailed_hour(&self, now: Moment) -> Vec<Option<&StepDetails>> {
         self.steps_of_hour(now).map(|step| Some(&step?.details)).collect()
     }
 
-    /// `count` intervals of `length` steps, the last of which ends at the step `end`. An interval is none
-    /// where nothing is known: before the first summary, and while a node sent none.
+    /// Returns `count` intervals of `length` steps each, ending at the step `end`. An interval is
+    /// `None` if it has no data: before the first summary, or while a node sent no summaries.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn series(
         &self,

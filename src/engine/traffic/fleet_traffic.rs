@@ -34,7 +34,8 @@ use crate::refusals::history::RuleHistory;
 use crate::rollout::figures::RolloutTraffic;
 
 pub(super) const STEPS_PER_HOUR: u64 = 360;
-/// A busy rule takes 5 to 10 kB. As many rules again get a row once they are in trouble.
+/// The maximum number of rule rows. Rules in trouble get a row up to twice this limit. The row of a
+/// busy rule takes 5 to 10 kB.
 pub(super) const MAX_RULES: usize = 50_000;
 const MAX_TARGETS: usize = 100_000;
 
@@ -49,9 +50,10 @@ pub struct FleetTraffic {
     pub(crate) seconds: Recent<FleetSecond>,
     pub(super) steps: Window<FleetStep, STEPS_PER_HOUR>,
     pub(super) first_step: Option<u32>,
-    /// Empty in the product. The released getter `medians` returns references, so `compat` keeps a copy.
+    /// A copy of the medians that `compat` keeps, because the released getter `medians` returns
+    /// references. Always empty in the product.
     pub(crate) released_medians: BTreeMap<(String, TargetPlace), Median>,
-    /// Of rules that are being rolled out.
+    /// The traffic of rules that are being rolled out.
     pub rollouts: RolloutTraffic,
 }
 
@@ -127,7 +129,8 @@ impl FleetTraffic {
         self.rollouts.forget(node);
     }
 
-    /// Learns anew how many requests are usual at a node. After a drain it takes a while to get them again.
+    /// Resets the baseline of a node's request rate. After a drain, the node's traffic takes a
+    /// while to return.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_visitors(&mut self, node: &NodeId) {
         if let Some(row) = self.nodes.get_mut(node) {
@@ -135,7 +138,8 @@ impl FleetTraffic {
         }
     }
 
-    /// Learns anew how many requests are usual. Summaries were dropped, which must not look like lost visitors.
+    /// Resets the baselines of all request rates, so that dropped summaries do not look like lost
+    /// visitors.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_usual_visitors(&mut self) {
         for row in self.nodes.rows_mut() {
@@ -146,7 +150,8 @@ impl FleetTraffic {
         }
     }
 
-    /// Keeps the last summary of a node in `copy` while it reports a problem with relays.
+    /// Copies a node's last summary into `copy` if it reports a relay problem. Otherwise removes
+    /// the node from `copy`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn copy_relay_report(&self, node: &NodeId, copy: &mut FleetTraffic) {
         copy.nodes.remove(node);
@@ -165,14 +170,14 @@ impl FleetTraffic {
         self.nodes.iter().filter(move |(_, row)| row.is_current(now))
     }
 
-    /// The connections that nodes pass through, each with the time that its bytes cover.
+    /// The connections that nodes pass through, each with the period that its byte counts cover.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn tunnels(&self, now: Moment) -> impl Iterator<Item = (&Tunnels, Duration)> {
         self.node_rows(now)
             .flat_map(|(_, row)| row.watch.tunnels.iter().map(|tunnels| (tunnels, row.last.window)))
     }
 
-    /// The rules that were heard of lately.
+    /// The rules with recent reports, an ongoing incident or tunnels.
     pub fn rules(&self, now: Moment) -> BTreeSet<&RuleId> {
         let second = second(now);
         let is_of_interest = |row: &RuleRow| {
@@ -199,7 +204,7 @@ impl FleetTraffic {
         self.rules.iter().filter_map(|(id, row)| Some((id, row.watch.as_deref()?)))
     }
 
-    /// The rules of which too many requests go wrong.
+    /// The rules with too many bad requests.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn rules_with_incidents(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
         self.watches()
@@ -207,13 +212,14 @@ impl FleetTraffic {
             .map(|(id, _)| id)
     }
 
-    /// The rules that have lost their good requests, or get mostly others. One may have taken them from another.
+    /// The rules that have lost their good requests, or get mostly bad requests. One of these rules
+    /// may have taken over the traffic of another.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn unserved_rules(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
         self.watches().filter(move |(_, watch)| watch.is_unserved(second(now))).map(|(id, _)| id)
     }
 
-    /// Each rule with each reason for which it had refusals lately.
+    /// Yields each pair of a rule and a reason for its recent refusals, with the rule's history.
     pub(crate) fn refusal_reasons(
         &self,
     ) -> impl Iterator<Item = (&RuleId, &RuleHistory, &RefusalReason)> {
@@ -222,7 +228,7 @@ impl FleetTraffic {
         })
     }
 
-    /// What nodes have found that the bad requests of a rule have in common.
+    /// The attributes that a rule's bad requests have in common, as reported by nodes.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &Place> {
         self.watch(rule).into_iter().flat_map(move |it| it.locator.places(second(now)))
@@ -236,7 +242,7 @@ impl FleetTraffic {
         self.rules.iter().flat_map(|(_, row)| &row.targets)
     }
 
-    /// The targets that answered no node lately, although some tried or check them.
+    /// The targets that have recently answered no node, despite requests or health checks.
     pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&TargetPlace, Refused)> {
         self.rule_targets().filter_map(move |target| Some((&target.key, target.refused(now)?)))
     }
@@ -252,13 +258,13 @@ impl FleetTraffic {
         self.targets.get(&*address.to_string())?.error(0)
     }
 
-    /// What the failing health checks of targets have got, by their URLs.
+    /// The reasons for failing health checks, by target URL.
     pub(crate) fn failing_checks(&self) -> BTreeMap<&str, &str> {
         let all = self.nodes.iter().flat_map(|(_, row)| &row.watch.failing_checks);
         all.map(|(url, reason)| (url.as_str(), reason.as_str())).collect()
     }
 
-    /// The nodes that reach each target only through its fallback, by its URL.
+    /// For each target URL, the nodes that reach the target only through its fallback.
     pub(crate) fn fallbacks(&self) -> BTreeMap<&str, BTreeSet<&NodeId>> {
         let mut all: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
         for (node, row) in self.nodes.iter() {

@@ -1,10 +1,10 @@
-//! The attempts and latencies of one second, in little memory.
+//! Compact storage for the attempts and latencies of one second.
 
 use smallvec::SmallVec;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::Attempts;
 
-/// Traffic by its key, in the order of the keys.
+/// A map from keys to traffic, stored as a sorted vector.
 #[derive(Clone, Debug)]
 pub(super) struct Flows<K>(Vec<(K, Flow)>);
 

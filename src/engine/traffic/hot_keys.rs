@@ -1,4 +1,5 @@
-//! Finds the targets to which a hash sends far more than their share. One key may stand for many users.
+//! Finds the targets to which hash balancing sends far more than their share. This happens when
+//! many users share one key.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,13 @@ use tradewind_model::rule::{Balance, Target, TargetAddress};
 
 use super::overview::{Overview, Rules};
 
-/// A hot target gets so many times the requests of the others, for its weight.
+/// A target is hot if it gets this many times the requests of the other targets, relative to its
+/// weight.
 const HOT_FACTOR: f64 = 3.0;
-/// Fewer requests are uneven by chance.
+/// The minimum number of requests of a hot target. Fewer requests may be uneven by chance.
 const MIN_REQUESTS: f64 = 50.0;
 
-/// For each such target, a sentence that names its rule and the setting that spreads the load.
+/// Returns advice for each hot target, which names its rule and the setting that spreads the load.
 pub(crate) fn advice<'r>(
     overview: &Overview,
     rules: &'r Rules,
@@ -38,7 +40,8 @@ pub(crate) fn advice<'r>(
     advice
 }
 
-/// The busiest target with its share of the requests of its priority, if it is hot.
+/// Returns the busiest target if it is hot, and its share of the requests among targets of the same
+/// priority.
 fn hot_target(targets: &[Target], requests: impl Fn(&Target) -> f64) -> Option<(&Target, f64)> {
     let in_use = targets.iter().filter(|it| it.weight > 0 && !it.leaving);
     let load = |target: &Target| requests(target) / f64::from(target.weight);

@@ -1,4 +1,4 @@
-//! The usual latency of a rule or target, and when it counts as slow.
+//! Tracks the usual latency of a rule or target, and decides when a latency is slow.
 
 use tradewind_model::moment::Moment;
 
@@ -6,37 +6,39 @@ use super::arrival::Region;
 use crate::refusals::changes::BLAME_PERIOD;
 use crate::times::TIMES;
 
-/// Parts of the difference that the usual latency moves by in ten seconds.
+/// The smoothing factor, per ten seconds, with which the usual latency follows a lower median.
 const FALLS: f64 = 0.3;
 const RISES: f64 = 0.01;
-/// A target is slow at so many times its usual latency, and so many milliseconds more. A rule may fail over
-/// to another continent, so it gets more of them.
+/// A latency is slow above this multiple of the usual latency, plus a margin.
 const SLOW: f64 = 2.5;
 const SLOW_MS: f64 = 20.0;
+/// The latency margin for a rule. It is larger than for a target, because a rule may fail over to
+/// another continent.
 const NOTICED_MS: f64 = 300.0;
 
 /// The median latency of a target from one region, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Median {
-    /// Of the last requests.
+    /// The median of the latest requests.
     pub last_ms: f64,
-    /// What it was over a longer time.
+    /// The long-term average of the median.
     pub usual_ms: f64,
     pub(super) at: Moment,
-    /// When it was last not slow.
+    /// The last time at which the median was not slow.
     timely: Moment,
 }
 
-/// The medians from each region, in the order of the regions' numbers.
+/// The median from each region, sorted by region index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Medians(Vec<(Region, Median)>);
 
 impl Median {
-    /// What is usual falls quickly and rises slowly. A slow time does not become usual before `BLAME_PERIOD`
-    /// has passed.
+    /// Returns `known` updated with the new median `last_ms`. The usual latency falls quickly and
+    /// rises slowly. A slow latency becomes the usual one only after `BLAME_PERIOD`.
     pub(crate) fn after(known: Option<&Median>, last_ms: f64, now: Moment) -> Median {
         let first = Median { last_ms, usual_ms: last_ms, at: now, timely: now };
         let Some(&Median { usual_ms, timely, .. }) = known else { return first };
+
         if !is_slow(last_ms, usual_ms) {
             let gain = if last_ms < usual_ms { FALLS } else { RISES };
             Median { usual_ms: usual_ms + (last_ms - usual_ms) * gain, ..first }
@@ -47,7 +49,7 @@ impl Median {
         }
     }
 
-    /// The latency from which visitors notice that a response is slow.
+    /// The latency above which visitors notice that a response is slow.
     pub(crate) fn noticed_from_ms(&self) -> f64 {
         self.usual_ms * SLOW + NOTICED_MS
     }
@@ -82,8 +84,8 @@ impl Medians {
     }
 }
 
-/// The last and the usual latency of a target, from its medians for each rule. One late request of a quiet rule
-/// must not decide them.
+/// Combines a target's per-rule medians into its latest and its usual latency. Takes the median
+/// across rules, so that one late request of a quiet rule does not decide the result.
 pub(super) fn of_most_rules(mut medians: Vec<&Median>) -> Option<(f64, f64)> {
     medians.sort_by(|one, other| one.usual_ms.total_cmp(&other.usual_ms));
     let usual_ms = medians[medians.len().checked_sub(1)? / 2].usual_ms;
@@ -93,6 +95,7 @@ pub(super) fn of_most_rules(mut medians: Vec<&Median>) -> Option<(f64, f64)> {
     if !medians.iter().any(|it| is_slow(it.last_ms, it.usual_ms)) {
         return Some((usual_ms, usual_ms));
     }
+
     medians.sort_by(|one, other| one.last_ms.total_cmp(&other.last_ms));
     Some((medians[medians.len() / 2].last_ms, usual_ms))
 }

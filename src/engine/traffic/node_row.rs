@@ -28,33 +28,33 @@ pub(crate) struct NodeRow {
 /// The last summary of one node.
 #[derive(Clone, Debug)]
 pub struct NodeTraffic {
-    /// Its region; empty when it has none.
+    /// The node's region. Empty if it has none.
     pub region: String,
-    /// When it came.
+    /// When the summary arrived.
     pub heard: Moment,
-    /// The time that it covers.
+    /// The period that the summary covers.
     pub window: Duration,
-    /// All of its requests in that time.
+    /// All requests of the node during `window`.
     pub requests: Requests,
-    /// Until the heads of their responses, in milliseconds.
+    /// The 99th percentile of the time to the response head, in milliseconds.
     pub p99_ms: Option<f64>,
-    /// The targets that it does not use, and since when.
+    /// The targets that the node does not use, and since when.
     pub troubled: BTreeMap<TargetPlace, (TargetCondition, Moment)>,
     /// The shortest round trip to each other region.
     pub distances: Vec<(String, Duration)>,
-    /// Its certificates that have expired or should have been renewed.
+    /// The node's certificates that have expired or should have been renewed.
     pub expiring: Vec<Expiry>,
-    /// Clients beyond a rate limit.
+    /// Clients that have exceeded a rate limit.
     pub refused: Vec<RefusedClient>,
-    /// Password files, keys and auth services that it cannot use.
+    /// Password files, keys and auth services that the node cannot use.
     pub auth_problems: Vec<AuthProblem>,
-    /// Its problems with the relays of other regions.
+    /// The node's problems with the relays of other regions.
     pub relay_problems: Vec<RelayProblem>,
-    /// A `ready` rule that answers 503 there, if there is one.
+    /// A `ready` rule that answers 503 at the node, if any.
     pub not_ready: Option<NotReady>,
-    /// The names in its certificate files, if it reports them.
+    /// The names in the node's certificate files, if it reports them.
     pub file_certificates: Option<FileCertificates>,
-    /// What its response cache holds.
+    /// The size of the node's response cache.
     pub cache_size: CacheSize,
 }
 

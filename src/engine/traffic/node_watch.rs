@@ -13,30 +13,33 @@ use crate::detector::{Detector, Norm};
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeWatch {
-    /// The requests that its rules get and accept.
+    /// Detects a drop in the requests that the node's rules accept.
     pub(crate) visitors: Detector,
     pub(crate) shed: Detector,
-    /// Those that are malformed or for hosts that no rule has had, and which of the two most were lately.
+    /// Watches requests that are malformed, or are for hosts that no rule has had.
     pub(crate) unrouted: Detector,
+    /// Whether most of the recent `unrouted` requests were malformed.
     pub(crate) are_malformed: bool,
-    /// Of its connections, and why the last one failed.
     pub(crate) refused_connections: Detector,
+    /// Watches connections that fail before their first request.
     pub(crate) unusable: Detector,
+    /// Why the last unusable connection failed.
     pub(crate) fault: Option<ConnectionFault>,
-    /// The hosts in its last summary, each with its failed handshakes.
+    /// The TLS hosts in the last summary, each with a detector for its failed handshakes.
     pub(crate) hosts: Vec<(TlsHost, Detector)>,
     pub(crate) redirects: bool,
-    /// The last summary's second, and its health checks that fail.
+    /// The second of the last summary.
     heard: u64,
+    /// The target URL and the reason of each failing health check.
     pub(super) failing_checks: Vec<(String, String)>,
     pub(super) lists_all_checks: bool,
     /// The node's named ports. It runs no checks for the rules of other ports.
     pub(super) ports: Vec<NamedPort>,
     pub(super) fallbacks: Vec<String>,
     pub(super) tunnels: Vec<Tunnels>,
-    /// The relays that reach none of its targets, each with its region.
+    /// The relays that reach none of the node's targets, each with the relay's region.
     pub(crate) cut_off_relays: Vec<(String, String)>,
-    /// The last second in which it has lacked CPU time.
+    /// The last second in which the node lacked CPU time.
     starved: Option<u64>,
 }
 
@@ -66,6 +69,7 @@ impl NodeWatch {
     pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
         let Arrival { summary, outcomes, second, .. } = *arrival;
         let total = arrival.total();
+
         let refusals = || summary.refusals.iter();
         let [shed, malformed, unmatched] =
             [RefusalCause::Overload, RefusalCause::BadRequest, RefusalCause::NoRule].map(|cause| {
@@ -86,7 +90,7 @@ impl NodeWatch {
             self.are_malformed = malformed > unknown;
         }
 
-        // A scanner must not dilute the share.
+        // Only accepted requests are counted, so that a scanner does not dilute the share.
         let wanted = total.accepted();
         self.shed.count(second, wanted, shed);
         self.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
@@ -100,24 +104,25 @@ impl NodeWatch {
                 self.starved = Some(second);
             }
         }
+
         self.heard = second;
         self.lists_all_checks = outcomes.is_some_and(|it| it.lists_all_checks);
         self.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
     }
 
-    /// Whether its last summary, which covered this time, is recent.
+    /// Whether the node's last summary is recent. `window` is the period that the summary covered.
     pub(crate) fn is_reporting(&self, window: Duration, second: u64) -> bool {
         second <= self.heard + 2 * window.as_secs() + 2
     }
 
-    /// Whether it has lacked CPU time in the period that the last medians cover.
+    /// Whether the node has lacked CPU time in the period that the last medians cover.
     pub(crate) fn lacks_cpu(&self, second: u64) -> bool {
         self.starved.is_some_and(|at| second <= at + (WINDOW + STEP).as_secs())
     }
 
     fn count_visitors(&mut self, requests: u64, window: Duration, second: u64) {
         if !self.is_reporting(window, second) {
-            // Summaries that were lost are not visitors who stayed away.
+            // The baseline restarts, so that lost summaries do not look like lost visitors.
             self.visitors = Detector::new(Norm::Steady);
         }
         self.visitors.count(second, requests, 0);
@@ -128,6 +133,7 @@ impl NodeWatch {
         self.refused_connections.count(second, usable + refused, refused);
         self.unusable.count(second, usable + failed, failed);
         (self.fault, self.redirects) = (fault.or(self.fault), redirects);
+
         let before = std::mem::take(&mut self.hosts);
         for host in &connections.hosts {
             let known = before.iter().find(|(known, _)| known.name == host.name);

@@ -1,7 +1,8 @@
 //! Where the traffic of the fleet goes, and what is wrong with it: by rule, region and target.
 //!
-//! Joins the summaries of nodes, which name targets by their place in a rule, with the rules. Pure.
-//! Cost: O(rules with traffic times their targets), so it is made once for many readers.
+//! Summaries identify a target by its index in a rule, so this module joins them with the rules.
+//! The module is pure. An overview costs O(rules with traffic times their targets), so many readers
+//! share one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use super::suspects::suspects;
 use super::window::recent_seconds;
 use crate::refusals::figures::RefusalSums;
 
-/// The rules that an overview is about, as they are in force.
+/// The active versions of the rules that an overview covers.
 pub type Rules = BTreeMap<RuleId, (Version, Arc<Rule>)>;
 
 /// The traffic of the last seconds.
@@ -34,82 +35,83 @@ pub struct Overview {
     pub covered: Duration,
     /// All requests.
     pub requests: Requests,
-    /// Until the heads of their responses.
+    /// The times to the response head, for all requests.
     pub latencies: Latencies,
-    /// By region of the nodes.
+    /// The traffic by the region of the node.
     pub regions: BTreeMap<String, (Requests, Latencies)>,
-    /// By rule.
+    /// The traffic by rule.
     pub rules: BTreeMap<RuleId, RuleSums>,
-    /// Each target once, however many rules use it.
+    /// The state of each target, combined over all rules that use it.
     pub targets: BTreeMap<TargetAddress, TargetOverview>,
-    /// By region of the nodes and target.
+    /// The attempts from each region of nodes to each target.
     pub flows: BTreeMap<(String, TargetAddress), (Attempts, Latencies)>,
-    /// By rule and target.
+    /// The number of attempts of each rule at each target.
     pub shares: BTreeMap<(RuleId, TargetAddress), u64>,
-    /// What nodes refused themselves, and the traffic of sites.
+    /// The requests that nodes refused themselves, and the traffic of sites.
     pub refusals: RefusalSums,
 }
 
 /// One target, as all nodes see it.
 #[derive(Clone, Debug, Default)]
 pub struct TargetOverview {
-    /// Where it stands; empty when no rule says it.
+    /// The target's region. Empty if no rule specifies one.
     pub region: String,
-    /// How many rules use it.
+    /// The number of rules that use the target.
     pub rules: usize,
-    /// How many attempts ended how.
+    /// The attempts at the target, by result.
     pub attempts: Attempts,
-    /// What is wrong with it.
+    /// The health of the target.
     pub state: TargetState,
-    /// Since when, where that is known.
+    /// When the current state began, if known.
     pub since: Option<Moment>,
 }
 
-/// What is wrong with a target, the worst last.
+/// The health of a target across the fleet, ordered from best to worst.
 #[derive(Clone, Debug, Default, PartialEq, PartialOrd)]
 pub enum TargetState {
-    /// Nothing.
+    /// The target is healthy and in use.
     #[default]
     Used,
-    /// Its weight is 0 in all rules.
+    /// The target's weight is 0 in all rules.
     Draining,
-    /// It answers much later than usual.
+    /// The target responds much more slowly than usual.
     Slow {
         /// The median of the last requests, in milliseconds.
         last_ms: f64,
-        /// What that was before.
+        /// The usual median, in milliseconds.
         usual_ms: f64,
     },
-    /// Some nodes do not use it, others do.
+    /// Some nodes have stopped using the target, but others still use it.
     Ejected {
-        /// How many.
+        /// The number of nodes that do not use the target.
         nodes: usize,
     },
-    /// It answers no node that tries.
+    /// The target answers none of the nodes that try it.
     Unreachable {
-        /// How it fails.
+        /// How the target fails.
         how: Failure,
     },
 }
 
 words! {
-    /// How a target fails; what says most about the cause is the greatest.
+    /// How a target fails, ordered from the least to the most specific cause.
     pub enum Failure {
-        /// Nodes do not use it after failures that were not seen here, or because it hangs.
+        /// Nodes do not use the target, because it hangs or after failures that were not reported
+        /// here.
         Unknown = "is not used after failures or unanswered requests",
-        /// Its health check fails.
+        /// The target's health check fails.
         Check = "fails its health check",
-        /// It answers with errors.
+        /// The target answers with errors.
         Errors = "answers with errors",
-        /// It does not answer in time.
+        /// The target does not answer in time.
         Late = "does not answer in time",
-        /// There is no connection to it.
+        /// Nodes cannot connect to the target.
         Refusal = "refuses connections",
     }
 }
 
 impl TargetState {
-    /// As it stands in documents.
+    /// The name of the state in API documents.
     pub fn as_str(&self) -> &'static str {
         match self {
             TargetState::Used => "ok",
@@ -120,7 +122,7 @@ impl TargetState {
         }
     }
 
-    /// For people; empty where nothing is wrong.
+    /// Describes the state for operators. Empty if nothing is wrong.
     pub fn detail(&self) -> String {
         match self {
             TargetState::Used => String::new(),
@@ -149,7 +151,7 @@ impl Failure {
 }
 
 impl Overview {
-    /// The traffic of these rules, and of all together.
+    /// Builds the overview of `rules`, together with the totals of the fleet.
     pub fn new(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let sums = traffic.rules.iter().filter_map(|(id, row)| Some((id.clone(), row.sums(now)?)));
         Overview {
@@ -159,7 +161,7 @@ impl Overview {
         }
     }
 
-    /// Only as much of it as finding the problems needs.
+    /// Builds a cheaper overview, with only the rules that are needed to find problems.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn for_problems(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let rules = suspects(traffic, rules, now);
@@ -168,7 +170,7 @@ impl Overview {
         Overview { rules: sums.collect(), ..Overview::of_targets(traffic, &rules, now) }
     }
 
-    /// The totals, and the targets of these rules.
+    /// Builds an overview with only the totals and the targets of `rules`.
     fn of_targets(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let mut overview = Overview {
             covered: traffic.covered(now),
@@ -198,7 +200,7 @@ impl Overview {
         overview
     }
 
-    /// Adds the targets of a rule that the overview was not made with.
+    /// Adds the targets of a rule that was not included when the overview was built.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn add_idle_rule(&mut self, id: &RuleId, targets: &[Target]) {
         self.add_targets(targets);
@@ -292,6 +294,7 @@ impl Overview {
             let how = Failure::of(refused.attempts, refused.state);
             let is_sure = refused.state > TargetCondition::Failing
                 || refused.attempts.unsuccessful() >= FAILED_ATTEMPTS;
+
             let rule = &rules[&target_key.rule].1;
             let is_disputed = |target| match how {
                 Failure::Errors if traffic.target_error(address).is_none() => false,
@@ -303,6 +306,7 @@ impl Overview {
                 Failure::Check => false,
                 _ => disputes.doubts_witnesses(target_key, target, refused.since),
             };
+
             if is_sure
                 && !self.is_answering(address)
                 && !rule.target_at(target_key.place).is_some_and(is_disputed)
@@ -315,7 +319,8 @@ impl Overview {
     /// Whether another rule still gets answers from a target.
     fn is_answering(&self, address: &TargetAddress) -> bool {
         self.targets.get(address).is_some_and(|target| {
-            // With one rule, what was heard last counts, and not the last ten seconds.
+            // For a target with one rule, the latest report takes precedence over the last ten
+            // seconds.
             target.rules > 1 && target.attempts.succeeded > target.attempts.unsuccessful()
         })
     }
@@ -361,7 +366,8 @@ pub fn troubled_rules<'a>(
     all
 }
 
-/// The targets that answer a rule again after they have failed it, each with the last such failure and answer.
+/// Returns the targets that have recovered for some rule, each with the times of its last failure
+/// and its last answer.
 pub(crate) fn recoveries<'a>(
     traffic: &FleetTraffic,
     rules: &'a Rules,
@@ -378,19 +384,19 @@ pub(crate) fn recoveries<'a>(
     all
 }
 
-/// The target that a node means.
+/// Resolves a target index from a node's summary to the target's address.
 fn find<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a TargetAddress> {
     let (version, rule) = rules.get(&target_key.rule)?;
-    // Another version may have other targets at its places.
+    // The same index may refer to a different target in another version.
     if target_key.version != Some(*version) {
         return None;
     }
     rule.target_at(target_key.place).map(|target| &target.address)
 }
 
-/// Without a new failure or a failed probe, a target no longer counts as unreachable after this time.
+/// How long a target remains unreachable without a new failed request or probe.
 const EVIDENCE_TTL: Duration = Duration::from_secs(45);
-/// Attempts that have to fail before a target without an ejection counts as unreachable.
+/// The number of failed attempts after which a target is unreachable even without an ejection.
 const FAILED_ATTEMPTS: u64 = 2;
 
 #[cfg(test)]

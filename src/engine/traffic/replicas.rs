@@ -1,4 +1,4 @@
-//! The addresses of a target that has several, and the nodes that do not use them.
+//! Tracks the replicas of a target with several addresses, and the nodes that do not use them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +9,8 @@ use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use super::arrival::{Arrival, Region};
 use crate::detector::MIN_SILENCE;
 
-/// Healthy names take turns in the reports, so one may be absent for long.
+/// How long the addresses of a target are kept. Healthy targets take turns in the summaries, so a
+/// target may be absent for a long time.
 const RETENTION_SECONDS: u64 = 86_400;
 
 /// For each replica of one target, the nodes that do not use it, and why.
@@ -17,7 +18,7 @@ pub type ReplicaRows<'a> = BTreeMap<IpAddr, Vec<(&'a NodeId, ReplicaFault)>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replicas {
-    /// By region, because each may have its own DNS.
+    /// The target's addresses by region, because each region may have its own DNS.
     addresses: BTreeMap<Region, Expiring<IpAddr>>,
     unused: BTreeMap<NodeId, Expiring<(IpAddr, ReplicaFault)>>,
 }
@@ -44,7 +45,7 @@ impl Replicas {
         }
     }
 
-    /// Forgets what is old, and returns whether anything remains.
+    /// Drops expired entries, and returns whether any address remains.
     pub(super) fn prune(&mut self, second: u64) -> bool {
         self.unused.retain(|_, (_, until)| second <= *until);
         self.addresses.retain(|_, (_, until)| second <= *until);

@@ -22,22 +22,24 @@ use crate::refusals::changes::BLAME_PERIOD;
 use crate::refusals::figures::RefusedShare;
 use crate::refusals::history::RuleHistory;
 
-/// The targets of all versions of one rule. As many again are kept if they fail.
+/// The maximum number of targets across all versions of one rule. Failing targets are kept up to
+/// twice this limit.
 const MAX_TARGETS: usize = 4_096;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleRow {
-    /// None before its first request.
+    /// The rule's detectors. `None` before its first request.
     pub(crate) watch: Option<Box<RuleWatch>>,
     pub(crate) refusals: RuleHistory,
-    /// In the order of their versions and indexes.
+    /// The rule's targets, sorted by version and index.
     pub(crate) targets: Vec<RuleTarget>,
     pub(crate) seconds: Recent<RuleSecond>,
     pub(super) site: Recent<SiteRequests>,
     pub(super) cache: Recent<RuleCacheSums>,
-    /// The steps of a minute, which is long enough to try a page in a browser and then run `check`.
+    /// The cookie figures of the last minute, which is long enough to try a page in a browser and
+    /// then run `check`.
     pub(super) cookies: Window<CookieSums, 5>,
-    /// The late requests in each second of a minute.
+    /// The hedging results for each second of the last minute.
     pub(super) hedges: Window<HedgeCounts, 59>,
     pub(super) heard: u64,
 }
@@ -45,18 +47,18 @@ pub(crate) struct RuleRow {
 /// What all nodes have reported of a rule in one second.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleSecond {
-    /// None if no summary had the rule's traffic.
+    /// The rule's requests. `None` if no summary listed the rule's traffic.
     pub(crate) requests: Option<Requests>,
     failed_with: u16,
     pub(super) unanswered: u64,
     pub(super) rejected: u64,
     pub(super) refused: RefusedShare,
     flows: Flows<FlowKey>,
-    /// The first numbers of each node's `Outcomes`, in a third of their size.
+    /// The leading counts of each node's `Outcomes`. This form takes a third of the memory.
     origins: Vec<(NodeId, [u32; 1 + Symptom::UNSUCCESSFUL.len()])>,
 }
 
-/// The way from the nodes of a region to one target of a rule.
+/// Identifies the traffic from the nodes of one region to one target of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FlowKey {
     pub(super) region: Region,
@@ -67,11 +69,11 @@ pub(super) struct FlowKey {
 /// The requests of one rule at all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct RuleSums {
-    /// All of them.
+    /// The request counts.
     pub requests: Requests,
-    /// The status of the last failure; 0 where there was none.
+    /// The status of the last failure, or 0 if there was none.
     pub failed_with: u16,
-    /// Until the heads of the responses.
+    /// The times to the response head.
     pub latencies: Latencies,
 }
 
@@ -109,7 +111,8 @@ impl RuleRow {
         }
     }
 
-    /// Learns the usual latencies, forgets what is old, and returns whether the row is still needed.
+    /// Updates the usual latencies, drops expired figures, and returns whether the row is still
+    /// needed.
     pub(super) fn end_step(&mut self, now: Moment) -> bool {
         self.learn_medians(now);
 
@@ -121,6 +124,7 @@ impl RuleRow {
         self.cookies.prune(step(now));
         self.hedges.prune(second);
         self.watch.take_if(|it| it.last_second() + BLAME_PERIOD.as_secs() < second);
+
         self.heard + BLAME_PERIOD.as_secs() >= second
     }
 
@@ -178,6 +182,7 @@ impl RuleRow {
         let second = self.seconds.at(arrival.second);
         second.unanswered = second.unanswered.saturating_add(ended.unanswered());
         second.rejected = second.rejected.saturating_add(ended[Symptom::Rejected]);
+
         let mut counts = new.outcomes.counts().map(|it| u32::try_from(it).unwrap_or(u32::MAX));
         second.origins.reserve_exact(1);
         second
@@ -205,6 +210,7 @@ impl RuleRow {
                 Symptom::beyond(1),
             );
         }
+
         let Some(watch) = &mut self.watch else { return };
         new.targets.iter().for_each(|target| watch.time(&target.latencies, arrival));
         if new.requests.failed > 0 {
@@ -238,7 +244,7 @@ impl RuleRow {
             Some(rule) => self.refusals.add(rule, arrival.summary.window, arrival.second),
             None => self.refusals.add_admitted(report.answered(), arrival.second),
         }
-        // A long poll that its client has ended was let in, too.
+        // Unanswered requests were admitted too, such as a long poll that its client has ended.
         self.refusals.add_admitted(report.unanswered(), arrival.second);
         if let Some(reason) = report.auth_failure {
             self.refusals.set_auth_failure(reason);

@@ -15,7 +15,7 @@ use crate::times::TIMES;
 
 /// A target that answered a node within this time is in use.
 const ANSWERED: Duration = Duration::from_millis(1_250);
-/// So many nodes that fail at a target are believed.
+/// Once this many nodes fail to reach a target, their reports are no longer doubted.
 const MAX_WITNESSES: usize = 16;
 /// The rejections of a target without responses are forgotten after this time.
 const REJECTION_SECONDS: u64 = 90;
@@ -23,22 +23,22 @@ const REJECTION_SECONDS: u64 = 90;
 /// One target of one version of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TargetPlace {
-    /// Which rule.
+    /// The id of the rule.
     pub rule: RuleId,
-    /// Which version; none for an overlay without a rule.
+    /// The version of the rule. `None` for an overlay without a rule.
     pub version: Option<Version>,
-    /// The place among its targets.
+    /// The index among the rule's targets.
     pub place: u32,
 }
 
 /// A target that answers no request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// Since when.
+    /// When the target stopped answering.
     pub since: Moment,
-    /// All attempts since then; none where only a health check failed.
+    /// All attempts since the target stopped answering. Empty if only a health check has failed.
     pub attempts: Attempts,
-    /// What nodes do with it.
+    /// The target's condition in the latest report of a node.
     pub state: TargetCondition,
 }
 
@@ -46,10 +46,11 @@ pub struct Refused {
 pub(crate) struct RuleTarget {
     pub(crate) key: TargetPlace,
     pub(crate) medians: Medians,
-    /// Watches its statuses 4xx.
+    /// Watches the target's 4xx responses.
     pub(crate) rejections: Option<Detector>,
     pub(super) last_answer: Option<Moment>,
-    /// When a request or a health check last failed. An ejection alone outlasts its cause.
+    /// When a request or a health check last failed. Reports of an ejection are ignored, because an
+    /// ejection outlasts its cause.
     pub(super) last_failure: Option<Moment>,
     failures: Option<Box<Failures>>,
     heard: Moment,
@@ -62,7 +63,7 @@ struct Failures {
     heard: Moment,
     /// The number of seconds with a failed attempt.
     active_seconds: u32,
-    /// The nodes that have had them; at most `MAX_WITNESSES`.
+    /// The nodes that have reported failures, at most `MAX_WITNESSES`.
     witnesses: BTreeSet<NodeId>,
 }
 
@@ -89,7 +90,8 @@ impl RuleTarget {
         let TargetTraffic { attempts, state, .. } = *traffic;
         self.heard = now;
 
-        // In the second in which it ends, a target answers first, so its state takes precedence.
+        // A target may still answer in the second in which it dies, so its state takes precedence
+        // over successful attempts.
         if state == TargetCondition::Used && attempts.succeeded > 0 {
             self.last_answer = Some(now);
             self.failures = None;
@@ -108,19 +110,21 @@ impl RuleTarget {
                 witnesses: BTreeSet::new(),
             })
         });
+
         failures.refused.attempts.add(attempts);
         failures.refused.state = state;
         failures.heard = now;
         if failures.witnesses.len() < MAX_WITNESSES {
             failures.witnesses.insert(node.clone());
         }
+
         if attempts.total() > 0 || state == TargetCondition::Down {
             failures.active_seconds += u32::from(self.last_failure.map(second) < Some(second(now)));
             self.last_failure = Some(now);
         }
     }
 
-    /// Forgets what is old, and returns whether anything remains.
+    /// Drops expired figures, and returns whether the target is still worth keeping.
     pub(super) fn prune(&mut self, now: Moment) -> bool {
         self.medians.prune(now);
         self.rejections.take_if(|it| it.last_second() + REJECTION_SECONDS < second(now));
@@ -130,7 +134,7 @@ impl RuleTarget {
     /// How the target fails, if it has answered no node lately.
     pub(crate) fn refused(&self, now: Moment) -> Option<Refused> {
         let failures = self.failures.as_ref()?;
-        // Other nodes may reach it, and say so once a second.
+        // Other nodes may still reach the target. They report their attempts once a second.
         let is_answered = self.last_answer.is_some_and(|at| now.since(at) < ANSWERED);
         (!is_answered && now.since(failures.heard) < WINDOW).then_some(failures.refused)
     }
@@ -140,6 +144,7 @@ impl RuleTarget {
         let Some(Failures { refused, active_seconds, .. }) = self.failures.as_deref() else {
             return Harm::default();
         };
+
         let last = self.last_failure.unwrap_or(refused.since).max(refused.since);
         Harm {
             requests: refused.attempts.unsuccessful() as f64,
@@ -150,7 +155,8 @@ impl RuleTarget {
         }
     }
 
-    /// The nodes that have failed at the target since its last answer, if they are few.
+    /// The nodes that have reported failures since the target's last answer. `None` without
+    /// failures, or once there are `MAX_WITNESSES` such nodes.
     pub(super) fn witnesses(&self) -> Option<&BTreeSet<NodeId>> {
         Some(&self.failures.as_ref()?.witnesses).filter(|all| all.len() < MAX_WITNESSES)
     }

@@ -1,7 +1,8 @@
-//! Watches the good responses of one rule, and whatever takes their place.
+//! Runs the detectors of one rule, which watch its good responses and each symptom.
 //!
-//! Every request that has ended is good or has one symptom. Each symptom is held against the good requests by
-//! itself, because a scanner or a usual behaviour of the clients that adds one symptom must not hide another.
+//! Every finished request is either good or has one symptom. Each symptom is compared with the good
+//! requests separately, so that one symptom from a scanner or from normal client behaviour does not
+//! hide another.
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::reports::latencies::Latencies;
@@ -12,15 +13,17 @@ use super::medians::Medians;
 use crate::detector::{Detector, Incident, Norm, RECENT_BAD};
 use crate::places::locator::Locator;
 
-/// A rule with this share of slow requests is slow by its nature, so more of them are no incident.
+/// A rule with this share of slow requests is inherently slow, so further slow requests are not an
+/// incident.
 const USUALLY_SLOW_SHARE: f64 = 0.5;
-/// A rule that fails as many requests as it serves is reported even without a better past.
+/// The share of bad requests at which a rule is reported even without a better baseline.
 const PREVAILING_SHARE: f64 = 0.5;
 const SOON: Norm = Norm::Baseline { share: 0.2, delay: 15 };
-/// Long polls and streams.
+/// The norm for symptoms that long polls and streams also cause.
 const LATE: Norm = Norm::Baseline { share: 0.02, delay: 150 };
 
-/// Refusals are watched with their reasons, in `refusals`.
+/// The symptoms that have a detector, each with its norm. Refusals are tracked by reason in the
+/// `refusals` module instead.
 const WATCHED: [(Symptom, Norm); 9] = [
     (Symptom::Slow, Norm::Baseline { share: USUALLY_SLOW_SHARE, delay: 0 }),
     (Symptom::Failed, Norm::Rare),
@@ -36,18 +39,21 @@ const WATCHED: [(Symptom, Norm); 9] = [
 #[derive(Clone, Debug)]
 pub(crate) struct RuleWatch {
     detectors: [Detector; WATCHED.len()],
-    /// All symptoms together, whatever is usual, and which they were lately.
+    /// Watches all symptoms together, regardless of the baseline.
     unserved: Detector,
+    /// The recent outcomes, which show the prevailing symptom.
     recent: Outcomes,
     pub(crate) traffic_drop: Detector,
     pub(crate) locator: Locator,
-    /// The first second with requests, and the last one with a good request.
+    /// The first second with requests.
     pub(crate) first: u64,
+    /// The last second with a good request.
     pub(crate) last_served: Option<u64>,
     /// The latency from each region.
     pub(crate) medians: Medians,
-    /// The statuses of the last failure and of the last rejection; 0 if they had none.
+    /// The status of the last failure, or 0 if it had no status.
     pub(crate) failed_with: u16,
+    /// The status of the last rejection, or 0 if it had no status.
     pub(crate) rejected_with: u16,
 }
 
@@ -67,8 +73,10 @@ impl RuleWatch {
         }
     }
 
-    /// Counts requests that have ended at a node. They say nothing about the symptoms that are `unknown`
-    /// there: otherwise a rule that has always had one would seem to fail when its nodes are upgraded.
+    /// Counts requests that have ended at a node.
+    ///
+    /// Skips the `unknown` symptoms, which the node's release does not report. Otherwise a rule
+    /// that has always had such a symptom would seem to break when its nodes are upgraded.
     pub(super) fn count(
         &mut self,
         second: u64,
@@ -78,10 +86,12 @@ impl RuleWatch {
     ) {
         let all = WATCHED.iter().zip(&mut self.detectors).skip(1);
         for ((symptom, _), detector) in all.filter(|((it, _), _)| !unknown.contains(it)) {
-            // A scanner must not dilute a fault. Failures have no baseline, and for some services a 404 is
-            // the usual answer.
+            // Rejections are mostly left out, so that a scanner does not dilute a fault. They are
+            // included for failures, which have no baseline, because a 404 is the usual answer of
+            // some services.
             let counts_rejections = matches!(symptom, Symptom::Failed | Symptom::Rejected);
-            // A service that always answers like this has not begun to do so when its outage ends.
+            // Failures are left out for these symptoms. Otherwise a service that always answers
+            // this way would show a rise when its outage ends.
             let is_answer =
                 matches!(symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
             let ignored = ended[Symptom::Refused]
@@ -89,6 +99,7 @@ impl RuleWatch {
                 + if counts_rejections { 0 } else { ended[Symptom::Rejected] };
             detector.count(second, ended.requests.saturating_sub(ignored), ended[*symptom]);
         }
+
         let good = ended.requests.saturating_sub(ended.symptoms.iter().sum());
         self.unserved.count(second, ended.requests, ended.requests - good);
         self.traffic_drop.count(second, good, 0);
@@ -97,6 +108,7 @@ impl RuleWatch {
         {
             self.locator.count(origin, symptom, good + ended[symptom], ended[symptom], second);
         }
+
         self.last_served = self.last_served.max((good > 0).then_some(second));
         if self.recent.requests as f64 > RECENT_BAD {
             self.recent =
@@ -105,7 +117,8 @@ impl RuleWatch {
         self.recent.add(ended);
     }
 
-    /// Counts the responses of its targets to the nodes of a region, as timely or slow.
+    /// Counts the targets' responses as timely or slow, compared with the usual latency from the
+    /// node's region.
     pub(super) fn time(&mut self, latencies: &Latencies, arrival: &Arrival<'_>) {
         let Arrival { node, region, region_name, second, .. } = *arrival;
         let all = latencies.count();
@@ -127,7 +140,7 @@ impl RuleWatch {
         self.detectors.get_mut(WATCHED.iter().position(|(it, _)| *it == symptom)?)
     }
 
-    /// The symptoms that have replaced good requests in this second.
+    /// Returns the incidents that are ongoing at `second`, each with its symptom.
     pub(crate) fn incidents(&self, second: u64) -> impl Iterator<Item = (Symptom, Incident)> {
         self.detectors().filter_map(move |(symptom, detector)| {
             let local = || {
@@ -143,12 +156,12 @@ impl RuleWatch {
         })
     }
 
-    /// Whether the rule has lost its good requests, or gets mostly others.
+    /// Whether the rule has lost its good requests, or gets mostly bad requests.
     pub(super) fn is_unserved(&self, second: u64) -> bool {
         self.traffic_drop.incident(second).is_some() || self.prevailing(second).is_some()
     }
 
-    /// The symptom that most requests have, even if that has never been different.
+    /// Returns the most frequent symptom if most requests are bad, even if they always have been.
     pub(crate) fn prevailing(&self, second: u64) -> Option<(Symptom, Incident)> {
         let incident =
             self.unserved.incident(second).filter(|it| it.is_lasting(PREVAILING_SHARE))?;

@@ -1,4 +1,5 @@
-//! The rules whose figures a list of problems needs. Adding up those of all 10,000 rules takes a second.
+//! Selects the rules whose figures are needed to find problems. Summing the figures of 10,000 rules
+//! would take a second.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::timelines::Timeline;
 
-/// Beyond this many, the timelines without a row are dropped, beginning with the oldest.
+/// The limit above which timelines without a row are dropped, oldest first.
 const MAX_TIMELINES: usize = 20_000;
 
 #[derive(Clone, Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Table<K, R> {
     rows: usize,
 }
 
-/// A timeline lasts for a day, and so outlives its row.
+/// The row and the timeline of one key. The timeline lasts for a day, and so outlives the row.
 #[derive(Clone, Debug)]
 struct Slot<R> {
     row: Option<Arc<R>>,
@@ -80,7 +80,8 @@ impl<K: Clone + Ord, R: Clone> Table<K, R> {
         }
     }
 
-    /// Closes a step of each timeline, of which all tables have so many, and keeps the rows that are needed.
+    /// Closes `step` in each timeline, and drops the rows that are no longer needed. `timelines` is
+    /// the number of timelines in all tables.
     pub(super) fn end_step(
         &mut self,
         step: u32,

@@ -13,12 +13,12 @@ const RETENTION_SECONDS: u64 = 90;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TargetRow {
-    /// The attempts that the rows of rules lack.
+    /// The attempts that nodes have reported without a rule.
     pub(super) other_attempts: Recent<Flows<Region>>,
     pub(super) replicas: Replicas,
     /// Why the target fails, and the second in which that was last reported.
     error: Option<(TargetError, u64)>,
-    /// The last second in which a node's requests piled up there, without failing.
+    /// The last second in which a node's requests piled up at the target without failing.
     stalled: Option<u64>,
     downtime: Option<Downtime>,
     heard: u64,
@@ -45,7 +45,7 @@ impl TargetRow {
         }
     }
 
-    /// Forgets what is old, and returns whether the row is still needed.
+    /// Drops expired figures, and returns whether the row is still needed.
     pub(super) fn prune(&mut self, second: u64) -> bool {
         self.other_attempts.prune(second);
         self.error.take_if(|(_, heard)| *heard + RETENTION_SECONDS < second);
@@ -57,7 +57,7 @@ impl TargetRow {
         self.error.is_some() || self.stalled.is_some() || self.replicas.has_unused()
     }
 
-    /// The last error, if a node has reported it since this second.
+    /// The last error, if a node has reported it in the second `since` or later.
     pub(crate) fn error(&self, since: u64) -> Option<TargetError> {
         self.error.filter(|(_, heard)| *heard >= since).map(|(error, _)| error)
     }

@@ -1,8 +1,9 @@
 //! The requests of a rule or node in the last day, for the charts of the dashboard.
 //!
-//! All timelines share `MAX_INTERVALS`, so memory does not depend on the size of the fleet. A timeline that
-//! exceeds its share merges two adjacent intervals: preferably old ones, and not those between which an
-//! incident begins or ends. All times in this file are numbers of a `STEP`.
+//! All timelines share `MAX_INTERVALS`, so memory does not depend on the size of the fleet. A
+//! timeline that exceeds its share merges two adjacent intervals. It prefers old intervals, and
+//! avoids merging across the beginning or end of an incident. All times in this file are in units
+//! of `STEP`.
 
 use std::time::Duration;
 
@@ -16,36 +17,38 @@ use super::arrival::{Arrival, RuleReport};
 use super::window::STEP;
 
 const RETENTION: u32 = 24 * 360;
-/// An interval takes 40 bytes, so all together take 6 MB.
+/// The number of intervals that all timelines share. At 40 bytes each, they take 6 MB.
 const MAX_INTERVALS: usize = 150_000;
-/// With so many, a timeline keeps every step of the last eight minutes.
+/// The maximum number of intervals in one timeline, which is enough to keep every step of the last
+/// eight minutes.
 const MAX_PER_TIMELINE: usize = 400;
-/// Beyond 20,000 timelines, each still has room for an incident.
+/// The minimum number of intervals in one timeline. It leaves room for an incident even with more
+/// than 20,000 timelines.
 const MIN_PER_TIMELINE: usize = 7;
-/// Intervals whose outcomes differ completely are merged as late as alike ones that are this much longer.
+/// The factor by which merging two intervals costs more if their outcomes differ completely.
 const CONTRAST: f32 = 1_000.0;
 
-/// Whose requests a timeline has.
+/// The rule or node to which a timeline belongs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// Those that a rule has taken, at all nodes.
+    /// The requests of a rule, at all nodes.
     Rule(RuleId),
     /// All requests of a node.
     Node(NodeId),
 }
 
 words! {
-    /// What became of a request.
+    /// The outcome of a request, as charts show it.
     pub enum ChartOutcome {
-        /// None of the following.
+        /// The request has none of the other outcomes.
         Served = "served",
         /// A target answered with a status 4xx.
         Rejected = "rejected",
-        /// The node turned it away.
+        /// The node refused the request.
         Refused = "refused",
         /// The client left before the response head.
         Abandoned = "abandoned",
-        /// A status 5xx, or a body that broke off.
+        /// The response had a 5xx status, or its body broke off.
         Failed = "failed",
     }
 }
@@ -55,13 +58,13 @@ words! {
 pub struct Interval {
     from: u32,
     to: u32,
-    /// Requests a second, in the order of `ChartOutcome`.
+    /// Requests per second, in the order of `ChartOutcome`.
     rates: [f32; ChartOutcome::ALL.len()],
-    /// The mean of the medians of its steps; 0 if no target has responded.
+    /// The mean of the steps' median latencies, or 0 if no target has responded.
     pub p50_ms: f32,
-    /// The highest one of its steps.
+    /// The highest 99th percentile latency among the steps.
     pub p99_ms: f32,
-    /// The most targets that were down or ejected at one node.
+    /// The highest number of targets that were down or ejected at one node.
     pub unusable_targets: u32,
 }
 
@@ -75,10 +78,11 @@ pub(super) struct Timeline {
 #[derive(Clone, Debug, Default)]
 struct Counts {
     requests: [u64; ChartOutcome::ALL.len()],
-    /// Rules without responses of targets need none.
+    /// The latency histogram, which is only allocated once a target has responded.
     latencies: Option<Box<Latencies>>,
     unusable_targets: u32,
-    /// The time that the summaries of a node cover. In a large fleet, one of them may span several steps.
+    /// The time that the summaries of a node cover. In a large fleet, one summary may span several
+    /// steps.
     covered: Option<Duration>,
 }
 
@@ -88,7 +92,8 @@ impl Timeline {
         let counts = self.open.get_or_insert_default();
         counts.add_outcomes(&arrival.total());
         counts.add_latencies(&arrival.summary.latencies);
-        // Rules can share a target, and a summary does not say which.
+        // The maximum over the rules is used, because a summary does not show which targets they
+        // share.
         arrival.rules().for_each(|rule| counts.note_unusable(rule));
         *counts.covered.get_or_insert_default() += arrival.summary.window;
     }
@@ -103,12 +108,14 @@ impl Timeline {
                 counts.add_outcomes(&rule.requests.into());
             }
         }
+
         for rule in &report.outcomes {
             self.open.get_or_insert_default().add_outcomes(&rule.outcomes);
         }
     }
 
-    /// Ends this step, and brings the timeline back within its share among so many.
+    /// Closes `step`, and merges intervals until the timeline fits its share of `MAX_INTERVALS`.
+    /// `timelines` is the total number of timelines.
     pub(super) fn close(&mut self, step: u32, timelines: usize) {
         if let Some(counts) = self.open.take() {
             self.closed.reserve_exact(1);
@@ -123,12 +130,13 @@ impl Timeline {
         self.closed.shrink_to(limit + 1);
     }
 
-    /// The step after the last closed one with figures; 0 without any.
+    /// The step at which the last closed interval ends, or 0 if there is none.
     pub(super) fn end(&self) -> u32 {
         self.closed.last().map_or(0, |last| last.to)
     }
 
-    /// The figures of these steps, if there are any. `open_step` is the step that has not been closed yet.
+    /// Returns the figures of the steps `from..to`, if any. `open_step` is the step that has not
+    /// been closed yet.
     pub(super) fn between(&self, from: u32, to: u32, open_step: Option<u32>) -> Option<Interval> {
         let open = self
             .open
@@ -146,6 +154,7 @@ fn merge_cheapest(timeline: &mut Vec<Interval>, step: u32) {
         let (length, age) = (pair[1].to - pair[0].from, step + 2 - pair[1].to);
         length as f32 / age as f32 * (1.0 + CONTRAST * pair[0].difference(&pair[1]))
     });
+
     if let Some((at, _)) = costs.enumerate().min_by(|one, other| one.1.total_cmp(&other.1)) {
         let later = timeline.remove(at + 1);
         timeline[at] = timeline[at].merged(&later);
@@ -159,6 +168,7 @@ impl Counts {
         let served = [rejected, refused, failed]
             .into_iter()
             .fold(outcomes.answered().answered, u64::saturating_sub);
+
         let counts = [served, rejected, refused, outcomes.unanswered(), failed];
         for (sum, count) in self.requests.iter_mut().zip(counts) {
             *sum = sum.saturating_add(count);
@@ -185,6 +195,7 @@ impl Counts {
         let covered = self.covered.filter(|it| !it.is_zero()).unwrap_or(STEP);
         let earlier_steps = self.covered.map_or(0, |it| it.div_duration_f32(STEP) as u32);
         let quantile = |share| self.latencies.as_ref().and_then(|it| it.quantile(share));
+
         Interval {
             from: previous.map_or(step, |it| it.to.max(step.saturating_sub(earlier_steps))),
             to: step + 1,
@@ -197,33 +208,34 @@ impl Counts {
 }
 
 impl Interval {
-    /// The interval of these steps, which had no requests beyond the known ones.
+    /// Extends `known` to the steps `from..to`. The added steps have no requests.
     pub(super) fn padded(known: Option<Interval>, from: u32, to: u32) -> Interval {
         let idle = Interval { from, to, ..Interval::default() };
         known.map_or(idle, |known| idle.merged(&known))
     }
 
-    /// Requests a second with this outcome.
+    /// The requests per second with this outcome.
     pub fn rate(&self, outcome: ChartOutcome) -> f32 {
         self.rates[outcome as usize]
     }
 
-    /// All requests a second.
+    /// The requests per second over all outcomes.
     pub fn total_rate(&self) -> f32 {
         self.rates.iter().sum()
     }
 
-    /// The share of the requests with this outcome; none without requests.
+    /// The share of the requests with this outcome, or `None` without requests.
     pub fn share(&self, outcome: ChartOutcome) -> Option<f32> {
         (self.total_rate() > 0.0).then(|| self.rate(outcome) / self.total_rate())
     }
 
-    /// Both as one, without requests in the steps that neither covers.
+    /// Merges two intervals. Steps in a gap between them are treated as having no requests.
     fn merged(&self, other: &Interval) -> Interval {
         let (from, to) = (self.from.min(other.from), self.to.max(other.to));
         let part = |it: &Interval| (it.to - it.from) as f32 / (to - from) as f32;
         let weight = |it: &Interval| if it.p50_ms > 0.0 { it.total_rate() * part(it) } else { 0.0 };
         let weights = (weight(self) + weight(other)).max(f32::MIN_POSITIVE);
+
         Interval {
             from,
             to,
@@ -235,7 +247,8 @@ impl Interval {
         }
     }
 
-    /// From 0 for the same outcomes to 1. It is squared, so that chance in few requests hardly counts.
+    /// How much the outcomes of two intervals differ, from 0 to 1. The result is squared, so that
+    /// random variation among few requests has little weight.
     fn difference(&self, other: &Interval) -> f32 {
         if self.unusable_targets != other.unusable_targets {
             return 1.0;

@@ -10,7 +10,7 @@ use tradewind_model::reports::traffic::{Figures, Requests, TrafficSummary};
 use super::arrival::{Arrival, Region};
 use crate::refusals::figures::{RefusalStep, RefusedShare};
 
-/// The reasons of refusals in one second.
+/// The maximum number of refusal reasons that are kept per second.
 const MAX_REASONS: usize = 20_000;
 
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct RegionSecond {
     pub(super) requests: Requests,
     pub(super) latencies: Latencies,
     pub(super) unanswered: u64,
-    /// None if no node of the region reports refusals.
+    /// The region's refusals. `None` if none of its nodes reports refusals.
     pub(super) refused: Option<RefusedShare>,
 }
 
@@ -38,15 +38,15 @@ pub(super) struct FleetStep {
     pub(super) refusals: Option<RefusalStep>,
 }
 
-/// All requests in ten seconds.
+/// The figures of all requests in one ten-second step.
 pub type Step = Figures;
 
-/// What else is kept of those ten seconds.
+/// The cache results and the number of nodes in one ten-second step.
 #[derive(Clone, Debug, Default)]
 pub struct StepDetails {
     /// The requests of all rules with a cache.
     pub cache: CacheRequests,
-    /// The nodes that sent summaries; counted when the next step begins.
+    /// The number of nodes that sent summaries. It is set when the next step begins.
     pub nodes: Option<usize>,
 }
 
@@ -66,6 +66,7 @@ impl FleetSecond {
             self.has_more_sites = true;
             return;
         };
+
         self.has_more_sites |= refusals.has_more_sites;
         region
             .refused

@@ -1,7 +1,8 @@
 //! Chooses the rules and targets that the summary of a node lists.
 //!
-//! Rules in trouble come first, and the others take turns. The requests of a rule wait for its turn, so that
-//! its good ones arrive as completely as its bad ones. Its attempts are meanwhile reported for their targets.
+//! Rules in trouble come first, and the other rules take turns. A rule's request counts accumulate
+//! until its turn, so good requests are reported as completely as bad ones. Meanwhile, its attempts
+//! are reported by target.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,19 +24,22 @@ use tradewind_model::rule::target::TargetAddress;
 use super::medians::Median;
 use crate::times::TIMES;
 
-/// A rule keeps its precedence for so many summaries, which show its recovery.
+/// For how many summaries a rule keeps its precedence after trouble, so that its recovery is
+/// reported too.
 const TROUBLE_SUMMARIES: u64 = 10;
-/// Failing rules go before others in trouble that have waited for up to so many summaries longer.
+/// The head start, in summaries, that failing rules get over other rules in trouble.
 const FAILURE_LEAD: u64 = 5;
-/// Slow responses and other symptoms also occur in healthy traffic. They are trouble from this number on,
-/// if they are one in `ORDINARY_RATIO` requests. Until then, each weighs as much as `SYMPTOM_WEIGHT` requests.
+/// A rule is in trouble once this many requests are slow or have another symptom, and they are at
+/// least one in `ORDINARY_RATIO` requests. Fewer symptoms also occur in healthy traffic.
 const MIN_SYMPTOMS: u64 = 3;
 const ORDINARY_RATIO: u64 = 20;
+/// How many requests one symptom is worth when the busiest rules are chosen.
 const SYMPTOM_WEIGHT: u64 = 3;
-/// The attempts at further targets are dropped until some have had their turn. Each takes about 500 bytes.
+/// The maximum number of pending targets, at about 500 bytes each. Attempts at further targets are
+/// dropped until there is room again.
 const MAX_TARGETS: usize = 20_000;
 
-/// What has not been reported yet.
+/// The traffic of a node that is waiting to be listed in a summary.
 #[derive(Default)]
 pub struct Turns {
     rules: BTreeMap<RuleId, PendingRule>,
@@ -44,31 +48,33 @@ pub struct Turns {
     accepted: u64,
     /// The number of the next summary.
     number: u64,
-    /// See `SummaryBudget::needs_rules`.
+    /// Whether the orchestrator reads attempts only together with their rules. See
+    /// `SummaryBudget::needs_rules`.
     pub needs_rules: bool,
 }
 
 /// What has happened at one rule since the last summary.
 pub struct RuleNews {
-    /// Its requests.
+    /// The outcomes of the rule's requests.
     pub outcomes: RuleOutcomes,
     /// The active version; none for an overlay without a rule.
     pub version: Option<Version>,
     /// The status of the last failure; 0 if there was none.
     pub failed_with: u16,
-    /// The targets that it has used, or that are in trouble.
+    /// The targets that the rule has used, or that are in trouble.
     pub targets: Vec<(Arc<TargetAddress>, TargetTraffic)>,
 }
 
 struct PendingRule {
-    /// `targets` and `rejected_at` have only the last interval.
+    /// The accumulated traffic. Its `targets` and `rejected_at` cover only the last interval.
     news: RuleNews,
     refusals: Option<Box<RuleRefusals>>,
     slow: u64,
     median: Option<Median>,
-    /// The first summary that it has waited for; none if there is nothing to report.
+    /// The number of the summary since which the rule has been waiting. `None` if there is nothing
+    /// to report.
     since: Option<u64>,
-    /// The first summary in which it no longer has precedence.
+    /// The number of the first summary in which the rule no longer has precedence.
     troubled_until: u64,
     heard: Moment,
 }
@@ -81,13 +87,14 @@ struct PendingTarget {
 }
 
 impl Turns {
-    /// Adds the news of a rule, once before each summary.
+    /// Adds the latest traffic of a rule. Call it once before each summary.
     pub fn add(&mut self, news: RuleNews, now: Moment) {
         self.accepted += news.outcomes.outcomes.accepted();
         self.rule(&news.outcomes.rule, now).add(news, now);
     }
 
-    /// Adds refusals of a rule, which may no longer exist. Its answered requests are those of `add`.
+    /// Adds the refusals of a rule, which may no longer exist. The number of answered requests
+    /// comes from `add` instead.
     pub fn add_refusals(&mut self, new: &RuleRefusals, now: Moment) {
         let rule = self.rule(&new.rule, now);
         let sums =
@@ -96,7 +103,7 @@ impl Turns {
         sums.limited.merge(&new.limited);
     }
 
-    /// Lists so many rules in a summary, and half as many targets. The most important come first.
+    /// Fills a summary with up to `room` rules and half as many targets, most important first.
     pub fn fill(
         &mut self,
         room: usize,
@@ -112,6 +119,7 @@ impl Turns {
             further.extend(rule.list(summary, outcomes));
             unlisted.append(&mut rule.take_targets());
         }
+
         if self.needs_rules {
             further.extend(waiting.iter_mut().filter_map(|it| it.list_attempts()));
         }
@@ -148,6 +156,7 @@ impl Turns {
             troubled_until: 0,
             heard: now,
         });
+
         rule.since.get_or_insert(self.number);
         rule.heard = now;
         rule
@@ -210,7 +219,8 @@ impl PendingRule {
         self.news.targets.iter().map(|(_, it)| it.attempts.total()).sum()
     }
 
-    /// An entry with the attempts of the last interval, while the requests wait.
+    /// Takes the attempts of the last interval as a summary entry. The request counts keep waiting
+    /// for the rule's turn.
     fn list_attempts(&mut self) -> Option<RuleTraffic> {
         let targets: Vec<_> =
             self.take_targets().into_iter().take(MAX_LISTED_TARGETS).map(|(_, it)| it).collect();
@@ -238,7 +248,8 @@ impl PendingRule {
         self.fails() || self.symptoms() >= MIN_SYMPTOMS.max(self.requests() / ORDINARY_RATIO)
     }
 
-    /// Moves the news into a summary. Returns further entries if one has no room for the targets in trouble.
+    /// Moves the rule's pending traffic into a summary. Returns further entries if the targets in
+    /// trouble do not fit into one.
     fn list(
         &mut self,
         summary: &mut TrafficSummary,
@@ -290,8 +301,9 @@ impl PendingRule {
     }
 }
 
-/// Removes the rules whose turn it is. Trouble gets up to three quarters of the room, and an eighth is for
-/// those that have waited longest. The rest goes to the most requests.
+/// Removes the rules for the next summary from `waiting`, and returns them. Rules in trouble get up
+/// to three quarters of `room`, the longest-waiting rules get an eighth, and the busiest rules get
+/// the rest.
 fn choose<'a>(
     waiting: &mut Vec<&'a mut PendingRule>,
     room: usize,
@@ -301,6 +313,7 @@ fn choose<'a>(
     for rule in waiting.iter_mut().filter(|it| it.has_trouble()) {
         rule.troubled_until = number + TROUBLE_SUMMARIES;
     }
+
     let mut troubled: Vec<_> = waiting.extract_if(.., |it| number < it.troubled_until).collect();
     let mut chosen = take_first(&mut troubled, room * 3 / 4, |it| {
         let delay = if it.fails() { 0 } else { FAILURE_LEAD };
@@ -320,17 +333,19 @@ fn choose<'a>(
         };
         (Reverse(weight), it.since)
     }));
+
     chosen.extend(take_first(waiting, room / 8, |it| it.since));
     chosen
 }
 
-/// Removes so many items with the lowest keys, and returns them in order.
+/// Removes the `count` items with the lowest keys, and returns them in order.
 fn take_first<T, K: Copy + Ord>(items: &mut Vec<T>, count: usize, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut keyed: Vec<(K, T)> = items.drain(..).map(|item| (key(&item), item)).collect();
     if count < keyed.len() {
         keyed.select_nth_unstable_by_key(count, |(key, _)| *key);
         items.extend(keyed.drain(count..).map(|(_, item)| item));
     }
+
     keyed.sort_by_key(|(key, _)| *key);
     keyed.into_iter().map(|(_, item)| item).collect()
 }

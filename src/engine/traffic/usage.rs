@@ -1,6 +1,6 @@
-//! Collects what nodes have used of shared rate limits, and passes it on.
+//! Collects and distributes the nodes' usage of shared rate limits.
 //!
-//! Pure. Invariant: a report counts once, whichever ways it takes.
+//! The module is pure. Invariant: a report is counted once, even if it arrives over several paths.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,15 +8,16 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::limits::{FOLLOWERS, REPORT_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
 use tradewind_model::rule::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
 
-/// The last report of each node, so that none counts twice.
+/// Remembers the last report of each node, so that no report is counted twice.
 #[derive(Clone, Debug, Default)]
 pub struct SeenReports(BTreeMap<NodeId, (u64, u64)>);
 
-/// The sums of some reports.
+/// The usage in several reports, summed by bucket.
 #[derive(Clone, Debug, Default)]
 pub struct UsageSums {
     all: BTreeMap<BucketId, (RateLimit, u32, u32)>,
-    /// Admitted requests for whose buckets there was no room.
+    /// The number of admitted requests that were left out because there was no room for their
+    /// buckets.
     dropped: u64,
     of_nodes: BTreeMap<NodeId, BTreeMap<BucketId, (u32, u32)>>,
 }
@@ -26,21 +27,22 @@ pub struct UsageSums {
 pub struct UsageGossip {
     seen: SeenReports,
     waiting: Vec<UsageReport>,
-    /// Buckets in the waiting reports of other nodes.
+    /// The number of buckets in the waiting reports of other nodes.
     waiting_buckets: usize,
-    /// Admitted requests in reports for which there was no room.
+    /// The number of admitted requests in reports that were dropped for lack of room.
     dropped: u64,
-    /// Its own last ones, for neighbours without an orchestrator.
+    /// This node's latest reports, which are kept for neighbours without an orchestrator.
     own: VecDeque<UsageReport>,
 }
 
 impl SeenReports {
-    /// Whether this report is new; then it is not any more.
+    /// Marks the report as seen, and returns whether it was new.
     pub fn is_new(&mut self, report: &UsageReport) -> bool {
         let number = (report.started, report.number);
         if self.0.get(&report.node).is_some_and(|last| *last >= number) {
             return false;
         }
+
         if self.0.len() >= FOLLOWERS {
             self.0.clear();
         }
@@ -55,7 +57,7 @@ impl SeenReports {
 }
 
 impl UsageSums {
-    /// Adds a report that is new.
+    /// Adds a report that has not been counted before.
     pub fn add(&mut self, report: UsageReport) {
         let own = self.of_nodes.entry(report.node).or_default();
         for Usage { bucket, limit, passed, tried } in report.usage {
@@ -63,6 +65,7 @@ impl UsageSums {
                 self.dropped += u64::from(passed);
                 continue;
             }
+
             let (_, all_passed, all_tried) = self.all.entry(bucket).or_insert((limit, 0, 0));
             let (own_passed, own_tried) = own.entry(bucket).or_default();
             for (sum, more) in
@@ -73,8 +76,8 @@ impl UsageSums {
         }
     }
 
-    /// Keeps as many buckets as fit into a message, those first of which the largest part was used.
-    /// Returns how many admitted requests are left out.
+    /// Keeps as many buckets as fit into a message, preferring buckets that have used the largest
+    /// share of their burst. Returns the number of admitted requests that are left out.
     pub fn keep_heaviest(&mut self) -> u64 {
         if self.all.len() > USAGE_BUCKETS {
             let mut all: Vec<_> = std::mem::take(&mut self.all).into_iter().collect();
@@ -82,6 +85,7 @@ impl UsageSums {
                 f64::from(*passed) / f64::from(limit.burst)
             };
             all.select_nth_unstable_by(USAGE_BUCKETS, |(_, a), (_, b)| part(b).total_cmp(&part(a)));
+
             let left_out = all.drain(USAGE_BUCKETS..);
             self.dropped += left_out.map(|(_, (_, passed, _))| u64::from(passed)).sum::<u64>();
             self.all = all.into_iter().collect();
@@ -94,7 +98,7 @@ impl UsageSums {
         self.all.is_empty()
     }
 
-    /// What all nodes but this one have used.
+    /// Returns the usage of all nodes except `node`.
     pub fn without(&self, node: &NodeId) -> Vec<Usage> {
         let own = self.of_nodes.get(node);
         let others = self.all.iter().map(|(bucket, (limit, passed, tried))| {
@@ -107,11 +111,12 @@ impl UsageSums {
 }
 
 impl UsageGossip {
-    /// Takes a report of another node; whether it is new.
+    /// Queues another node's report for forwarding. Returns whether the report was new.
     pub fn heard(&mut self, report: &UsageReport) -> bool {
         if !self.seen.is_new(report) {
             return false;
         }
+
         // The node's own report has to fit into the same message.
         let buckets = self.waiting_buckets + report.usage.len();
         if self.waiting.len() < REPORTS && buckets + REPORT_BUCKETS <= REPORTS_BUCKETS {
@@ -123,7 +128,7 @@ impl UsageGossip {
         true
     }
 
-    /// Takes a report of this node, which comes back from its neighbours.
+    /// Queues a report of this node. Also marks it as seen, because neighbours will send it back.
     pub fn say(&mut self, report: UsageReport) {
         self.seen.is_new(&report);
         self.own.push_back(report.clone());
@@ -133,7 +138,7 @@ impl UsageGossip {
         self.waiting.push(report);
     }
 
-    /// What the neighbours have to hear.
+    /// Takes the queued reports, which are to be sent to the neighbours.
     pub fn take(&mut self) -> Vec<UsageReport> {
         self.waiting_buckets = 0;
         std::mem::take(&mut self.waiting)
@@ -150,11 +155,12 @@ impl UsageGossip {
     }
 }
 
-/// Buckets among which an orchestrator chooses the heaviest: the full reports of 128 nodes.
+/// The maximum number of buckets from which an orchestrator chooses the most used. This fits the
+/// full reports of 128 nodes.
 const COLLECTED_BUCKETS: usize = 128 * REPORT_BUCKETS;
-/// Reports that wait to be passed on: those of half a second from 100 neighbours.
+/// The maximum number of queued reports, which fits half a second of reports from 100 neighbours.
 const REPORTS: usize = 512;
-/// Own reports for a neighbour that asks: those of a second.
+/// How many of its own reports a node keeps for neighbours that ask. They cover one second.
 const OWN: usize = 10;
 
 #[cfg(test)]

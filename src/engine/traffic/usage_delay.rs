@@ -1,8 +1,11 @@
-//! Recognises usage reports that were held up, and subtracts what has been repaid meanwhile.
+//! Detects delayed usage reports, and subtracts the amount by which the buckets have refilled
+//! during the delay.
 //!
-//! Pure. A process that was frozen, or a connection that was interrupted, delivers the reports of many
-//! seconds at once. Counted as one burst, they would refuse clients that have kept to their limit. Clocks of
-//! different machines are never compared: a report is late if it took longer than the fastest one before it.
+//! A frozen process or an interrupted connection delivers the reports of many seconds at once.
+//! Counting them as one burst would refuse clients that have kept to their limit.
+//!
+//! The module is pure, and never compares the clocks of different machines. A report is late if it
+//! took longer than the sender's fastest earlier report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +20,7 @@ use tradewind_model::rule::rate_limit::{REPORT_DELAY_MAX, Usage, UsageReport};
 pub struct SenderDelay {
     /// The sender's uptime in its fastest message, and when that message arrived.
     fastest: Option<(Duration, Moment)>,
-    /// Since when all messages have been late.
+    /// The time since which all messages have been late.
     late_since: Option<Moment>,
 }
 
@@ -26,7 +29,8 @@ pub struct SenderDelay {
 pub struct NodeDelays(BTreeMap<NodeId, (u64, SenderDelay)>);
 
 impl SenderDelay {
-    /// Corrects the usage in a message that was sent at this uptime of the sender, if it is late.
+    /// Reduces the usage in a late message. `uptime` is the sender's uptime when it sent the
+    /// message.
     pub fn discount(&mut self, usage: &mut [Usage], uptime: Duration, now: Moment) {
         let Some(delay) = self.excess_delay(uptime, now) else { return };
         for usage in usage {
@@ -44,13 +48,16 @@ impl SenderDelay {
         if delay.is_zero() {
             self.fastest = Some((uptime, now));
         }
+
         if delay > REPORT_DELAY_MAX {
             if now.since(*self.late_since.get_or_insert(now)) < BACKLOG_DURATION_MAX {
                 return Some(delay);
             }
-            // This is no backlog: the clocks have drifted apart, or the sender was suspended.
+            // The delay has lasted too long for a backlog: the clocks have drifted apart, or the
+            // sender was suspended.
             self.fastest = Some((uptime, now));
         }
+
         self.late_since = None;
         None
     }
@@ -68,6 +75,7 @@ impl NodeDelays {
         if self.0.len() >= FOLLOWERS {
             self.0.clear();
         }
+
         let (started, sender) = self.0.entry(report.node.clone()).or_default();
         if *started != report.started {
             *started = report.started;

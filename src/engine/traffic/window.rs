@@ -1,4 +1,4 @@
-//! Figures by time, of which only the latest are kept.
+//! A sliding window that keeps the figures of the latest seconds or steps.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeBounds};
@@ -21,7 +21,8 @@ pub(crate) struct Window<T, const KEPT: u64>(VecDeque<(u64, T)>);
 pub(crate) type Recent<T> = Window<T, { WINDOW.as_secs() }>;
 
 impl<T: Default, const KEPT: u64> Window<T, KEPT> {
-    /// The figures of this slot. A late report counts for the newest slot.
+    /// Returns the figures of `slot` for updating. A late report is added to the newest slot
+    /// instead.
     pub(crate) fn at(&mut self, slot: u64) -> &mut T {
         if self.newest() < Some(slot) {
             self.drop_expired(slot);
@@ -72,12 +73,12 @@ impl<T: Default, const KEPT: u64> Window<T, KEPT> {
     }
 }
 
-/// The seconds that rates cover. The present one is not over yet.
+/// The seconds that rates cover. The current second is excluded, because it is incomplete.
 pub(crate) fn recent_seconds(now: Moment) -> Range<u64> {
     second(now).saturating_sub(WINDOW.as_secs())..second(now)
 }
 
-/// The number of the `STEP` that has this moment.
+/// The number of the `STEP` that contains `now`.
 pub(crate) fn step(now: Moment) -> u64 {
     second(now) / STEP.as_secs()
 }

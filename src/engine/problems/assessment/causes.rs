@@ -1,4 +1,4 @@
-//! One cause makes one problem: the findings that only follow from an error become parts of it.
+//! Links findings to the error that causes them, so that one cause is reported as one problem.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,8 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Role};
 use crate::fleet::problem_kind::ProblemKind::{self, *};
 
-/// The kinds that can explain others, with the kinds of those. Those closer to the root come first.
+/// Pairs of the kinds of causes and the kinds of effects that they can explain. Root causes come
+/// first.
 const CAUSES: [(&[ProblemKind], &[ProblemKind]); 6] = [
     (&[RelayMissing, RelayUnreachable, RelayRefuses, RelayNeedsCertificate], &[RuleFails]),
     (&[AuthUnavailable], &[RuleFails, RuleHangs, TargetUnreachable, NoTargets]),
@@ -17,7 +18,7 @@ const CAUSES: [(&[ProblemKind], &[ProblemKind]); 6] = [
     (&[CertificateExpires, CertificateNotRenewed], &[CertificateRejected]),
     (&[RuleFails, TargetUnreachable], &[NotReady]),
 ];
-/// The effects that the text of their cause names.
+/// The maximum number of effects that the text of a cause names.
 const NAMED_EFFECTS: usize = 2;
 
 /// Makes each finding a part of the error that explains it.
@@ -56,6 +57,7 @@ fn explains(cause: &Finding, rules: &BTreeSet<&RuleId>, effect: &Finding) -> boo
     let has_its_rules = || rules_of_effect().all(|id| rules.contains(id));
     // A target that fails is a cause of its own.
     let is_unexplained = effect.target.is_none();
+
     match cause.kind {
         RelayMissing | RelayUnreachable | RelayRefuses | RelayNeedsCertificate => {
             is_unexplained && effect.cut_off == cause.region
@@ -78,7 +80,8 @@ pub(super) fn include(whole: &mut Finding, part: &Finding) {
     whole.since = whole.since.or(part.since);
 
     if whole.revision.is_none() && part.revision.is_some() {
-        // The part knows the commit, and how to undo it.
+        // Only the part names the suspected commit, so its advice on undoing the commit is used
+        // too.
         whole.revision = part.revision;
         whole.next.clone_from(&part.next);
         whole.command.clone_from(&part.command);

@@ -1,4 +1,5 @@
-//! The step from single findings to the state of the fleet: which follow from others, and which are urgent.
+//! Assesses the findings of a fleet together: which findings follow from others, and which are
+//! urgent.
 
 mod causes;
 pub mod presentation;
@@ -18,11 +19,11 @@ use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 
-/// What the urgency of findings depends on.
+/// The context that decides the urgency of findings.
 pub struct Circumstances<'a> {
-    /// The traffic in which they were found.
+    /// The traffic from which the findings were derived.
     pub traffic: &'a FleetTraffic,
-    /// The rules of the findings.
+    /// The rules to which the findings refer.
     pub rules: &'a Rules,
     /// The hosts in maintenance, with `*` for all.
     pub maintenance: &'a BTreeSet<String>,
@@ -36,12 +37,14 @@ pub fn assess(found: &mut [Finding], circumstances: &Circumstances<'_>) {
         finding.severity = Severity::Warning;
         finding.clauses.push((Role::Evidence, "its hosts are in maintenance".to_owned()));
     }
+
     link_effects(found);
     urgency::decide(found, circumstances.traffic, circumstances.rules, circumstances.now);
     worst_first(found);
 }
 
-/// Whether a finding is about missing targets that no request needs, or about the last streams that end.
+/// Whether maintenance explains a finding: the finding reports missing targets or hanging requests,
+/// and all hosts of its rules are in maintenance.
 fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) -> bool {
     let Circumstances { rules, maintenance, .. } = *circumstances;
     if maintenance.is_empty()
@@ -60,6 +63,7 @@ fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) ->
                 .match_indices('.')
                 .any(|(at, _)| maintenance.contains(&format!("*{}", &host[at..])))
     };
+
     // TCP rules have no hosts, and maintenance does not stop them.
     let rests = |rule: &Rule| {
         if maintenance.contains("*") {
@@ -68,5 +72,6 @@ fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) ->
             !rule.hosts.is_empty() && rule.hosts.iter().all(is_covered)
         }
     };
+
     finding.rules().into_iter().all(|id| rules.get(id).is_some_and(|(_, rule)| rests(rule)))
 }

@@ -1,4 +1,5 @@
-//! Groups, ranks and words findings for people. The journal and silences see each finding by itself.
+//! Groups, ranks and phrases findings for display. The journal and silences use the individual
+//! findings instead.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,24 +12,27 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Role, Urgency};
 use crate::fleet::problem_kind::{KindFacts, ProblemKind, Topic};
 
-/// From this share on, the rest are requests from before the problem.
+/// The share at which a problem is described as affecting all visitors. The remaining requests date
+/// from before the problem.
 const ALL_SHARE: f64 = 0.97;
-/// A warning that affects so many requests a second is worse than an error that affects none.
+/// A warning that affects this many requests per second ranks above an error that affects none.
 const HARMFUL_RATE: f64 = 1.0;
 
-/// One problem as it is shown, and the findings that it stands for.
+/// One displayed problem, and the findings that it summarises.
 pub struct Line<'a> {
-    /// What people see.
+    /// The finding to display.
     pub shown: Finding,
-    /// At least one.
+    /// The findings that this line summarises. Never empty.
     pub members: Vec<&'a Finding>,
 }
 
-/// One line for each group, without the findings that are part of others.
+/// Returns one line for each group or ungrouped finding. Omits findings that are part of others.
 pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Line<'a>> {
     let mut lines: Vec<Vec<&Finding>> = Vec::new();
     let mut line_of_group = BTreeMap::new();
-    // Released scripts look for `node_fails`, which only programs get to see.
+
+    // `node_fails` is kept because existing scripts look for it. It only appears in
+    // machine-readable output.
     for finding in
         findings.into_iter().filter(|it| it.part_of.is_none() || it.kind == ProblemKind::NodeFails)
     {
@@ -39,10 +43,11 @@ pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Line<'a
         lines.resize(lines.len().max(index + 1), Vec::new());
         lines[index].push(finding);
     }
+
     lines.into_iter().map(|members| Line { shown: together(&members), members }).collect()
 }
 
-/// What people see of these findings.
+/// Returns the findings to display, with each group merged into one finding.
 pub fn shown(findings: &[Finding]) -> Vec<Finding> {
     lines(findings).into_iter().map(|line| line.shown).collect()
 }
@@ -56,6 +61,7 @@ fn together(members: &[&Finding]) -> Finding {
         affected: 0.0,
         ..Finding::clone(group)
     };
+
     for member in members {
         line.severity = line.severity.min(member.severity);
         line.urgency = line.urgency.min(member.urgency);
@@ -67,12 +73,13 @@ fn together(members: &[&Finding]) -> Finding {
     line
 }
 
-/// Sorts the worst harm first.
+/// Sorts the most harmful findings first.
 pub fn worst_first(findings: &mut [Finding]) {
     findings.sort_by_key(|it| rank(it, false));
 }
 
-/// The lower, the worse. Slow requests are still served, so they come after lost ones.
+/// Returns a sort key that is lower for worse findings. Slow requests are still served, so they
+/// rank after lost requests.
 pub fn rank(finding: &Finding, is_silenced: bool) -> impl Ord + use<> {
     let is_slow = finding.kind == ProblemKind::RuleSlow;
     let harm = match finding.severity {
@@ -83,6 +90,7 @@ pub fn rank(finding: &Finding, is_silenced: bool) -> impl Ord + use<> {
         _ => 4,
     };
     let is_quiet = is_silenced || finding.urgency == Urgency::Muted;
+
     (
         finding.part_of.is_some(),
         finding.severity == Severity::Notice,
@@ -93,8 +101,8 @@ pub fn rank(finding: &Finding, is_silenced: bool) -> impl Ord + use<> {
     )
 }
 
-/// A problem in a few words: whom it concerns, and what that means for visitors. A kind without a title
-/// has none.
+/// Summarises a problem as its subject and its effect on visitors. Returns `None` if the kind has
+/// no title.
 pub fn headline(finding: &Finding) -> Option<(String, String)> {
     let KindFacts { topic, titles } = finding.kind.facts()?;
     let names: Vec<&str> = match topic {
@@ -104,6 +112,7 @@ pub fn headline(finding: &Finding) -> Option<(String, String)> {
         }
         Topic::Node => finding.nodes().into_iter().map(NodeId::as_str).collect(),
     };
+
     let subject = match names[..] {
         [] => return None,
         [_] | [_, _] => names.join(" and "),

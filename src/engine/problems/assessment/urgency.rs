@@ -1,4 +1,5 @@
-//! Decides which errors wake somebody. An error is urgent unless this file exempts it.
+//! Decides which errors are urgent enough to page an operator. An error is urgent unless this file
+//! exempts it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,12 +16,15 @@ use crate::problems::lost_visitors::may_have_stranded_visitors;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 
-/// Shorter harm, as from the restart of a server, is over before anybody could act.
+/// How long harm must last to be urgent. A shorter outage, such as a server restart, is over before
+/// anybody could act.
 const MIN_DURATION: Duration = Duration::from_secs(20);
-/// Fewer bad requests are a handful, and so are those of fewer seconds, such as two loads of a page.
+/// The minimum number of bad requests of an urgent problem.
 const MIN_REQUESTS: f64 = 7.0;
+/// An urgent problem needs bad requests in this many seconds, so that two page loads are not
+/// enough.
 const MIN_ACTIVE_SECONDS: u32 = 4;
-/// Harm has ended after this time and so many of its usual gaps.
+/// Harm has ended after a pause in the bad requests of this time plus `MISSED_GAPS` average gaps.
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 const MISSED_GAPS: u32 = 4;
 
@@ -54,6 +58,7 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
             Urgency::Low
         };
     }
+
     pass_to_wholes(found);
 }
 
@@ -73,7 +78,8 @@ fn is_muted(finding: &Finding, rules: &Rules) -> bool {
         && finding.rules().into_iter().all(is_marked)
 }
 
-/// A part is not posted, so its whole takes on its urgency. An urgent part of a warning stands alone.
+/// Makes an error urgent if one of its parts is urgent, because parts send no notifications. An
+/// urgent part of a warning becomes a separate finding.
 fn pass_to_wholes(found: &mut [Finding]) {
     let errors = (0..found.len()).filter(|at| {
         found[*at].severity == Severity::Error && found[*at].urgency != Urgency::Muted
