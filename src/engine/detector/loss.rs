@@ -12,7 +12,8 @@ impl Detector {
     pub(super) fn loss(mut self, second: u64) -> Option<Incident> {
         self.judge_loss_until(second);
 
-        let (found, usual) = (self.loss_found?, self.usual.good_rate());
+        let found = self.loss_found?;
+        let usual = self.usual.good_rate();
         let lost = 1.0 - self.in_deficit.good_rate() / usual;
 
         Some(Incident {

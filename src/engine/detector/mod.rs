@@ -156,7 +156,9 @@ impl Detector {
         if let Norm::Steady = self.norm {
             self.judge_loss_until(second);
         } else if self.pending.seconds == 0.0 {
-            (self.first, self.second, self.pending.seconds) = (second, second, 1.0);
+            self.first = second;
+            self.second = second;
+            self.pending.seconds = 1.0;
         } else if second > self.second {
             self.judge_pending();
             self.pending = Tally { seconds: (second - self.second) as f64, ..Tally::default() };
@@ -247,8 +249,8 @@ impl Detector {
             let (due, limit) = self.usual.deficit_terms();
             if matches!(self.norm, Norm::Usual) && self.deficit + due * sample.seconds > limit {
                 let pause = Tally { seconds: sample.seconds, ..Tally::default() };
-                (self.usual, self.deficit) =
-                    (std::mem::take(&mut self.in_deficit).plus(pause), 0.0);
+                self.usual = std::mem::take(&mut self.in_deficit).plus(pause);
+                self.deficit = 0.0;
             }
 
             // A short pause may be the beginning of a hang, but a long one was a lack of clients.
@@ -405,7 +407,8 @@ fn has_risen(before: &Tally, during: &Tally) -> bool {
 
 /// Judges whether good requests have turned into bad ones.
 fn compare(before: &Tally, during: &Tally) -> Verdict {
-    let (usual, bad_rate) = (before.good_rate(), during.bad / during.seconds);
+    let usual = before.good_rate();
+    let bad_rate = during.bad / during.seconds;
     let good =
         |factor| deviation(before, during, |it| it.good, factor) / before.good_burst().sqrt();
     let drift = (DRIFT * (before.seconds + during.seconds / 2.0)).min(0.5);
@@ -447,7 +450,9 @@ impl Run {
         self.clean += sample.good;
         if sample.bad > 0.0 {
             self.longest_gap = self.longest_gap.max(second - self.last_bad);
-            (self.active, self.last_bad, self.clean) = (self.active + 1, second, 0.0);
+            self.active += 1;
+            self.last_bad = second;
+            self.clean = 0.0;
         }
     }
 

@@ -299,7 +299,9 @@ impl Split {
 
         let least = (self.all.counts.bad * MIN_PART).max(MIN_BAD);
         for parts in &mut self.parts {
-            parts.values_mut().for_each(|part| part.decay(factor, seconds));
+            for part in parts.values_mut() {
+                part.decay(factor, seconds);
+            }
             parts.retain(|_, part| {
                 part.counts.bad >= least && !part.counts.has_recovered(part.good_in_a_row)
             });

@@ -69,7 +69,9 @@ impl Sampler {
         mut take_samples: impl FnMut(&RuleId, u16) -> Option<Vec<RequestSample>>,
         now: Moment,
     ) -> Vec<RulePlaces> {
-        outcomes.iter().for_each(|rule| self.count(rule, now));
+        for rule in outcomes {
+            self.count(rule, now);
+        }
         self.choose_examined(now);
 
         let share = (LEARNING_SAMPLES / outcomes.len().max(1))
@@ -132,11 +134,9 @@ impl Sampler {
 
         if let Some(candidate) = self.candidates.get_mut(rule) {
             candidate.requests += outcomes.requests as f64;
-            candidate
-                .symptoms
-                .iter_mut()
-                .zip(outcomes.symptoms)
-                .for_each(|(sum, count)| *sum += count as f64);
+            for (sum, count) in candidate.symptoms.iter_mut().zip(outcomes.symptoms) {
+                *sum += count as f64;
+            }
         }
     }
 }

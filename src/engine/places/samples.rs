@@ -56,7 +56,9 @@ impl RuleSamples {
     /// they have to be reported.
     pub(super) fn learn(&mut self, new: &[RequestSample], now: Moment) -> Option<Vec<Place>> {
         self.samples = VecDeque::new();
-        new.iter().for_each(|sample| self.paths.count(sample, second(now)));
+        for sample in new {
+            self.paths.count(sample, second(now));
+        }
 
         if new.is_empty() && self.reported.is_empty() {
             return None;
@@ -67,7 +69,9 @@ impl RuleSamples {
     /// Adds the requests since the last summary, and returns the places if they have to be reported.
     pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<Place>> {
         let second = second(now);
-        new.iter().for_each(|sample| self.paths.count(sample, second));
+        for sample in &new {
+            self.paths.count(sample, second);
+        }
 
         let has_news = new.iter().any(|it| it.symptom.is_some() || !self.reported.is_empty());
         self.samples.extend(new.into_iter().map(|sample| (second, sample)));
@@ -111,7 +115,11 @@ impl RuleSamples {
         // The older bad requests of a quiet rule may date from long before this fault.
         let recent = bad.iter().filter(|(_, at)| at + REPEAT_SECONDS >= second).count();
         bad.truncate(recent.max(MIN_BAD + 1));
-        let (first, _) = bad.last().filter(|_| recent > 0 && bad.len() >= MIN_BAD)?;
+        if recent == 0 || bad.len() < MIN_BAD {
+            return None;
+        }
+
+        let (first, _) = bad.last()?;
         Some(Window {
             symptom,
             samples: self.samples.range(first..).map(|(_, it)| it).collect(),
@@ -132,9 +140,8 @@ impl RuleSamples {
         }
 
         let client = clients[clients.len() / 2];
-        if (clients.iter().filter(|it| **it == client).count() as f64)
-            < clients.len() as f64 * COMMON_PART
-        {
+        let from_client = clients.iter().filter(|other| **other == client).count();
+        if (from_client as f64) < clients.len() as f64 * COMMON_PART {
             return None;
         }
 
@@ -218,7 +225,9 @@ impl Window<'_> {
     fn standing_out(&self, dimension: Dimension) -> Option<Place> {
         let (value, _) = self.commonest(dimension)?;
 
-        let (mut own, mut peers, mut good_in_a_row) = (Counts::default(), Counts::default(), 0.0);
+        let mut own = Counts::default();
+        let mut peers = Counts::default();
+        let mut good_in_a_row = 0.0;
         for sample in &self.samples {
             let one = Counts { requests: 1.0, bad: f64::from(self.is_bad(sample)) };
             let values = values(sample, dimension);

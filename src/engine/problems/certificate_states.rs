@@ -101,14 +101,13 @@ impl CertificateStatus {
             CertificateState::Valid
         };
 
-        let (name, source) = (name.clone(), Some(upload.source.clone()));
         CertificateStatus {
-            name,
+            name: name.clone(),
             state,
             expires: Some(*ends),
             failure: None,
             node: None,
-            source,
+            source: Some(upload.source.clone()),
             is_self_signed: upload.is_self_signed,
         }
     }
@@ -122,13 +121,12 @@ impl CertificateStatus {
             CertificateState::Valid
         };
 
-        let (name, node) = (file.name.clone(), Some(node.clone()));
         CertificateStatus {
-            name,
+            name: file.name.clone(),
             state,
             expires: Some(file.ends),
             failure: None,
-            node,
+            node: Some(node.clone()),
             source: None,
             is_self_signed: false,
         }

@@ -33,18 +33,28 @@ pub fn authority_problems<'a>(
         }
     }
 
-    let problem = |((subject, end, is_over), rules): ((_, Option<_>, _), Vec<&RuleId>)| {
-        let state = end.map_or("cannot be read".to_owned(), |end| expires(end, now));
-        let names = named(&Vec::from_iter(rules.iter().map(|id| id.as_str())), "rules");
-        let text = format!("the CA {subject} for client certificates of {names} {state}");
-        let next =
-            "add its successor to clientCertificate.ca, and remove it once no client uses it";
-        expiry_problem(ProblemKind::ClientCaExpires, text, next, is_over)
-            .with_rule(rules[0].clone())
-            .with_rules(rules)
-            .about(subject)
-    };
-    found.into_iter().map(problem).collect()
+    found
+        .into_iter()
+        .map(|((subject, end, is_over), rules)| ca_problem(subject, end, is_over, rules, now))
+        .collect()
+}
+
+fn ca_problem(
+    subject: &str,
+    end: Option<WallTime>,
+    is_over: bool,
+    rules: Vec<&RuleId>,
+    now: WallTime,
+) -> Finding {
+    let state = end.map_or("cannot be read".to_owned(), |end| expires(end, now));
+    let names = named(&Vec::from_iter(rules.iter().map(|id| id.as_str())), "rules");
+    let text = format!("the CA {subject} for client certificates of {names} {state}");
+    let next = "add its successor to clientCertificate.ca, and remove it once no client uses it";
+
+    expiry_problem(ProblemKind::ClientCaExpires, text, next, is_over)
+        .with_rule(rules[0].clone())
+        .with_rules(rules)
+        .about(subject)
 }
 
 #[cfg(test)]

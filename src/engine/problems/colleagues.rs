@@ -67,26 +67,27 @@ impl Colleagues {
     /// Returns an error for each orchestrator that does not respond or reports a problem.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self, now: Moment) -> Vec<Finding> {
-        let problem = |(url, held): (&String, &Colleague)| {
-            if let Some(since) = held.silent_since(now) {
-                let text = format!("the orchestrator {url} does not answer");
-                let next = "start it again, or look at its machine and its network".to_owned();
-                let gone = Finding::new(Severity::Error, ProblemKind::OrchestratorGone, text, next);
-                return Some(gone.about(url).with_since(since));
-            }
-            let text = format!("the orchestrator {url}: {}", held.trouble);
-            let next = Next::run(format!("tradewind check --orchestrator {url}"));
-            let troubled = || {
-                Finding::new(Severity::Error, ProblemKind::OrchestratorTrouble, text, next)
-                    .about(url)
-            };
-            (!held.trouble.is_empty()).then(troubled)
-        };
-        self.known.iter().filter_map(problem).collect()
+        self.known.iter().filter_map(|(url, colleague)| colleague.finding(url, now)).collect()
     }
 }
 
 impl Colleague {
+    fn finding(&self, url: &str, now: Moment) -> Option<Finding> {
+        if let Some(since) = self.silent_since(now) {
+            let text = format!("the orchestrator {url} does not answer");
+            let next = "start it again, or look at its machine and its network".to_owned();
+            let gone = Finding::new(Severity::Error, ProblemKind::OrchestratorGone, text, next);
+            return Some(gone.about(url).with_since(since));
+        }
+        if self.trouble.is_empty() {
+            return None;
+        }
+
+        let text = format!("the orchestrator {url}: {}", self.trouble);
+        let next = Next::run(format!("tradewind check --orchestrator {url}"));
+        Some(Finding::new(Severity::Error, ProblemKind::OrchestratorTrouble, text, next).about(url))
+    }
+
     fn silent_since(&self, now: Moment) -> Option<Moment> {
         self.silent.filter(|since| (PATIENCE..REMEMBERED).contains(&now.since(*since)))
     }

@@ -18,7 +18,8 @@ pub fn certificate_problems<'a>(
     orders: bool,
     now: WallTime,
 ) -> Vec<Finding> {
-    let (mut problems, mut replaced) = (Vec::new(), 0);
+    let mut problems = Vec::new();
+    let mut replaced = 0;
     let mut waiting_for_ca = Vec::new();
     for (state, certificate) in names {
         replaced += usize::from(state.revoke);
@@ -105,8 +106,12 @@ pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
 /// Warns about nodes of earlier releases, which neither answer ACME challenges for the fleet's
 /// names nor serve their certificates.
 pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
+    if nodes.is_empty() {
+        return None;
+    }
+
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
-    let at = Some(named(&names, "nodes")).filter(|_| !names.is_empty())?;
+    let at = named(&names, "nodes");
     let text =
         format!("an earlier release runs at {at}: it does not serve the fleet's certificates");
     let next = "update the program there".to_owned();
@@ -177,9 +182,10 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
 fn again(state: &ManagedName, now: WallTime) -> Next {
     let left = Duration::from_millis(state.retry.0.saturating_sub(now.0));
     let name = &state.name;
-    let by_itself = match left.is_zero() {
-        true => String::new(),
-        false => format!(" (the next attempt is in {})", span(left)),
+    let by_itself = if left.is_zero() {
+        String::new()
+    } else {
+        format!(" (the next attempt is in {})", span(left))
     };
     let correction = if state.failure.starts_with(CA_UNAVAILABLE) {
         "check that the CA of --acme is up and that the orchestrator reaches it (a private CA needs \

@@ -47,29 +47,39 @@ pub struct Group<'a> {
 
 /// Returns the groups that have a known node, sorted by name.
 pub fn groups<'a>(followers: &'a Followers, seen: &Observation) -> Vec<Group<'a>> {
-    let group = |(name, members): (GroupName, Vec<(&'a Follower, GroupMembership)>)| {
-        let mut group = Group {
-            name,
-            region: members.first().map_or("", |(node, _)| &node.hello.region),
-            running: Vec::new(),
-            lost: Vec::new(),
-            attention: 0,
-            is_leaving: false,
-        };
-        for (node, membership) in members {
-            match node_state(node, seen).state {
-                state if seen.has_lost(node, state) => group.lost.push(node),
-                NodeState::ShutDown => group.is_leaving = true,
-                state => {
-                    group.attention += usize::from(state.severity().is_some());
-                    group.region = &node.hello.region;
-                    group.running.push((node, membership));
-                }
+    by_group(followers)
+        .into_iter()
+        .map(|(name, members)| build_group(name, members, seen))
+        .collect()
+}
+
+fn build_group<'a>(
+    name: GroupName,
+    members: Vec<(&'a Follower, GroupMembership)>,
+    seen: &Observation,
+) -> Group<'a> {
+    let mut group = Group {
+        name,
+        region: members.first().map_or("", |(node, _)| &node.hello.region),
+        running: Vec::new(),
+        lost: Vec::new(),
+        attention: 0,
+        is_leaving: false,
+    };
+
+    for (node, membership) in members {
+        match node_state(node, seen).state {
+            state if seen.has_lost(node, state) => group.lost.push(node),
+            NodeState::ShutDown => group.is_leaving = true,
+            state => {
+                group.attention += usize::from(state.severity().is_some());
+                group.region = &node.hello.region;
+                group.running.push((node, membership));
             }
         }
-        group
-    };
-    by_group(followers).into_iter().map(group).collect()
+    }
+
+    group
 }
 
 /// Returns the nodes to forget now. `written` returns when a record of the ledger was written.
@@ -87,7 +97,8 @@ pub fn departed(
         let is_there = |node: &Follower| node.stream.is_some() || node.fed(now).is_some();
         let has_stream = members.iter().any(|(node, _)| is_there(node));
 
-        let (mut left, mut lost) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut lost = Vec::new();
         for (node, membership) in members.into_iter().filter(|(node, _)| !is_there(node)) {
             if node.shut_down || membership.is_revoked(&written) {
                 left.push(node);

@@ -51,57 +51,58 @@ pub fn host_problems(
         }
     }
 
-    let finding = |has_certificate, severity, by_host: &[Vec<_>]| {
-        let mut group: Vec<_> = by_host.concat();
-        group.sort_by_key(
-            |(host, _, _, incident): &(&TlsHost, &NodeId, &str, Option<Incident>)| {
-                (incident.is_none(), host.name.clone())
-            },
-        );
-        let (host, _, effect, incident) = group[0];
-        let [hosts, nodes] = [0, 1].map(|at| {
-            let names = group.iter().map(|(host, node, ..)| [&*host.name, node.as_str()][at]);
-            named(&Vec::from_iter(BTreeSet::from_iter(names)), ["hosts", "nodes"][at])
-        });
-        let (name, rule) = (&host.name, &host.rule);
-        let (kind, what, next) = if has_certificate {
-            let advice =
-                "check that it is valid and trusted, and that it has its intermediate certificates";
-            (
-                ProblemKind::CertificateRejected,
-                "clients reject the certificate",
-                Next::advise(advice, "tradewind certificate list"),
-            )
-        } else {
-            (
-                ProblemKind::HostWithoutCertificate,
-                "there is no certificate",
-                ordering.next_step(name),
-            )
-        };
-        let text = format!("{what} for {hosts} at {nodes}");
-        let affected =
-            group.iter().filter_map(|(.., incident)| Some(incident.as_ref()?.rate)).sum();
-        let found = Finding { affected, ..Finding::new(severity, kind, text, next) };
-        found
-            .with(Role::Evidence, [format!("{name} is a host of {rule}, and {effect}")])
-            .about(name)
-            .with_rules(group.iter().map(|(host, ..)| &host.rule))
-            .with_rule(rule.clone())
-            .with_since(incident.map(|it| it.began()))
-    };
     let all = groups.into_iter().flat_map(|((has_certificate, severity), by_host)| {
         Finding::each(&Vec::from_iter(by_host.into_values()), |some| {
-            finding(has_certificate, severity, some)
+            host_finding(some.concat(), has_certificate, severity, ordering)
         })
     });
     all.collect()
 }
 
+/// Builds one finding from the reports in `group`. Each report has a host, the reporting node, the
+/// effect on clients, and the incident of failed handshakes.
+fn host_finding(
+    mut group: Vec<(&TlsHost, &NodeId, &str, Option<Incident>)>,
+    has_certificate: bool,
+    severity: Severity,
+    ordering: Ordering,
+) -> Finding {
+    group.sort_by_key(|(host, _, _, incident)| (incident.is_none(), host.name.clone()));
+    let (host, _, effect, incident) = group[0];
+    let TlsHost { name, rule, .. } = host;
+
+    let hosts: BTreeSet<&str> = group.iter().map(|(host, ..)| &*host.name).collect();
+    let hosts = named(&Vec::from_iter(hosts), "hosts");
+    let nodes: BTreeSet<&str> = group.iter().map(|(_, node, ..)| node.as_str()).collect();
+    let nodes = named(&Vec::from_iter(nodes), "nodes");
+
+    let (kind, what, next) = if has_certificate {
+        let advice =
+            "check that it is valid and trusted, and that it has its intermediate certificates";
+        (
+            ProblemKind::CertificateRejected,
+            "clients reject the certificate",
+            Next::advise(advice, "tradewind certificate list"),
+        )
+    } else {
+        (ProblemKind::HostWithoutCertificate, "there is no certificate", ordering.next_step(name))
+    };
+
+    let text = format!("{what} for {hosts} at {nodes}");
+    let affected = group.iter().filter_map(|(.., incident)| Some(incident.as_ref()?.rate)).sum();
+    let found = Finding { affected, ..Finding::new(severity, kind, text, next) };
+    found
+        .with(Role::Evidence, [format!("{name} is a host of {rule}, and {effect}")])
+        .about(name)
+        .with_rules(group.iter().map(|(host, ..)| &host.rule))
+        .with_rule(rule.clone())
+        .with_since(incident.map(|incident| incident.began()))
+}
+
 impl Ordering {
     fn next_step(self, name: &str) -> Next {
-        let (upload, add) =
-            ("tradewind certificate put FILE", format!("tradewind certificate add {name}"));
+        let upload = "tradewind certificate put FILE";
+        let add = format!("tradewind certificate add {name}");
 
         match self {
             Ordering::Off => Next::advise(

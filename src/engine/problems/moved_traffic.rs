@@ -41,9 +41,15 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
     let hosts = &rule.hosts;
 
     let judge = |change: Change<'a>, from: &'a RuleId| {
-        let (former, changed) = (traffic.watch(from).filter(|_| from != to)?, change.second(now)?);
+        if from == to {
+            return None;
+        }
+
+        let former = traffic.watch(from)?;
+        let changed = change.second(now)?;
         let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
-        let before = change.outline_before().filter(|_| change.id == from).map(|it| &it.hosts);
+        let before = if change.id == from { change.outline_before() } else { None };
+        let before = before.map(|outline| &outline.hosts);
 
         let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
             change.is_within(&traffic_drop.causes(0), now)

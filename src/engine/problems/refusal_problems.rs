@@ -208,7 +208,8 @@ fn judge<'a>(
 /// Judges the refusals of a rate limit. Counts clients rather than requests, because one abusive
 /// client can send most of the requests.
 fn judge_limit<'a>(ongoing: &Ongoing, loss: Option<Verdict<'a>>) -> Option<Verdict<'a>> {
-    let (refused, clients) = (ongoing.limited.refused(), ongoing.limited.clients());
+    let refused = ongoing.limited.refused();
+    let clients = ongoing.limited.clients();
     if refused >= LIMITED_CLIENTS_MIN {
         return if refused * 2 > clients { Some(Verdict::MostClientsLimited) } else { loss };
     }
@@ -274,7 +275,9 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         .with(Role::Place, location.clauses(&[]));
     found.harm = first.incident.map(|it| it.harm);
     found.share = Some(share);
-    (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
+    found.rule = Some(subject.clone());
+    found.revision = first.revision();
+    found.since = since;
 
     // Refusals with any other verdict are probably intended, so they are not counted as affected.
     if first.severity() == Severity::Error
@@ -314,17 +317,22 @@ fn rise_text(
     rise: &Rise<'_>,
     clauses: &mut Vec<(Role, String)>,
 ) -> String {
-    let (since, outline) = (rise.change.since_text(), &rise.change.after.outline);
+    let since = rise.change.since_text();
+    let outline = &rise.change.after.outline;
     if rise.change.is_of_auth_service {
-        let (service, why) = (rise.change.id, cause_text(cause));
+        let service = rise.change.id;
+        let why = cause_text(cause);
         return format!(
             "{subject} refuses {requests} {since}, which changed its auth service {service}: {why}"
         );
     }
 
-    let Some(outline) = outline.as_ref().filter(|_| cause != RefusalCause::NoRule) else {
-        let what = if outline.is_some() { "changed what it matches" } else { "deleted it" };
-        return format!("{requests} get 404 (no rule matches) {since}, which {what}");
+    let outline = match outline {
+        Some(outline) if cause != RefusalCause::NoRule => outline,
+        _ => {
+            let what = if outline.is_some() { "changed what it matches" } else { "deleted it" };
+            return format!("{requests} get 404 (no rule matches) {since}, which {what}");
+        }
     };
 
     let noun = outline.noun();
@@ -358,7 +366,7 @@ fn credentials_texts(
     match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
         Some(fault) => {
             clauses.push((Role::Cause, format!("the probable cause is at {}", fault.what)));
-(text, fault.next.into())
+            (text, fault.next.into())
         }
         None => (
             text,
@@ -409,7 +417,7 @@ fn shared_address(
     let mut clients = refused.filter(|one| one.rule == *subject && !one.is_dry_run);
     let first = &clients.next()?.client;
     let is_shared = cause == RefusalCause::RateLimit && clients.all(|one| one.client == *first);
-    first.parse().ok().filter(|_| is_shared)
+    if is_shared { first.parse().ok() } else { None }
 }
 
 fn cause_text(cause: RefusalCause) -> &'static str {

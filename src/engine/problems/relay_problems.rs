@@ -62,7 +62,9 @@ pub fn relay_problems_of_rule(
     now: Moment,
 ) -> Vec<Finding> {
     let mut found = reported_for_rule(traffic, rule, now);
-    found.iter_mut().for_each(|one| one.problem.rule = id.clone());
+    for report in &mut found {
+        report.problem.rule = id.clone();
+    }
     problems(found, Some(regions), now)
 }
 

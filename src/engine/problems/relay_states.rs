@@ -56,7 +56,8 @@ pub fn relay_overviews(
 
     let overview = |relay: &Follower| {
         let address = relay_address(relay)?;
-        let (node, region) = (relay.hello.node.clone(), relay.hello.region.clone());
+        let node = relay.hello.node.clone();
+        let region = relay.hello.region.clone();
         let (state, detail) = condition(relay, missed_by.get(node.as_str()));
         Some(RelayOverview { node, region, address, state, detail })
     };

@@ -330,7 +330,8 @@ impl<'a> Facts<'a> {
     fn add_obstacles(&self, id: &RuleId, rule: &Rule, causes: &mut Causes<'a>) {
         let relays = reported_for_rule(self.traffic, rule, self.now).into_iter();
         for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
-            let (nodes, region) = (reported.node_names(), &reported.problem.region);
+            let nodes = reported.node_names();
+            let region = &reported.problem.region;
             causes.clauses.push(format!("{nodes} cannot reach region {region} over relays"));
             causes.cut_off.get_or_insert_with(|| region.clone());
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());

@@ -94,11 +94,9 @@ impl FaultKind<'_> {
             }
         };
 
-        (
-            if self == FaultKind::Unreachable { Severity::Error } else { Severity::Warning },
-            kind,
-            next,
-        )
+        let severity =
+            if self == FaultKind::Unreachable { Severity::Error } else { Severity::Warning };
+        (severity, kind, next)
     }
 }
 
@@ -174,10 +172,11 @@ pub fn faults<'a>(
         };
 
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
-        let error = error.filter(|_| !is_checked).map(|error| match error {
-            TargetError::Handshake if passed.contains(address) => PASSED_HANDSHAKE,
-            _ => error.as_str(),
-        });
+        let error = match error {
+            _ if is_checked => None,
+            Some(TargetError::Handshake) if passed.contains(address) => Some(PASSED_HANDSHAKE),
+            error => error.map(TargetError::as_str),
+        };
         let detail = match (kind, avoiding.get(address), replicas) {
             (FaultKind::Ejected, Some((nodes, _)), _) => {
                 format!("is not used at {}", node_names(nodes))

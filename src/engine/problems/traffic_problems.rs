@@ -129,8 +129,10 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
     [(true, malformed), (false, unknown)].into_iter().flat_map(
         move |(are_malformed, (what, advice))| {
             let incident = |node: &NodeWatch| {
-                let incident = node.unrouted.incident(second).filter(Incident::is_collapse);
-                incident.filter(|_| node.are_malformed == are_malformed)
+                if node.are_malformed != are_malformed {
+                    return None;
+                }
+                node.unrouted.incident(second).filter(Incident::is_collapse)
             };
             of_nodes(traffic, incident, ProblemKind::RequestsUnrouted, what, advice)
         },
@@ -152,8 +154,10 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
 
     let failing = ConnectionFault::ALL.into_iter().flat_map(move |fault| {
         let incident = |node: &NodeWatch| {
-            let incident = node.unusable.incident(second).filter(|_| node.fault == Some(fault));
-            incident.filter(|it| it.is_collapse())
+            if node.fault != Some(fault) {
+                return None;
+            }
+            node.unusable.incident(second).filter(Incident::is_collapse)
         };
         let advice =
             "the node's log names clients and errors; check the certificates and the load balancer";
@@ -162,7 +166,9 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
 
         // Failed handshakes are only a warning, because scanners try out protocols and ciphers.
         if fault == ConnectionFault::Handshake {
-            found.iter_mut().for_each(|it| it.severity = Severity::Warning);
+            for finding in &mut found {
+                finding.severity = Severity::Warning;
+            }
         }
         found
     });
@@ -204,7 +210,9 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> V
         *left as f64 >= MIN_BASELINE
             && overview.rules.get(id).is_none_or(|it| it.requests.answered == 0)
     });
-    traffic.rules_with_incidents(now).for_each(|id| _ = rules.remove(id));
+    for id in traffic.rules_with_incidents(now) {
+        rules.remove(id);
+    }
 
     Finding::each(&Vec::from_iter(rules.keys()), |ids| {
         let first = ids[0];

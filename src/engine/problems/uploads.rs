@@ -91,7 +91,8 @@ pub fn expiry_problems(
     }
 
     let problem = |(ends, source): (WallTime, &str), names: &[&str]| {
-        let (shown, when) = (named(names, "names"), expires(ends, now));
+        let shown = named(names, "names");
+        let when = expires(ends, now);
         let (from, next) = if source == MANUAL_SOURCE {
             ("certificate put", "renew it, then: tradewind certificate put FILE".into())
         } else {

@@ -80,7 +80,8 @@ pub(crate) fn relevant_changes<'v>(
 
     let mut changes = recent_changes(versions, subject, refused_rule);
     changes.retain(|change| {
-        let (before, after) = (change.outline_before(), change.after.outline.as_ref());
+        let before = change.outline_before();
+        let after = change.after.outline.as_ref();
         !is_alike(before, after, cause) && (change.applies(before) || change.applies(after))
     });
 
@@ -111,7 +112,8 @@ pub(crate) fn edits<'v>(
 /// Returns the changes that have created or deleted a rule, or altered which requests it matches.
 pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>> {
     versions.keys().flat_map(|id| recent_changes(versions, id, None)).filter(|change| {
-        let (before, after) = (change.outline_before(), change.after.outline.as_ref());
+        let before = change.outline_before();
+        let after = change.after.outline.as_ref();
         !is_alike(before, after, RefusalCause::NoRule)
             && before.or(after).is_some_and(|it| !it.is_site)
     })
@@ -129,8 +131,9 @@ pub(crate) fn blamed<'v>(
     now: Moment,
 ) -> Option<Change<'v>> {
     // On a quiet rule, the first request after a change may come much later.
-    let (start, Incident { since, found, .. }) = (*incident.causes(delay).start(), *incident);
+    let start = *incident.causes(delay).start();
     let start = last_served.unwrap_or(u64::MAX).min(start);
+    let Incident { since, found, .. } = *incident;
 
     // If the rule has stopped serving entirely, a change after which it still served for a while is
     // not the cause.
@@ -152,7 +155,8 @@ pub(crate) fn first_untried<'v>(
     last_served: Option<u64>,
     now: Moment,
 ) -> Option<Change<'v>> {
-    let (served, newest) = (last_served?, changes.first()?.second(now)?);
+    let served = last_served?;
+    let newest = changes.first()?.second(now)?;
 
     // Requests are reported a second late, so those reported just after a change may predate it. In
     // a quick series of changes, they may instead belong to a change that worked.
@@ -306,7 +310,10 @@ impl Change<'_> {
     /// Whether this version exists and, if it is a site, has a host in common with the refused rule.
     fn applies(&self, version: Option<&Outline>) -> bool {
         let Some(version) = version else { return false };
-        let Some(rule) = self.refused_rule.filter(|_| version.is_site) else { return true };
+        if !version.is_site {
+            return true;
+        }
+        let Some(rule) = self.refused_rule else { return true };
 
         let mut hosts = HostIndex::default();
         hosts.insert_rule(version, ());

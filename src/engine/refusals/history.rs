@@ -115,12 +115,16 @@ impl RuleHistory {
         within: Range<u64>,
         enough: f64,
     ) -> Option<Ongoing> {
-        let (mut ongoing, mut seconds, mut last_refusal) = (Ongoing::default(), Vec::new(), None);
+        let mut ongoing = Ongoing::default();
+        let mut seconds = Vec::new();
+        let mut last_refusal = None;
 
         for step in self.steps.iter().rev().filter(|step| step.second < within.end) {
             // The client sample also includes steps from before a change, because a few seconds
             // contain all of the busiest clients but few of the others.
-            step.details.iter().for_each(|details| ongoing.limited.merge(&details.1));
+            if let Some(details) = &step.details {
+                ongoing.limited.merge(&details.1);
+            }
 
             let has_enough = seconds.len() as f64 >= MIN_BASELINE && ongoing.requests >= enough;
             if has_enough || step.second < within.start {
@@ -142,7 +146,8 @@ impl RuleHistory {
             ongoing.auth_failure.clone_from(&self.auth_failure);
         }
 
-        let (last, first) = (*seconds.first()?, *seconds.last()?);
+        let last = *seconds.first()?;
+        let first = *seconds.last()?;
         ongoing.seconds = (within.end - first) as f64;
         let gap = (last - first) / (seconds.len() as u64 - 1).max(1);
         (within.end - last_refusal? <= MIN_SILENCE + SILENCE_GAPS * gap).then_some(ongoing)
@@ -159,7 +164,8 @@ impl RuleHistory {
                 self.steps.push_back(Step { second, ..Step::default() });
             }
             None => {
-                (self.first, self.steps) = (second, [Step { second, ..Step::default() }].into())
+                self.first = second;
+                self.steps = [Step { second, ..Step::default() }].into();
             }
         }
 
@@ -173,7 +179,9 @@ impl RuleHistory {
         let Some(step) = self.steps.back_mut() else { return };
         let (causes, limited) = &mut **step.details.get_or_insert_default();
         limited.merge(&rule.limited);
-        rule.causes.iter().for_each(|refusals| refusals.add_to(causes));
+        for refusals in &rule.causes {
+            refusals.add_to(causes);
+        }
         causes.truncate(REASONS_MAX);
     }
 }

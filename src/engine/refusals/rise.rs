@@ -104,14 +104,20 @@ fn without_verdict<'v>(
     suspects: &[Change<'v>],
     now: Moment,
 ) -> Option<Change<'v>> {
+    if ongoing.share() < NEARLY_ALL {
+        return None;
+    }
+
     let observed = now.since(Moment::START).max(UNOBSERVED_AGE_MAX);
-    let is_seen = |it: &&Change<'_>| it.time_in_force().is_none_or(|age| age <= observed);
-    let mut suspects = suspects.iter().filter(is_seen).filter(|_| ongoing.share() >= NEARLY_ALL);
+    let is_seen = |change: &&Change<'_>| change.time_in_force().is_none_or(|age| age <= observed);
+    let mut suspects = suspects.iter().filter(is_seen);
     let is_sign_in = cause == RefusalCause::NoCredentials;
 
     if history.has_served {
-        let unserved = first_untried(&Vec::from_iter(suspects.copied()), history.last_served, now);
-        return unserved.filter(|_| are_real_clients(ongoing) && !is_sign_in);
+        if is_sign_in || !are_real_clients(ongoing) {
+            return None;
+        }
+        return first_untried(&Vec::from_iter(suspects.copied()), history.last_served, now);
     }
 
     let change = *suspects.find(|it| it.second(now) <= Some(history.first))?;

@@ -42,24 +42,21 @@ impl CacheSums {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
         hiding.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.requests.hidden_failures));
 
-        let problems = hiding.into_iter().map(|(id, rule)| {
-            let percent = 100.0 * share(rule.requests.hidden_failures, rule.requests.total());
-            let text = format!(
-                "{id}: its targets fail, and {:.0} % of the requests get stale responses from the \
-                 cache; they will fail when staleIfError has passed",
-                percent.max(1.0)
-            );
-            let next = Next::advise(
-                "check the targets of the rule, or",
-                format!("tradewind rule history {id}"),
-            );
-            let problem =
-                Finding::new(Severity::Warning, ProblemKind::CacheServesStale, text, next);
-            problem.with_rule(id.clone())
-        });
-
-        problems.collect()
+        hiding.into_iter().map(|(id, rule)| stale_finding(id, rule)).collect()
     }
+}
+
+fn stale_finding(id: &RuleId, rule: &RuleCacheSums) -> Finding {
+    let percent = 100.0 * share(rule.requests.hidden_failures, rule.requests.total());
+    let text = format!(
+        "{id}: its targets fail, and {:.0} % of the requests get stale responses from the \
+         cache; they will fail when staleIfError has passed",
+        percent.max(1.0)
+    );
+    let next =
+        Next::advise("check the targets of the rule, or", format!("tradewind rule history {id}"));
+
+    Finding::new(Severity::Warning, ProblemKind::CacheServesStale, text, next).with_rule(id.clone())
 }
 
 impl RuleCacheSums {
@@ -72,7 +69,9 @@ impl RuleCacheSums {
 
     pub(super) fn add(&mut self, more: &RuleCacheSums) {
         self.requests.add(&more.requests);
-        more.unstored.iter().for_each(|(reason, count)| self.count_unstored(reason, *count));
+        for (reason, count) in &more.unstored {
+            self.count_unstored(reason, *count);
+        }
     }
 
     fn count_unstored(&mut self, reason: &str, count: u64) {

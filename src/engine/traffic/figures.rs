@@ -118,14 +118,16 @@ impl FleetTraffic {
 
         for more in self.seconds.within(recent_seconds(now)) {
             sums.has_more_sites |= more.has_more_sites;
-            more.reasons
-                .iter()
-                .for_each(|(reason, count)| add_to(&mut sums.reasons, reason, *count));
+            for (reason, count) in &more.reasons {
+                add_to(&mut sums.reasons, reason, *count);
+            }
         }
 
         for (id, row) in self.rules.iter() {
             let mut refused = RefusedShare::default();
-            row.seconds.within(recent_seconds(now)).for_each(|more| refused.add(more.refused));
+            for more in row.seconds.within(recent_seconds(now)) {
+                refused.add(more.refused);
+            }
             if refused != RefusedShare::default() {
                 sums.rules.insert(id.clone(), refused);
             }
@@ -141,7 +143,9 @@ impl FleetTraffic {
     /// What the caches did in the last seconds.
     pub fn recent_cache(&self, now: Moment) -> CacheSums {
         let mut sums = CacheSums::default();
-        self.seconds.within(recent_seconds(now)).for_each(|more| sums.total.add(&more.cache));
+        for more in self.seconds.within(recent_seconds(now)) {
+            sums.total.add(&more.cache);
+        }
 
         for (id, row) in self.rules.iter() {
             for more in row.cache.within(recent_seconds(now)) {
@@ -156,7 +160,9 @@ impl FleetTraffic {
         let mut found = Vec::new();
         for (id, row) in self.rules.iter() {
             let mut sums = CookieSums::default();
-            row.cookies.current(step(now)).for_each(|more| sums.add(more));
+            for more in row.cookies.current(step(now)) {
+                sums.add(more);
+            }
             found.extend(sums.finding(id));
         }
 

@@ -132,7 +132,8 @@ impl NodeWatch {
         let Connections { usable, refused, failed, fault, redirects, .. } = *connections;
         self.refused_connections.count(second, usable + refused, refused);
         self.unusable.count(second, usable + failed, failed);
-        (self.fault, self.redirects) = (fault.or(self.fault), redirects);
+        self.fault = fault.or(self.fault);
+        self.redirects = redirects;
 
         let before = std::mem::take(&mut self.hosts);
         for host in &connections.hosts {

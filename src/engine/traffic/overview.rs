@@ -327,7 +327,8 @@ impl Overview {
 
     fn worsen(&mut self, address: &TargetAddress, state: TargetState, since: Option<Moment>) {
         if let Some(target) = self.targets.get_mut(address).filter(|target| target.state < state) {
-            (target.state, target.since) = (state, since);
+            target.state = state;
+            target.since = since;
         }
     }
 }

@@ -146,7 +146,9 @@ impl RuleRow {
             if second.failed_with > 0 {
                 sums.failed_with = second.failed_with;
             }
-            second.flows.iter().for_each(|(_, flow)| flow.add_latencies_to(&mut sums.latencies));
+            for (_, flow) in second.flows.iter() {
+                flow.add_latencies_to(&mut sums.latencies);
+            }
         }
         all
     }
@@ -212,7 +214,9 @@ impl RuleRow {
         }
 
         let Some(watch) = &mut self.watch else { return };
-        new.targets.iter().for_each(|target| watch.time(&target.latencies, arrival));
+        for target in &new.targets {
+            watch.time(&target.latencies, arrival);
+        }
         if new.requests.failed > 0 {
             watch.failed_with = new.failed_with;
         }
@@ -314,6 +318,8 @@ impl RuleRow {
 
 fn median_ms(flows: &[(FlowKey, Flow)]) -> Option<f64> {
     let mut latencies = Latencies::default();
-    flows.iter().for_each(|(_, flow)| flow.add_latencies_to(&mut latencies));
+    for (_, flow) in flows {
+        flow.add_latencies_to(&mut latencies);
+    }
     latencies.quantile(0.5)
 }

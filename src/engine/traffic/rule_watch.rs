@@ -146,13 +146,11 @@ impl RuleWatch {
             let local = || {
                 if symptom == Symptom::Failed { self.locator.local_failures(second) } else { None }
             };
-            Some((
-                symptom,
-                detector
-                    .incident(second)
-                    .or_else(|| self.locator.path_incident(symptom, second))
-                    .or_else(local)?,
-            ))
+            let incident = detector
+                .incident(second)
+                .or_else(|| self.locator.path_incident(symptom, second))
+                .or_else(local)?;
+            Some((symptom, incident))
         })
     }
 

@@ -94,7 +94,9 @@ impl Timeline {
         counts.add_latencies(&arrival.summary.latencies);
         // The maximum over the rules is used, because a summary does not show which targets they
         // share.
-        arrival.rules().for_each(|rule| counts.note_unusable(rule));
+        for rule in arrival.rules() {
+            counts.note_unusable(rule);
+        }
         *counts.covered.get_or_insert_default() += arrival.summary.window;
     }
 
@@ -102,7 +104,9 @@ impl Timeline {
     pub(super) fn add_rule(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
         for rule in &report.traffic {
             let counts = self.open.get_or_insert_default();
-            rule.targets.iter().for_each(|target| counts.add_latencies(&target.latencies));
+            for target in &rule.targets {
+                counts.add_latencies(&target.latencies);
+            }
             counts.note_unusable(rule);
             if arrival.outcomes.is_none() {
                 counts.add_outcomes(&rule.requests.into());
@@ -151,7 +155,8 @@ impl Timeline {
 
 fn merge_cheapest(timeline: &mut Vec<Interval>, step: u32) {
     let costs = timeline.windows(2).map(|pair| {
-        let (length, age) = (pair[1].to - pair[0].from, step + 2 - pair[1].to);
+        let length = pair[1].to - pair[0].from;
+        let age = step + 2 - pair[1].to;
         length as f32 / age as f32 * (1.0 + CONTRAST * pair[0].difference(&pair[1]))
     });
 
@@ -231,7 +236,8 @@ impl Interval {
 
     /// Merges two intervals. Steps in a gap between them are treated as having no requests.
     fn merged(&self, other: &Interval) -> Interval {
-        let (from, to) = (self.from.min(other.from), self.to.max(other.to));
+        let from = self.from.min(other.from);
+        let to = self.to.max(other.to);
         let part = |it: &Interval| (it.to - it.from) as f32 / (to - from) as f32;
         let weight = |it: &Interval| if it.p50_ms > 0.0 { it.total_rate() * part(it) } else { 0.0 };
         let weights = (weight(self) + weight(other)).max(f32::MIN_POSITIVE);

@@ -99,7 +99,9 @@ impl Turns {
         let rule = self.rule(&new.rule, now);
         let sums =
             rule.refusals.get_or_insert_with(|| Box::new(RuleRefusals::new(new.rule.clone())));
-        new.causes.iter().for_each(|refusals| refusals.add_to(&mut sums.causes));
+        for refusals in &new.causes {
+            refusals.add_to(&mut sums.causes);
+        }
         sums.limited.merge(&new.limited);
     }
 
@@ -132,8 +134,12 @@ impl Turns {
         let listed: u64 = outcomes.rules.iter().map(|it| it.outcomes.accepted()).sum();
         outcomes.accepted = Some(take(&mut self.accepted)).filter(|accepted| *accepted != listed);
 
-        waiting.into_iter().for_each(|rule| unlisted.append(&mut rule.take_targets()));
-        unlisted.into_iter().for_each(|(address, traffic)| self.add_attempts(address, &traffic));
+        for rule in waiting {
+            unlisted.append(&mut rule.take_targets());
+        }
+        for (address, traffic) in unlisted {
+            self.add_attempts(address, &traffic);
+        }
         outcomes.other_attempts = self.take_attempts(room / 2);
 
         self.number += 1;
@@ -192,7 +198,9 @@ impl Turns {
 impl PendingRule {
     fn add(&mut self, new: RuleNews, now: Moment) {
         let mut latencies = Latencies::default();
-        new.targets.iter().for_each(|(_, target)| latencies += &target.latencies);
+        for (_, target) in &new.targets {
+            latencies += &target.latencies;
+        }
         if let Some(last_ms) = latencies.quantile(0.5) {
             self.slow += self.median.map_or(0, |it| latencies.above(it.noticed_from_ms()));
             self.median = Some(Median::after(self.median.as_ref(), last_ms, now));

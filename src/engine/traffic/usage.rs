@@ -103,7 +103,8 @@ impl UsageSums {
         let own = self.of_nodes.get(node);
         let others = self.all.iter().map(|(bucket, (limit, passed, tried))| {
             let own = own.and_then(|own| own.get(bucket)).copied().unwrap_or_default();
-            let (passed, tried) = (passed.saturating_sub(own.0), tried.saturating_sub(own.1));
+            let passed = passed.saturating_sub(own.0);
+            let tried = tried.saturating_sub(own.1);
             Usage { bucket: *bucket, limit: *limit, passed, tried }
         });
         others.filter(|usage| usage.tried > 0).take(USAGE_BUCKETS).collect()

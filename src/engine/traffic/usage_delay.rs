@@ -50,7 +50,8 @@ impl SenderDelay {
         }
 
         if delay > REPORT_DELAY_MAX {
-            if now.since(*self.late_since.get_or_insert(now)) < BACKLOG_DURATION_MAX {
+            let late_since = *self.late_since.get_or_insert(now);
+            if now.since(late_since) < BACKLOG_DURATION_MAX {
                 return Some(delay);
             }
             // The delay has lasted too long for a backlog: the clocks have drifted apart, or the

@@ -39,9 +39,10 @@ pub(super) fn link_effects(found: &mut [Finding]) {
 
             let mut cause = found[index].clone().about(found[index].subject());
             let rules = found[index].rules();
-            for at in
-                Vec::from_iter(effects.extract_if(.., |at| explains(&cause, &rules, &found[*at])))
-            {
+            let explained =
+                Vec::from_iter(effects.extract_if(.., |at| explains(&cause, &rules, &found[*at])));
+
+            for at in explained {
                 let effect = &mut found[at];
                 effect.part_of = Some(cause.id());
                 include(&mut cause, effect);
