@@ -1,6 +1,6 @@
-//! What only the whole program knows, and passes to its nodes and orchestrators.
+//! The build information that the root crate passes to its nodes and orchestrators.
 //!
-//! The commit is read here, so that a new commit compiles no other crate again.
+//! The commit id is read here, so that a new commit recompiles no other crate.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,8 @@ pub(crate) fn local_orchestrator(data: impl Into<PathBuf>) -> OrchestratorOption
     complete(OrchestratorOptions::local(data))
 }
 
-/// The warning of servers and benchmarks in the profiles `dev` and `compose`; none in other builds.
+/// Returns the warning that servers and benchmarks print in the unoptimised profiles `dev` and
+/// `compose`. Returns `None` in other builds.
 pub(crate) fn unoptimised_warning() -> Option<&'static str> {
     let warning = if env!("TRADEWIND_BASE_PROFILE") == "debug" {
         "this build is not optimised, and is many times slower than a release: for production \
@@ -39,6 +40,7 @@ pub(crate) fn unoptimised_warning() -> Option<&'static str> {
         "this build is not optimised outside the request path: for production and benchmarks, \
          build the image with `docker build .`"
     };
+
     (env!("TRADEWIND_OPT_LEVEL") == "0").then_some(warning)
 }
 

@@ -1,4 +1,5 @@
-//! The token that a client sends with each request. A long-running command reads its file again.
+//! The token that a client sends with each request. A long-running command reloads it from its
+//! file.
 //!
 //! Invariant: a token is only replaced by one of the same kind and cluster, because the connection
 //! was verified, or left unencrypted, for the first one.
@@ -12,14 +13,14 @@ use tradewind_platform::identity::grant::{Grant, PREFIX};
 use super::failure::Failure;
 use super::token;
 
-/// A token or none; clones share it.
+/// An optional token, which all clones share.
 #[derive(Clone)]
 pub(super) struct Bearer(Arc<Mutex<State>>);
 
 struct State {
     token: Option<String>,
     file: Option<PathBuf>,
-    /// Whether the log already says that the file is unusable.
+    /// Whether a warning about the unusable file has already been logged.
     has_warned: bool,
 }
 
@@ -29,12 +30,14 @@ impl Bearer {
         Bearer(Arc::new(Mutex::new(state)))
     }
 
-    /// Takes the token from this file from now on, unless it is a pipe, which can be read only once.
+    /// Reloads the token from `file` before each request. A pipe is ignored, because it can be read
+    /// only once.
     pub(super) fn follow(&self, file: &Path) {
         self.0.locked().file = file.is_file().then(|| file.to_owned());
     }
 
-    /// The token for the next request: the last usable one.
+    /// Returns the token for the next request. If the file is unusable, the previous token stays in
+    /// use.
     pub(super) fn current(&self) -> Option<String> {
         let mut state = self.0.locked();
         if let (Some(file), Some(last)) = (&state.file, &state.token) {
@@ -50,6 +53,7 @@ impl Bearer {
                 }
             }
         }
+
         state.token.clone()
     }
 }
@@ -59,6 +63,7 @@ fn read_successor(file: &Path, last: &str) -> Result<String, Failure> {
     if token == last {
         return Ok(token);
     }
+
     let cluster = |token: &str| Grant::parse(token).map(|grant| grant.identity.cluster);
     if token.starts_with(PREFIX) != last.starts_with(PREFIX) || cluster(&token) != cluster(last) {
         return Err(Failure::configuration(format!(
@@ -66,6 +71,7 @@ fn read_successor(file: &Path, last: &str) -> Result<String, Failure> {
             file.display()
         )));
     }
+
     tracing::info!("the token file has a new token");
     Ok(token)
 }

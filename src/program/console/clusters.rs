@@ -1,6 +1,7 @@
 //! The clusters that a user has logged in to or named, and the one that commands use.
 //!
-//! One file in the user's configuration, which only its owner can read. Connects to nothing.
+//! The clusters are stored in one file in the user's configuration directory, which only its owner
+//! can read. This module makes no connections.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,11 +12,11 @@ use tradewind_platform::storage::private_file;
 
 use super::failure::Failure;
 
-/// The file.
+/// The contents of `clusters.toml`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Clusters {
-    /// None for the orchestrator on this machine.
+    /// The name of the cluster that commands use. `None` selects the orchestrator on this machine.
     pub(crate) current: Option<String>,
     pub(crate) clusters: BTreeMap<String, Cluster>,
 }
@@ -24,9 +25,9 @@ pub(crate) struct Clusters {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Cluster {
-    /// URLs of gRPC ports.
+    /// The URLs of the orchestrators' gRPC ports.
     pub(crate) orchestrator: Vec<String>,
-    /// The token of a login: a personal one, or that of the whole cluster.
+    /// The token from `tradewind login`, which is either personal or shared by the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
     /// A file with the cluster's token.
@@ -35,10 +36,11 @@ pub(crate) struct Cluster {
 }
 
 impl Clusters {
-    /// What was saved; nothing where there is no file.
+    /// Reads the saved clusters. A missing file is not an error.
     pub(crate) fn read() -> Result<Clusters, Failure> {
         let Some(directory) = directory() else { return Ok(Clusters::default()) };
         let path = directory.join(FILE);
+
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -49,7 +51,7 @@ impl Clusters {
         toml::from_str(&text).map_err(|error| unusable(&path, "read", &error))
     }
 
-    /// The login of a release that kept one token.
+    /// Imports the login of an earlier release, which stored a single token at `path`.
     fn of_earlier_release(path: &Path) -> Clusters {
         let mut clusters = Clusters::default();
         let token = std::fs::read_to_string(path).unwrap_or_default();
@@ -59,21 +61,24 @@ impl Clusters {
         clusters
     }
 
-    /// Replaces the file; returns where it is.
+    /// Replaces the file, and returns its path.
     pub(crate) fn save(&self) -> Result<PathBuf, Failure> {
         let directory = directory().ok_or_else(|| Failure::failed("there is no home directory"))?;
         let path = directory.join(FILE);
         let text = toml::to_string(self).map_err(|error| unusable(&path, "written", &error))?;
+
         std::fs::create_dir_all(&directory)
             .and_then(|()| private_file::replace(&path, text.as_bytes()))
             .map_err(|error| unusable(&path, "written", &error))?;
-        // The file has the token of an earlier release, unless that was logged out.
+
+        // The token file of an earlier release is obsolete: its token is now in the new file, or
+        // the user has logged out.
         let _ = std::fs::remove_file(directory.join(TOKEN));
         Ok(path)
     }
 
-    /// Adds the cluster of a token and makes it the current one. Returns its name: a new token for
-    /// the same cluster replaces the old one.
+    /// Adds the cluster of a token, makes it the current cluster, and returns its name. A new token
+    /// for a known cluster replaces the old token.
     pub(crate) fn log_in(&mut self, name: Option<String>, grant: &Grant, token: &str) -> String {
         let is_same = |cluster: &Cluster| {
             let known = cluster.token.as_deref().and_then(Grant::parse);
@@ -81,17 +86,19 @@ impl Clusters {
         };
         let known = self.clusters.iter().find(|(_, cluster)| is_same(cluster));
         let known = name.or_else(|| known.map(|(name, _)| name.clone()));
+
         let name = known.unwrap_or_else(|| {
             let host = grant.address.rsplit_once(':').map_or("", |(host, _)| host);
             let is_free = |name: &&str| !name.is_empty() && !self.clusters.contains_key(*name);
             let name = Some(host).filter(is_free).unwrap_or(&grant.address);
             name.to_owned()
         });
+
         self.make_current(name, vec![format!("https://{}", grant.address)], token)
     }
 
-    /// The same with the token that a cluster without certificates shares, and the URLs of its
-    /// orchestrators.
+    /// Like `log_in`, but for a cluster without certificates, which has a shared token. `urls`
+    /// lists its orchestrators.
     pub(crate) fn log_in_shared(
         &mut self,
         name: Option<String>,
@@ -104,6 +111,7 @@ impl Clusters {
             let url = urls.first().map_or("", String::as_str);
             url.split('/').nth(2).unwrap_or(url).to_owned()
         });
+
         self.make_current(name, urls, token)
     }
 
@@ -114,7 +122,6 @@ impl Clusters {
         name
     }
 
-    /// The tokens of all logins.
     pub(crate) fn tokens(&self) -> Vec<String> {
         self.clusters.values().filter_map(|cluster| cluster.token.clone()).collect()
     }
@@ -125,7 +132,7 @@ fn unusable(path: &Path, done: &str, error: &dyn std::fmt::Display) -> Failure {
         .evidence(error.to_string())
 }
 
-/// The user's configuration.
+/// The user's configuration directory for Tradewind.
 pub(super) fn directory() -> Option<PathBuf> {
     let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
     Some(config.join("tradewind"))
@@ -137,5 +144,5 @@ pub(super) fn variable(name: &str) -> Option<PathBuf> {
 }
 
 const FILE: &str = "clusters.toml";
-/// Where earlier releases kept the token of a login.
+/// The file in which earlier releases kept the token of a login.
 const TOKEN: &str = "token";

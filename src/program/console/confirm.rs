@@ -1,10 +1,10 @@
-//! Questions on a terminal, before something is deleted.
+//! Asks for confirmation on the terminal before something is deleted.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 
 use super::failure::Failure;
 
-/// Asks for a yes. Where nobody can be asked, nothing is done: `flag` stands for the yes there.
+/// Asks for confirmation. Without a terminal, fails with the advice to confirm with `flag`.
 pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), Failure> {
     if !can_ask() {
         let cause = format!("{question} Nothing was changed: nobody can be asked here");

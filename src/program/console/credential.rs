@@ -1,8 +1,9 @@
 //! The token that a command sends to a server.
 //!
-//! One that a flag names is sent there. A personal token of a login is only sent to its own cluster,
-//! which the server proves first. A cluster token cannot be proved so: that of the current cluster is
-//! only sent to the hosts of its orchestrators.
+//! A token from a flag is sent to the server that the command names. A personal token from a login
+//! is only sent to a server that has proved its membership of the token's cluster. A shared cluster
+//! token allows no such proof, so it is only sent to the hosts of the current cluster's
+//! orchestrators.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,9 +24,9 @@ use super::{local_data, token};
 /// The tokens that a command may use.
 #[derive(Clone, Debug)]
 pub(crate) enum Credential {
-    /// For the servers that the command names.
+    /// An explicit token, which is sent to any server that the command names.
     Named(Option<String>),
-    /// Those of logins, each for its own cluster.
+    /// The tokens of logins, each of which is only sent to its own cluster.
     Logins { personal: Vec<String>, shared: Option<ClusterToken> },
 }
 
@@ -37,19 +38,19 @@ pub(crate) struct ClusterToken {
 }
 
 impl Credential {
-    /// The token in a file.
     pub(crate) fn read(file: &Path) -> Result<Credential, Failure> {
         token::read(Some(file)).map(Credential::Named)
     }
 
-    /// All logins of this user, and the operator of an orchestrator on this machine.
+    /// Collects this user's logins, and the operator token of an orchestrator on this machine.
     pub(crate) fn logins(clusters: &Clusters) -> Result<Credential, Failure> {
         let mut personal = clusters.tokens();
         personal.extend(local_operator()?);
         Ok(Credential::Logins { personal, shared: ClusterToken::of_current(clusters) })
     }
 
-    /// The token for the server at a URL; of the logins the one whose cluster the server belongs to.
+    /// Returns the token to send to `url`. Among logins, selects the login for the server's
+    /// cluster.
     pub(crate) async fn at(&self, url: &str) -> Result<Option<String>, Failure> {
         match self {
             Credential::Named(token) => Ok(token.clone()),
@@ -76,13 +77,14 @@ impl ClusterToken {
     }
 }
 
-/// The host of a URL, in one spelling.
+/// The normalised host of a URL.
 fn host(url: &str) -> Option<String> {
     let host = url.parse::<Uri>().ok()?.host()?.to_ascii_lowercase();
     Some(if host == "localhost" { "127.0.0.1".to_owned() } else { host })
 }
 
-/// The one of these tokens whose cluster the server at a URL proves to belong to.
+/// Identifies the cluster of the server at `url` with a TLS handshake, and returns the token for
+/// that cluster.
 async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, Failure> {
     let known = tokens.iter().filter_map(|token| Some((token, Grant::parse(token)?)));
     let known: Vec<(&String, Grant)> = known.collect();
@@ -94,41 +96,47 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     let Ok(tls) = ControlTls::new(known.iter().map(|(_, grant)| grant.key).collect(), None) else {
         return Ok(None);
     };
+
     let connecting = tokio::time::timeout(CONNECT, TcpStream::connect((host, port)));
     let stream = connecting.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
     let stream = stream.map_err(|error| {
         Failure::failed(format!("no server can be reached at {url}")).evidence(error.to_string())
     })?;
+
     let is_here = stream.peer_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
     if let Ok((_, peer)) = stream::connect(stream, &tls).await {
         let is_its = |grant: &Grant| grant.identity.cluster == peer.identity.cluster;
         return Ok(known.iter().find(|(_, grant)| is_its(grant)).map(|(it, _)| (*it).clone()));
     }
-    // On this machine it may be another cluster; elsewhere somebody may pretend to be this one.
+
+    // A failed handshake on loopback may just be another cluster. A remote server may be
+    // impersonating the login's cluster.
     let address = uri.authority().map_or("", |authority| authority.as_str());
     if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
         let cause = format!("{url} does not prove that it belongs to the fleet of your login");
         return Err(Failure::failed(cause)
             .next("if another fleet runs there now, leave the old one: tradewind logout"));
     }
+
     Ok(None)
 }
 
-/// The token of the operator that an orchestrator makes in its data directory.
+/// Reads the operator token that an orchestrator on this machine has created in its data directory.
 pub(crate) fn local_operator() -> Result<Option<String>, Failure> {
     let file = local_data::find(OPERATOR_TOKEN).map(|data| data.join(OPERATOR_TOKEN));
     token::read(file.as_deref())
 }
 
-/// Connections for a command: a token of a cluster with an authority is only sent over TLS, to a
-/// server that this cluster has certified.
+/// Builds the connector for a command. The token of a cluster with a CA is only sent over TLS, to a
+/// server that the cluster has certified.
 pub(crate) fn connector(token: Option<&str>) -> Connector {
     let key = token.and_then(cluster_key_of);
     let tls: Option<Arc<ControlTls>> = key.and_then(|key| ControlTls::new(vec![key], None).ok());
     Connector::new(None).with_tls(tls, false)
 }
 
-/// What to do after a server has refused a command with this token, or without one.
+/// Returns the advice for a command that a server has refused, depending on the `token` that was
+/// sent.
 pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
     match token.map(Grant::parse) {
         None => GET_A_TOKEN,
@@ -143,13 +151,12 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
     }
 }
 
-/// The file of the operator's token.
+/// The name of the file with the operator token.
 pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
-/// Where to get a first token.
+/// The advice on how to get a first token.
 pub(crate) const GET_A_TOKEN: &str = "give a token: `tradewind login TOKEN`, or --token-file FILE. \
     The orchestrator has one in its --token-file, or in operator.token of its --data; for the fleet \
     of docker-compose.yml: docker-compose exec orchestrator tradewind token --show";
-/// How long connecting may take.
 const CONNECT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Makes control characters of foreign text visible, so that they cannot control a terminal.
+//! Escapes control characters in untrusted text, so that they cannot control a terminal.
 //!
-//! Names, regions and error texts come from nodes, targets and rules. The form `\u001b` is also the
-//! one of JSON, where these characters occur in strings only: escaped JSON has the same value.
+//! Names, regions and error texts come from nodes, targets and rules. The escape `\u001b` is also
+//! valid in JSON, where these characters only occur in strings, so escaping JSON does not change
+//! its value.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -13,7 +14,7 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     escape(text, |c| is_invisible(c) && !matches!(c, '\n' | '\t'))
 }
 
-/// Escapes all control characters: what is shown stays on its line.
+/// Escapes all control characters, so that the text stays on one line.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
     escape(text, is_invisible)
 }
@@ -22,6 +23,7 @@ fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_escaped) {
         return Cow::Borrowed(text);
     }
+
     let mut escaped = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         if !is_escaped(c) {
@@ -33,6 +35,7 @@ fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
             let _ = write!(escaped, "\\u{unit:04x}");
         }
     }
+
     Cow::Owned(escaped)
 }
 

@@ -41,7 +41,7 @@ impl Failure {
         Failure { kind: Kind::Usage, ..Failure::failed(cause) }
     }
 
-    /// A condition that was asked about does not hold: exit code 3.
+    /// The condition that the command checks does not hold: exit code 3.
     pub(crate) fn not_met(cause: impl Into<String>) -> Failure {
         Failure { kind: Kind::NotMet, ..Failure::failed(cause) }
     }
@@ -51,22 +51,22 @@ impl Failure {
         Failure { kind: Kind::Configuration, ..Failure::failed(cause) }
     }
 
-    /// Output, error texts or lines of a file that show the cause.
+    /// Adds output, error texts or lines of a file that show the cause.
     pub(crate) fn evidence(self, evidence: impl Into<String>) -> Failure {
         Failure { evidence: Some(evidence.into()), ..self }
     }
 
-    /// What the user can do next.
+    /// Sets the advice on what the user can do next.
     pub(crate) fn next(self, next: impl Into<String>) -> Failure {
         Failure { next: Some(next.into()), ..self }
     }
 
-    /// The same, unless it is said already.
+    /// Sets the advice on what to do next, unless the failure already has some.
     pub(crate) fn or_next(self, next: &str) -> Failure {
         Failure { next: self.next.or_else(|| Some(next.to_owned())), ..self }
     }
 
-    /// Whether the command line is wrong, whatever the server.
+    /// Whether the command line is invalid, so that trying another server would not help.
     pub(crate) fn is_usage(&self) -> bool {
         self.kind == Kind::Usage
     }
@@ -81,12 +81,12 @@ impl Failure {
         self.is_denied
     }
 
-    /// The cause in a line, for one of several attempts.
+    /// A short reason for a list of failed attempts: the evidence, or else the cause.
     pub(crate) fn reason(&self) -> &str {
         self.evidence.as_deref().unwrap_or(&self.cause)
     }
 
-    /// The cause and its evidence in one line, for the log of a process that goes on.
+    /// The cause and its evidence on one line, for the log of a process that keeps running.
     pub(crate) fn summary(&self) -> String {
         match &self.evidence {
             Some(evidence) => one_line(&format!("{}: {evidence}", self.cause)).to_string(),
@@ -99,7 +99,6 @@ impl Failure {
         self.next.as_deref()
     }
 
-    /// The exit code.
     pub(crate) fn code(&self) -> ExitCode {
         ExitCode::from(self.kind as u8)
     }

@@ -29,14 +29,13 @@ pub(crate) struct Http {
     token: Bearer,
 }
 
-/// A response.
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
 }
 
 impl Http {
-    /// For a server at `http://HOST:PORT`.
+    /// Creates a client for the server at `base`, which has the form `http://HOST:PORT`.
     pub(crate) fn new(base: &str, token: Option<&str>) -> Http {
         let options = Options { idle_connections: usize::MAX, ..Options::new(TIMEOUT) };
         Http {
@@ -46,7 +45,7 @@ impl Http {
         }
     }
 
-    /// The same with the token of another client, which may be replaced later.
+    /// Creates a client that shares another client's token, including later replacements.
     pub(super) fn sharing(base: &str, token: &Bearer) -> Http {
         Http { token: token.clone(), ..Http::new(base, token.current().as_deref()) }
     }
@@ -74,7 +73,7 @@ impl Http {
         Ok(Answer { status: response.status(), body: response.into_body() })
     }
 
-    /// Passes on the data of server-sent events until the server ends them.
+    /// Calls `handle` with the JSON data of each server-sent event, until the stream ends.
     pub(crate) async fn events(
         &self,
         path: &str,
@@ -88,10 +87,12 @@ impl Http {
             let failure = Failure::failed(format!("{base}{path} answered {status}"));
             return Err(self.with_next_step(failure, status));
         }
+
         let (mut body, mut text) = (response.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| self.unreachable(&error))?;
             text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
+
             while let Some(end) = text.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = text.drain(..=end).collect();
                 let data = line.strip_prefix(b"data: ");
@@ -99,10 +100,12 @@ impl Http {
                     handle(value);
                 }
             }
+
             if text.len() > MAX_LINE_BYTES {
                 return Err(self.unreachable(&io::Error::other("a line is too long")));
             }
         }
+
         Ok(())
     }
 
@@ -125,6 +128,7 @@ impl Http {
         } else {
             PEER_PORT.to_owned()
         };
+
         Failure::failed(cause).evidence(error.to_string()).next(next)
     }
 
@@ -136,6 +140,7 @@ impl Http {
         headers: Vec<(HeaderName, String)>,
     ) -> Result<Request<Bytes>, Failure> {
         check_url(&self.base, "http://HOST:7500")?;
+
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
         if let Some(token) = self.token.current() {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
@@ -146,21 +151,23 @@ impl Http {
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/json");
         }
+
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
         request.body(bytes).map_err(|error| Failure::usage(format!("{}: {error}", self.base)))
     }
 
-    /// GET a JSON document.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, Failure> {
         self.json(Method::GET, path, None).await
     }
 
-    /// What a node says of itself. A target behind a traffic port may answer with JSON, too.
+    /// Fetches the status of a node. Checks the document, because a target behind a traffic port
+    /// may also answer with JSON.
     pub(crate) async fn node_status(&self) -> Result<Value, Failure> {
         let status = self.get("/v1/status").await?;
         if status["node"].is_string() {
             return Ok(status);
         }
+
         let cause = format!("{} answered something else than the status of a node", self.base);
         Err(Failure::failed(cause).next(PEER_PORT))
     }
@@ -175,7 +182,7 @@ impl Http {
         self.json_with(method, path, body, Vec::new()).await
     }
 
-    /// The same with further headers, such as `If-Match: "v7"`.
+    /// Like `json`, but with additional headers such as `If-Match: "v7"`.
     pub(crate) async fn json_with(
         &self,
         method: Method,
@@ -213,16 +220,18 @@ impl Http {
         let detail = if said.detail_text().is_empty() { said.title() } else { said.detail_text() };
         let (base, status, code) = (&self.base, answer.status, said.code());
         let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
+
         let is_other_port = answer.status == 404 && is_from_orchestrator(&said);
         let failure = if is_other_port { failure.next(PEER_PORT) } else { failure };
         // The node's own certificate is the cause, so another token of the caller would not help.
         let is_of_node = code == "node_not_allowed";
         let failure = if is_of_node { failure } else { self.with_next_step(failure, status) };
+
         Err(if lines.is_empty() { failure } else { failure.evidence(output::lines(lines)) })
     }
 }
 
-/// Whether a 404 is that of an orchestrator for a path that it does not have.
+/// Whether a 404 is an orchestrator's response to an unknown path.
 fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
     match problem.member("endpoints") {
         Some(_) => problem.code() == "not_found",
@@ -230,20 +239,21 @@ fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
     }
 }
 
-/// Reads the JSON of a response into the type that its server has written.
+/// Deserialises the JSON of a response.
 pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, Failure> {
     T::deserialize(json)
         .map_err(|error| Failure::failed(format!("the answer is malformed: {error}")))
 }
 
-/// A token of one's own is only sent over TLS, whatever the URL says.
+/// Rewrites `https://` to `http://` if `token` is a personal token. The connector uses TLS for such
+/// a token regardless of the scheme.
 pub(super) fn without_scheme_of_tls(url: &str, token: Option<&str>) -> String {
     let has_own = token.is_some_and(|token| Grant::parse(token).is_some());
     if has_own { url.replacen("https://", "http://", 1) } else { url.to_owned() }
 }
 
-/// Refuses what is no URL, and https without a token of one's own: connecting would send everything
-/// unencrypted to a port that the user takes for an encrypted one.
+/// Refuses an invalid URL, and `https` without a personal token. The connection would then be
+/// unencrypted, although the user expects TLS.
 pub(crate) fn check_url(url: &str, example: &str) -> Result<(), Failure> {
     let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
     match uri.as_ref().and_then(http::Uri::scheme_str) {
@@ -257,15 +267,13 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), Failure> {
     }
 }
 
-/// The only sign of an unknown path from orchestrators that do not list their endpoints.
+/// The error detail for an unknown path, from older orchestrators that do not list their endpoints.
 const OLDER_RELEASE_NO_ENDPOINT: &str = "there is no such endpoint";
-/// Where another server answers.
+/// The advice when the server is not a node's peer port.
 const PEER_PORT: &str = "--node needs the peer port of a node (7500 by default), not another port";
-/// How long an exchange may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The largest response that is read.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
-/// The longest line of an event.
+/// The maximum length of a line in a server-sent event.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]

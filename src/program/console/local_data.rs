@@ -1,4 +1,4 @@
-//! Where the orchestrator on this machine has its data directory, so that commands need no flag.
+//! Finds the data directory of the orchestrator on this machine, so that commands need no flag.
 
 use std::fs::{self, File};
 use std::io;
@@ -6,15 +6,22 @@ use std::path::{Path, PathBuf};
 
 use super::clusters::{self, variable};
 
-/// The first directory that has this file: that of `TRADEWIND_DATA`, the usual ones below the working
-/// directory, that of this user's last `tradewind serve`, and those of the systemd units.
+/// Returns the first data directory that contains `file`. The search order is:
+///
+/// - `TRADEWIND_DATA`
+/// - the default directories below the working directory
+/// - the directory of this user's last `tradewind serve`
+/// - the directories of the systemd units
 pub(crate) fn find(file: &str) -> Option<PathBuf> {
     let named = variable("TRADEWIND_DATA").into_iter().chain(NEARBY.map(PathBuf::from));
     let mut named = named.filter(|data| data.join(file).exists());
-    // These may belong to another user, whose orchestrator the command is not meant for.
+
+    // In the remaining directories the file must be readable, because they may belong to another
+    // user's orchestrator.
     let served = link().and_then(|link| fs::read_link(link).ok());
     let known = served.into_iter().chain([OF_SERVICE, OF_ORCHESTRATOR_UNIT].map(PathBuf::from));
     let mut known = known.filter(|data| File::open(data.join(file)).is_ok());
+
     named.next().or_else(|| known.next())
 }
 
@@ -23,8 +30,8 @@ pub(crate) fn or_found(named: Option<PathBuf>) -> PathBuf {
     named.or_else(|| find("cluster.key")).unwrap_or_else(|| PathBuf::from(NEARBY[0]))
 }
 
-/// The data directory of `tradewind serve` without `--data`. It does not depend on the working
-/// directory: a start in another one would order all certificates again.
+/// The default data directory of `tradewind serve`. It is independent of the working directory,
+/// because starting elsewhere would otherwise order all certificates again.
 pub(crate) fn of_user() -> Option<PathBuf> {
     let home = || Some(variable("HOME")?.join(".local/share"));
     Some(variable("XDG_DATA_HOME").or_else(home)?.join("tradewind"))
@@ -36,23 +43,26 @@ pub(crate) fn remember(data: &Path) -> io::Result<()> {
     if fs::canonicalize(OF_SERVICE).is_ok_and(|of_service| of_service == data) {
         return Ok(());
     }
+
     let link = link().ok_or_else(|| io::Error::other("there is no home directory"))?;
     if let Some(directory) = link.parent() {
         fs::create_dir_all(directory)?;
     }
+
     if link.is_symlink() {
         fs::remove_file(&link)?;
     }
     std::os::unix::fs::symlink(data, link)
 }
 
-/// A symbolic link in the user's configuration.
+/// The path of the symbolic link that points to the remembered data directory.
 fn link() -> Option<PathBuf> {
     Some(clusters::directory()?.join("local"))
 }
 
-/// Below the working directory; the first one is the default of `tradewind orchestrator`.
+/// The data directories to try below the working directory. The first is the default of `tradewind
+/// orchestrator`.
 const NEARBY: [&str; 2] = ["tradewind-orchestrator", "orchestrator"];
-/// The state directories of the systemd units for `serve` and for an orchestrator.
+/// The state directory of the systemd unit for `tradewind serve`.
 const OF_SERVICE: &str = "/var/lib/tradewind";
 const OF_ORCHESTRATOR_UNIT: &str = "/var/lib/tradewind-orchestrator";

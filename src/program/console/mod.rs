@@ -1,4 +1,4 @@
-//! What commands are made of: clients of control ports, output, failures, signals.
+//! The building blocks of commands: clients of control ports, output, failures and signals.
 //!
 //! Used by the commands in `cli/` and by the demo and the benchmarks in `lab/`.
 

@@ -20,13 +20,13 @@ macro_rules! say {
 }
 pub(crate) use say;
 
-/// See [`say`].
+/// The implementation of [`say`].
 pub(crate) fn line(text: std::fmt::Arguments<'_>) {
     write(&printable(&text.to_string()));
 }
 
-/// Prints text that may be a YAML document: a terminal gets control characters escaped, a file or
-/// another program gets every character, so that a rule can be saved and applied again.
+/// Prints text that may be a YAML document. Control characters are only escaped on a terminal, so
+/// that a redirected rule can be applied again unchanged.
 fn document(text: &str) {
     let text = text.trim_end();
     if std::io::stdout().is_terminal() { write(&printable(text)) } else { write(text) }
@@ -35,6 +35,7 @@ fn document(text: &str) {
 fn write(text: &str) {
     let mut out = std::io::stdout().lock();
     let Err(error) = writeln!(out, "{text}").and_then(|()| out.flush()) else { return };
+
     if error.kind() == std::io::ErrorKind::BrokenPipe {
         std::process::exit(BROKEN_PIPE);
     }
@@ -57,13 +58,13 @@ pub(crate) enum Format {
     Yaml,
 }
 
-/// Aligned columns with a heading. Control characters in cells are escaped. On a terminal, each row
-/// takes one line: long texts are cut.
+/// Formats aligned columns with a heading, and escapes control characters in cells. On a terminal,
+/// long cells are truncated so that each row takes one line.
 pub(crate) fn table(heading: &[&str], rows: Vec<Vec<String>>) -> String {
     fitted(heading, &rows, terminal().map(|(columns, _)| columns))
 }
 
-/// A column without a word in it is left out.
+/// Formats a table for the given `width`. Omits columns whose cells are all empty or `-`.
 fn fitted(heading: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String {
     let says_nothing = |row: &Vec<String>, column: usize| {
         row.get(column).is_none_or(|cell| matches!(cell.as_str(), "" | "-"))
@@ -71,11 +72,13 @@ fn fitted(heading: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String 
     let is_shown =
         |column: &usize| rows.is_empty() || !rows.iter().all(|row| says_nothing(row, *column));
     let shown: Vec<usize> = (0..heading.len()).filter(is_shown).collect();
+
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     if let Some(width) = width {
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
     }
+
     let line = |cells: Vec<String>| {
         let mut line = Row::from(cells);
         line.max_height(1);
@@ -87,24 +90,25 @@ fn fitted(heading: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String 
         let cells = shown.iter().map(|column| one_line(cell(column)).into_owned());
         table.add_row(line(cells.collect()));
     }
+
     let text = table.to_string();
     text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n")
 }
 
-/// Columns and rows of the terminal, where the output goes to one.
+/// The terminal's size as `(columns, rows)`, or `None` if standard output is not a terminal.
 pub(crate) fn terminal() -> Option<(u16, u16)> {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
     (size.ws_col > 0).then_some((size.ws_col, size.ws_row))
 }
 
-/// Lines of text, each with control characters escaped: a text from a node cannot add lines.
+/// Joins lines and escapes their control characters, so that text from a node cannot add lines.
 pub(crate) fn lines<T: AsRef<str>>(lines: impl IntoIterator<Item = T>) -> String {
     let escaped = lines.into_iter().map(|line| one_line(line.as_ref()).into_owned());
     escaped.collect::<Vec<_>>().join("\n")
 }
 
-/// Prints a value in the requested format. `table` is called for a table only and returns the
-/// result of [`table`] or [`lines`], or YAML.
+/// Prints a value in the requested format. The `table` closure is only called for `Format::Table`,
+/// and returns the result of [`table`] or [`lines`], or YAML.
 pub(crate) fn print(
     format: Format,
     value: &Value,
@@ -122,7 +126,7 @@ pub(crate) fn print(
     Ok(())
 }
 
-/// Prints one of a stream of values: JSON on one line, and YAML as a document of its own.
+/// Prints one value of a stream. JSON takes one line, and YAML a document of its own.
 pub(crate) fn print_event(
     format: Format,
     value: &Value,
@@ -139,7 +143,7 @@ pub(crate) fn print_event(
     Ok(())
 }
 
-/// A time such as `2026-12-24T08:15:00Z`.
+/// Formats milliseconds since 1970, as in `2026-12-24T08:15:00Z`.
 pub(crate) fn time(millis: u64) -> String {
     let seconds = i64::try_from(millis / 1_000).unwrap_or(i64::MAX);
     prost_types::Timestamp { seconds, nanos: 0 }.to_string()

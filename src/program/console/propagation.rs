@@ -1,11 +1,10 @@
-//! How far a commit has come, as text and as JSON.
+//! Formats the propagation of a commit through the fleet, as text and as JSON.
 
 use serde_json::{Value, json};
 
 use super::client::{NodeRejection, NodeStatus, Propagation, RejectedRule};
 use super::output::lines;
 
-/// How far a commit has come, as text.
 pub(crate) fn propagation_text(state: &Propagation) -> String {
     let ms = |value: f64| format!("{} ms", value.round());
     let mut reached = format!("reached    {}/{}", state.reached, state.connected);
@@ -22,17 +21,20 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
         "   {} from an orchestrator, {} from a neighbour",
         state.by_stream, state.by_peer
     ));
+
     let mut text = vec![reached];
     for NodeRejection { node, rejected } in &state.rejections {
         let RejectedRule { id: rule, why, .. } = rejected.clone().unwrap_or_default();
         text.push(format!("rejected   {rule} at {node}: {why}"));
     }
+
     if !state.unconfirmed.is_empty() {
         let nodes = state.unconfirmed.join(", ");
         text.push(format!(
             "unconfirmed at {nodes}: delivered by a neighbour, but not known to be in force"
         ));
     }
+
     if !state.unreachable.is_empty() {
         let nodes: Vec<String> = state
             .unreachable
@@ -52,10 +54,10 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
             nodes.join(", ")
         ));
     }
+
     lines(text)
 }
 
-/// The same for `-o json`.
 pub(crate) fn propagation_json(state: &Propagation) -> Value {
     let position = state.position.unwrap_or_default();
     let unreachable = state.unreachable.iter().map(|row| {
@@ -65,6 +67,7 @@ pub(crate) fn propagation_json(state: &Propagation) -> Value {
         let rejected = one.rejected.clone().unwrap_or_default();
         json!({ "node": one.node, "rule": rejected.id, "why": rejected.why })
     });
+
     let mut value = json!({
         "epoch": position.epoch,
         "revision": position.revision,
@@ -80,6 +83,7 @@ pub(crate) fn propagation_json(state: &Propagation) -> Value {
         "unreachable": Value::from_iter(unreachable),
         "rejections": Value::from_iter(rejections),
     });
+
     if !state.unconfirmed.is_empty() {
         value["unconfirmed"] = json!(state.unconfirmed);
     }
@@ -90,12 +94,12 @@ fn revision(node: &NodeStatus) -> Option<u64> {
     Some(node.report.as_ref()?.active?.revision)
 }
 
-/// `41 s ago`.
+/// Formats an age, as in `41 s ago`.
 pub(crate) fn ago(ms: u64) -> String {
     format!("{} ago", span(ms))
 }
 
-/// `41 s`, `3 h`.
+/// Formats a duration, as in `41 s` or `3 h`.
 pub(crate) fn span(ms: u64) -> String {
     match ms / 1000 {
         seconds if seconds < 120 => format!("{seconds} s"),

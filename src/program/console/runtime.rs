@@ -7,10 +7,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::Failure;
 
-/// More threads would mostly wait for the table of nodes.
+/// The limit on control threads. Further threads would mostly wait for the table of nodes.
 const MAX_CONTROL_THREADS: usize = 16;
 
-/// All commands run as this type: a runtime's code is compiled again for each type that it runs.
+/// A boxed command. All commands use this one type, because the runtime's code is compiled again
+/// for each type of future.
 pub(crate) type Command<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
 /// Runs a short command on a runtime of its own.
@@ -42,8 +43,8 @@ pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime,
         .map_err(|error| Failure::failed(format!("cannot start a runtime: {error}")))
 }
 
-/// SIGTERM and SIGINT end a process. SIGHUP does not: its terminal may close, and a node reloads
-/// files on it.
+/// The signal handlers of a process. SIGTERM and SIGINT end the process. SIGHUP does not, because
+/// the terminal may close, and because nodes use it to reload files.
 pub(crate) struct Signals {
     term: Signal,
     int: Signal,

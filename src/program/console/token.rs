@@ -1,4 +1,4 @@
-//! The files with the cluster token and with passwords.
+//! Reads and creates token files, and reads password files.
 
 use std::io::Write;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -23,6 +23,7 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
 pub(super) fn read_quietly(path: &Path) -> Result<String, Failure> {
     let next = format!("create one: tradewind token --out {}", path.display());
     let text = read_file("the token file", path).map_err(|failure| failure.next(next))?;
+
     let token = text.trim();
     if token.len() < SHORTEST {
         let path = path.display();
@@ -35,6 +36,7 @@ pub(super) fn read_quietly(path: &Path) -> Result<String, Failure> {
             .evidence("a token is one line of ASCII characters, as it is sent in a header")
             .next("remove the rest, or create another one: tradewind token --out FILE"));
     }
+
     Ok(token.to_string())
 }
 
@@ -46,6 +48,7 @@ pub(crate) fn read_password(path: &Path) -> Result<String, Failure> {
         let cause = format!("the first line of {} is empty", path.display());
         return Err(Failure::configuration(cause).next("write the password there"));
     }
+
     warn_if_open(path, "the password file", "log in to etcd");
     Ok(password.to_owned())
 }
@@ -76,22 +79,24 @@ pub(crate) fn create(out: &Path) -> Result<(), Failure> {
         say!("{} already holds a token; it is unchanged", out.display());
         return Ok(());
     }
+
     let mut bytes = [0u8; 32];
     rand::rng().fill_bytes(&mut bytes);
     let token = hex(&bytes);
+
     let failed = |error: std::io::Error| {
         Failure::failed(format!("{} cannot be written", out.display())).evidence(error.to_string())
     };
     let mut options = std::fs::OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o600).open(out).map_err(failed)?;
     writeln!(file, "{token}").and_then(|()| file.sync_all()).map_err(failed)?;
+
     say!("wrote a new token to {}", out.display());
     Ok(())
 }
 
-/// The permission of users who are neither the owner nor in the group of a file.
+/// The mode bit that lets users other than the owner and the group read a file.
 const READABLE_BY_ALL: u32 = 0o004;
-/// In characters.
 pub(crate) const SHORTEST: usize = 16;
 
 #[cfg(test)]

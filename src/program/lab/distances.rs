@@ -10,7 +10,6 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde::de::Error;
 
-/// Simulated distances between regions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Distances {
     rtt: BTreeMap<(String, String), Duration>,
@@ -33,6 +32,7 @@ impl Distances {
         duration: impl Fn(&str) -> Option<Duration>,
     ) -> Result<Distances, toml::de::Error> {
         let raw: Raw = toml::from_str(text)?;
+
         let mut distances = Distances::default();
         for (pair, rtt) in raw.rtt {
             let (Some((a, b)), Some(rtt)) = (pair.split_once('-'), duration(&rtt)) else {
@@ -41,6 +41,7 @@ impl Distances {
             };
             distances.set(a, b, rtt);
         }
+
         for (address, region) in raw.regions {
             distances.set_region(&address, &region);
         }
@@ -57,7 +58,7 @@ impl Distances {
         self.regions.push((address.to_string(), region.to_string()));
     }
 
-    /// The one-way delays from a region, by `HOST:PORT`.
+    /// Returns a function that maps `HOST:PORT` to the one-way delay from `region`.
     pub(crate) fn delays_from(
         self: Arc<Self>,
         region: String,
@@ -73,6 +74,7 @@ impl Distances {
             .filter(|(prefix, _)| to.starts_with(prefix.as_str()))
             .max_by_key(|(prefix, _)| prefix.len())
             .map(|(_, region)| region.as_str());
+
         region
             .and_then(|region| self.rtt.get(&pair(from, region)))
             .map_or(Duration::ZERO, |rtt| *rtt / 2)

@@ -1,4 +1,4 @@
-//! A relay in front of the orchestrator, so that streams can be made silent without being closed.
+//! A TCP forwarder in front of the orchestrator, which can silence streams without closing them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,19 +15,20 @@ use crate::console::failure::Failure;
 use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
-/// A relay that can stop forwarding.
+/// A TCP forwarder that can be paused.
 pub(super) struct Gate {
     silent: watch::Sender<bool>,
     passed: Arc<[AtomicU64; 2]>,
 }
 
 impl Gate {
-    /// Relays connections at `listen` to `to`.
+    /// Starts forwarding connections from `listen` to `to`.
     pub(super) async fn start(listen: SocketAddr, to: String) -> Result<Gate, Failure> {
         let fail = |error: std::io::Error| {
             Failure::failed(format!("the demo cannot listen on {listen}: {error}"))
         };
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
+
         let (silent, watched) = watch::channel(false);
         let gate = Gate { silent, passed: Arc::default() };
         let passed = gate.passed.clone();
@@ -37,15 +38,16 @@ impl Gate {
                 background::spawn(relay(near, to.clone(), watched.clone(), passed.clone()));
             }
         });
+
         Ok(gate)
     }
 
-    /// The bytes that have passed to the orchestrator, and from it.
+    /// The forwarded bytes, as `[to the orchestrator, from the orchestrator]`.
     pub(super) fn passed(&self) -> [u64; 2] {
         self.passed.each_ref().map(|bytes| bytes.load(Relaxed))
     }
 
-    /// Streams stay open and nothing passes.
+    /// Pauses or resumes forwarding. Connections stay open during a pause.
     pub(super) fn silence(&self, silent: bool) {
         self.silent.send_replace(silent);
     }
@@ -72,8 +74,9 @@ async fn relay(
     passed: Arc<[AtomicU64; 2]>,
 ) {
     let Ok(far) = TcpStream::connect(to).await else { return };
-    // A lost option costs latency, not correctness.
+    // A failure to set the option only costs latency.
     let _ = far.set_nodelay(true);
+
     let (near, far) = (near.into_split(), far.into_split());
     tokio::select! {
         _ = pass(near.0, far.1, silent.clone(), &passed[0]) => {}
@@ -81,7 +84,7 @@ async fn relay(
     }
 }
 
-/// Returns at the end of the connection.
+/// Copies bytes in one direction until the connection ends, and pauses while `silent` is set.
 async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,

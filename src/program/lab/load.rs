@@ -1,9 +1,9 @@
-//! The load generator of the demo and of all benchmarks: operations in a closed or an open loop,
-//! and the HTTP/1.1 requests that most of them are.
+//! The load generator of the demo and the benchmarks. It runs operations in a closed or an open
+//! loop, and includes a minimal HTTP/1.1 client.
 //!
-//! In an open loop an operation starts when it is due, whatever became of those before it, and its
-//! time counts from then (no coordinated omission). The client speaks as much HTTP/1.1 as it needs:
-//! requests are bytes, and responses have a `Content-Length`.
+//! In an open loop, an operation starts when it is due, regardless of earlier operations. Its
+//! latency is measured from that moment, which avoids coordinated omission. The client sends
+//! requests as raw bytes, and requires a `Content-Length` in responses.
 
 use std::io;
 use std::pin::Pin;
@@ -25,44 +25,46 @@ use tokio_rustls::TlsConnector;
 use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::stream::Stream;
 
-/// Why something that is measured, or measures, does not work.
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// When operations start, how many there are, and how many at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     pub(crate) arrivals: Arrivals,
-    /// At a time; what is due beyond that waits.
+    /// The maximum number of concurrent operations. Further operations wait, even if they are due.
     pub(crate) connections: usize,
-    /// Ends after so many, and after so long.
+    /// The number of operations after which the load ends.
     pub(crate) requests: usize,
+    /// The time after which the load ends, even if operations remain.
     pub(crate) lasting: Duration,
-    /// The number of the first.
+    /// The sequence number of the first operation.
     pub(crate) first: usize,
-    /// Starts them within microseconds of when they are due, and keeps its thread busy for that.
+    /// Whether to busy-wait, so that operations start within microseconds of their due time.
     pub(crate) on_time: bool,
 }
 
 /// When operations are due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Arrivals {
-    /// Each as soon as another one has ended: a closed loop.
+    /// A closed loop: an operation starts as soon as another has ended.
     Closed,
-    /// So many a second, at equal distances.
+    /// The given number of operations per second, evenly spaced.
     Even(f64),
-    /// So many a second on average, each whenever it likes (a Poisson process); the same moments
-    /// for the same seed.
+    /// A Poisson process, with its average rate per second and its seed. The same seed yields the
+    /// same times.
     Random(f64, u64),
-    /// At most so many a second, and no more than are answered: those missed are dropped.
+    /// At most the given number of operations per second. The rate adapts to the responses, and
+    /// missed operations are dropped.
     AtMost(f64),
 }
 
-/// One request and what became of it.
+/// The timing and the result of one request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
-    /// From the beginning.
+    /// When the request was due, relative to the start of the load.
     pub(crate) due: Duration,
-    /// From then, or from when it was sent in a closed loop, to the last byte.
+    /// The latency from the due time to the last byte. In a closed loop, a request is due when it
+    /// is sent.
     pub(crate) ms: f64,
     pub(crate) good: bool,
 }
@@ -70,7 +72,7 @@ pub(crate) struct Sample {
 /// The result of a measurement.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// In the order in which they were due.
+    /// The samples, sorted by due time.
     pub(crate) samples: Vec<Sample>,
     pub(crate) took: Duration,
 }
@@ -89,7 +91,7 @@ impl Default for Load {
 }
 
 impl Load {
-    /// Does something each time; it gets the number, and the moment from which it counts.
+    /// Calls `act` for each operation, with its sequence number and its due time.
     pub(crate) async fn drive<F>(self, act: impl Fn(usize, Instant) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -98,12 +100,14 @@ impl Load {
         let schedule = Schedule::new(self);
         let running = schedule.running.clone();
         let (schedule, act) = (Arc::new(tokio::sync::Mutex::new(schedule)), Arc::new(act));
+
         let mut workers = JoinSet::new();
         for _ in 0..connections {
             let (schedule, act, running) = (schedule.clone(), act.clone(), running.clone());
             workers.spawn(async move {
                 loop {
-                    // One of them waits for the next moment, the others for their turn.
+                    // The worker with the lock waits for the next due time, and the other workers
+                    // wait for the lock.
                     let next = schedule.lock().await.next().await;
                     let Some((number, due)) = next else { return };
                     act(number, due).await;
@@ -111,15 +115,16 @@ impl Load {
                 }
             });
         }
+
         while on_time && !workers.is_empty() {
-            // A thread that sleeps is woken late.
+            // This loop spins, because a sleeping thread would wake up late.
             while workers.try_join_next().is_some() {}
             yield_now().await;
         }
         while workers.join_next().await.is_some() {}
     }
 
-    /// Sends requests, and notes what became of them.
+    /// Sends requests, and records their latencies and results.
     pub(crate) async fn measure(self, clients: Arc<Clients>) -> Outcome {
         self.time(move |number| {
             let clients = clients.clone();
@@ -135,6 +140,7 @@ impl Load {
     {
         let (begun, samples) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
         let noted = samples.clone();
+
         self.drive(move |number, since| {
             let (operation, noted) = (act(number), noted.clone());
             async move {
@@ -145,6 +151,7 @@ impl Load {
             }
         })
         .await;
+
         let mut samples = std::mem::take(&mut *samples.locked());
         samples.sort_by_key(|sample| sample.due);
         Outcome { samples, took: begun.elapsed() }
@@ -152,7 +159,7 @@ impl Load {
 }
 
 impl Outcome {
-    /// Milliseconds that good answers took, sorted.
+    /// The latencies of the good responses, in milliseconds and sorted.
     pub(crate) fn times(&self) -> Vec<f64> {
         let good = self.samples.iter().filter(|sample| sample.good);
         let mut times: Vec<f64> = good.map(|sample| sample.ms).collect();
@@ -164,7 +171,7 @@ impl Outcome {
         self.samples.iter().filter(|sample| !sample.good).count()
     }
 
-    /// Good answers a second.
+    /// Good responses per second.
     pub(crate) fn per_second(&self) -> f64 {
         (self.samples.len() - self.errors()) as f64 / self.took.as_secs_f64()
     }
@@ -176,11 +183,12 @@ struct Schedule {
     rng: SmallRng,
     begun: Instant,
     number: usize,
-    /// When the last one was due, in seconds from the beginning.
+    /// When the last operation was due, in seconds since the start.
     at: f64,
     running: Arc<AtomicUsize>,
-    /// What is sent a second where the machine decides, and by how much each answer raises that.
+    /// The current rate per second for `Arrivals::AtMost`.
     rate: f64,
+    /// The amount by which each timely operation raises `rate`.
     growth: f64,
 }
 
@@ -193,20 +201,24 @@ impl Schedule {
         Schedule { load, rng, begun, number: 0, at: 0.0, running, rate, growth: 0.5 }
     }
 
-    /// The next one when it is due; none at the end.
+    /// Waits until the next operation is due, and returns its number and due time. Returns `None`
+    /// when the load has ended.
     async fn next(&mut self) -> Option<(usize, Instant)> {
         while matches!(self.load.arrivals, Arrivals::AtMost(_))
             && self.running.load(Relaxed) as f64 > 1.0 + self.rate * SLOW
         {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         let due = self.due(self.begun.elapsed());
         if self.number >= self.load.requests || due >= self.load.lasting {
             return None;
         }
+
         let (number, due) = (self.load.first + self.number, self.begun + due);
         self.number += 1;
         self.running.fetch_add(1, Relaxed);
+
         while self.load.on_time && Instant::now() < due {
             yield_now().await;
         }
@@ -220,12 +232,13 @@ impl Schedule {
         self.at = match self.load.arrivals {
             Arrivals::Closed => return elapsed,
             Arrivals::Even(rate) => self.number as f64 / rate,
-            // Distances of a Poisson process are exponential.
+            // The gaps in a Poisson process are exponentially distributed.
             Arrivals::Random(rate, _) => self.at - (1.0 - self.rng.random::<f64>()).ln() / rate,
             Arrivals::AtMost(most) => {
                 let (now, next) = (elapsed.as_secs_f64(), self.at + 1.0 / self.rate);
                 if now > next + MISSED {
-                    // Too many were waiting for answers, or the machine stood still.
+                    // The rate backs off, because too many requests were pending or the machine
+                    // stalled.
                     self.rate = (self.rate * 0.7).max(1.0).min(most);
                     self.growth = 0.1;
                     now
@@ -239,30 +252,30 @@ impl Schedule {
     }
 }
 
-/// Requests, and what a good answer is.
+/// The requests to send, and the criteria for a good response.
 #[derive(Clone)]
 pub(crate) struct Requests {
-    /// As they are sent, by turns; never empty.
+    /// The encoded requests, which are sent in turn. Never empty.
     pub(crate) sent: Arc<[Bytes]>,
-    /// Bytes that an answer has to have: a proxy that answers by itself is quick and wrong.
+    /// The required body size. It exposes a proxy that responds by itself instead of forwarding.
     pub(crate) expected: Option<usize>,
-    /// Whether each has a connection of its own.
+    /// Whether each request uses a new connection.
     pub(crate) fresh: bool,
     pub(crate) tls: Option<Tls>,
 }
 
-/// How a client speaks TLS, and to whom.
+/// A client's TLS settings, and the server name.
 pub(crate) type Tls = (TlsConnector, ServerName<'static>);
 
 impl Requests {
-    /// GETs over kept connections.
+    /// Creates `GET` requests over keep-alive connections.
     pub(crate) fn get(host: &str, path: &str, expected: Option<usize>) -> Requests {
         let sent = Arc::from([request("GET", path, host, "")]);
         Requests { sent, expected, fresh: false, tls: None }
     }
 }
 
-/// A whole request.
+/// Encodes a complete HTTP/1.1 request.
 pub(crate) fn request(method: &str, path: &str, host: &str, body: &str) -> Bytes {
     let length = match (method, body.len()) {
         ("GET", 0) => String::new(),
@@ -271,7 +284,7 @@ pub(crate) fn request(method: &str, path: &str, host: &str, body: &str) -> Bytes
     format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n{length}\r\n{body}").into()
 }
 
-/// The clients of one server: the connection that was used last is used next.
+/// A pool of connections to one server. The most recently used connection is reused first.
 pub(crate) struct Clients {
     at: Arc<str>,
     requests: Requests,
@@ -284,7 +297,8 @@ impl Clients {
         Arc::new(Clients { at, requests: requests.clone(), idle: Mutex::default() })
     }
 
-    /// Sends the request of this number, and reads something from its answer if that is good.
+    /// Sends the request with this sequence number. If the response is good, returns the result of
+    /// `read`.
     pub(crate) async fn ask<T>(
         &self,
         number: usize,
@@ -293,11 +307,13 @@ impl Clients {
         let Requests { sent, expected, fresh, tls } = &self.requests;
         let idle = self.idle.locked().pop();
         let mut client = idle.unwrap_or_else(|| Client::new(self.at.clone(), tls.clone()));
-        // All are sent equally often, neighbours far apart from each other in time: what was asked
-        // for just now is of no help to what comes next.
+
+        // The stride sends all requests equally often, but keeps neighbouring requests far apart in
+        // time, so that caches do not help.
         let request = &sent[number.wrapping_mul(STRIDE) % sent.len()];
         let answer = tokio::time::timeout(PATIENCE, client.exchange(request)).await;
         let answer = answer.map_err(|_| "no answer")??;
+
         let length = answer.body.len();
         let result = if !(200..300).contains(&answer.status) {
             Err(format!("{} {}", answer.status, String::from_utf8_lossy(answer.body)).into())
@@ -306,13 +322,15 @@ impl Clients {
         } else {
             Ok(read(answer))
         };
+
         if !fresh {
             self.idle.locked().push(client);
         }
         result
     }
 
-    /// So many connections that have had an answer each; they stay as long as what is returned.
+    /// Opens connections and completes one request on each. They stay open until the result is
+    /// dropped.
     pub(crate) async fn hold(&self, connections: usize) -> Result<Vec<Client>, AnyError> {
         let mut held = Vec::with_capacity(connections);
         while held.len() < connections {
@@ -322,7 +340,8 @@ impl Clients {
         Ok(held)
     }
 
-    /// Waits until there is a good answer to the first request, and begins anew.
+    /// Repeats the first request until it gets a good response, and then closes the idle
+    /// connections. Returns false on a timeout.
     pub(crate) async fn wait_until_answered(&self) -> bool {
         let begun = Instant::now();
         while begun.elapsed() < STARTING {
@@ -344,7 +363,6 @@ pub(crate) struct Client {
     received: Vec<u8>,
 }
 
-/// A whole response.
 pub(crate) struct Answer<'a> {
     pub(crate) status: u16,
     head: &'a str,
@@ -356,7 +374,7 @@ impl Client {
         Client { at: at.into(), tls, stream: None, received: Vec::new() }
     }
 
-    /// Whether it has a connection that can take another request.
+    /// Whether the client has a connection that can take another request.
     pub(crate) async fn is_connected(&mut self) -> bool {
         match &mut self.stream {
             Some(stream) => is_quiet(stream).await,
@@ -376,20 +394,24 @@ impl Client {
             Some(stream) => stream,
             None => connect(&self.at, self.tls.as_ref()).await?,
         };
+
         stream.write_all(request).await?;
         stream.flush().await?;
+
         self.received.clear();
         let head = read_head(&mut stream, &mut self.received).await?;
         let text = str::from_utf8(&self.received[..head]).map_err(io::Error::other)?;
         let length = field(text, "content-length").and_then(|it| it.parse::<usize>().ok());
         let length = length.ok_or(io::ErrorKind::InvalidData)?;
         let closes = field(text, "connection").is_some_and(|it| it.eq_ignore_ascii_case("close"));
+
         self.received.reserve((head + length).saturating_sub(self.received.len()));
         while self.received.len() < head + length {
             if stream.read_buf(&mut self.received).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+
         self.stream = Some(stream).filter(|_| !closes);
         let (head, body) = self.received.split_at(head);
         let head = str::from_utf8(head).map_err(io::Error::other)?;
@@ -404,13 +426,14 @@ impl Answer<'_> {
     }
 }
 
-/// The value of a field.
+/// Returns the value of the header `name` in a message head.
 pub(crate) fn field<'h>(head: &'h str, name: &str) -> Option<&'h str> {
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));
     fields.find(|(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
 }
 
-/// Reads until a head has ended, maybe more; how long it is.
+/// Reads until `into` contains a complete head, and returns the head's length. May read beyond the
+/// head.
 pub(crate) async fn read_head(
     from: &mut (impl AsyncRead + Unpin),
     into: &mut Vec<u8>,
@@ -435,7 +458,7 @@ pub(crate) async fn connect(at: &str, tls: Option<&Tls>) -> io::Result<Box<dyn S
     })
 }
 
-/// Whether a kept connection is open, and nothing came that nobody asked for.
+/// Whether an idle connection is still open, and has received no unexpected data.
 async fn is_quiet(stream: &mut Box<dyn Stream>) -> bool {
     let mut byte = [0];
     let mut buffer = ReadBuf::new(&mut byte);
@@ -445,16 +468,16 @@ async fn is_quiet(stream: &mut Box<dyn Stream>) -> bool {
     .await
 }
 
-/// When a client gives up.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
-/// The time in which a proxy starts, also an unoptimised build with 100,000 rules.
+/// How long a proxy may take to start. This is enough for an unoptimised build with 100,000 rules.
 const STARTING: Duration = Duration::from_secs(60);
-/// Seconds by which an operation may be late and not count as missed: timers and pauses of a busy
-/// machine take less.
+/// How many seconds an operation may be late before it is considered missed. Timer jitter and the
+/// pauses of a busy machine are shorter.
 const MISSED: f64 = 0.1;
-/// Seconds that answers take on average where the machine is too slow for its load.
+/// The average latency, in seconds, above which the machine is considered too slow for its load.
 const SLOW: f64 = 0.25;
-/// A large prime: no multiple of how many different requests there are.
+/// The step between consecutive requests in `Requests::sent`. As a large prime, it visits every
+/// request.
 const STRIDE: usize = 2_654_435_761;
 
 #[cfg(test)]

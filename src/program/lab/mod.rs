@@ -1,6 +1,6 @@
 //! The demo and the benchmarks: commands that start fleets and measure them.
 //!
-//! No part of a node or an orchestrator. Only `cli/` imports this.
+//! This code is not part of a node or an orchestrator. Only `cli/` imports it.
 
 pub(crate) mod bench;
 pub(crate) mod demo;

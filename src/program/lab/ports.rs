@@ -1,7 +1,7 @@
-//! Free ports for processes that are started here and listen a moment later.
+//! Finds free ports for processes that will listen on them a moment later.
 //!
-//! They are below the range from which the system assigns ports. This process chooses none twice
-//! before it has used all of them.
+//! The ports are below the system's ephemeral range. This process reuses a port only after it has
+//! cycled through all of them.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{LazyLock, Mutex};
@@ -12,7 +12,7 @@ use tradewind_model::lock::Locked;
 
 use crate::console::failure::Failure;
 
-/// Different ports of this host that are not in use.
+/// Returns `N` distinct loopback addresses whose ports are not in use.
 pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], Failure> {
     let mut next = NEXT.locked();
     let free: Vec<SocketAddr> = (*next..HIGHEST)
@@ -21,17 +21,18 @@ pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], Failure> {
         .filter(|at| TcpListener::bind(at).is_ok())
         .take(N)
         .collect();
+
     if let Some(last) = free.last() {
         *next = last.port() + 1;
     }
     free.try_into().map_err(|_| Failure::failed(format!("there are no {N} free ports")))
 }
 
-/// The next connection. An accept that failed delays it.
+/// Accepts the next connection. Retries after a short pause if `accept` fails.
 pub(super) async fn accept(listener: &tokio::net::TcpListener) -> TcpStream {
     loop {
         if let Ok((stream, _)) = listener.accept().await {
-            // A lost option costs latency, not correctness.
+            // A failure to set the option only costs latency.
             let _ = stream.set_nodelay(true);
             return stream;
         }
@@ -39,12 +40,14 @@ pub(super) async fn accept(listener: &tokio::net::TcpListener) -> TcpStream {
     }
 }
 
-/// Where the next search starts: random, because other processes may search at the same time.
+/// The port at which the next search starts. It begins at a random value, because other processes
+/// may search at the same time.
 static NEXT: LazyLock<Mutex<u16>> =
     LazyLock::new(|| Mutex::new(rand::random_range(LOWEST..HIGHEST)));
-/// Above the well-known ports.
+/// The start of the port range, which is above the well-known ports.
 const LOWEST: u16 = 10_000;
-/// The tests that run a demo or a benchmark choose their own ports from here on.
+/// The end of the port range. Tests that run a demo or a benchmark choose their own ports from here
+/// upwards.
 const HIGHEST: u16 = 20_000;
 
 #[cfg(test)]

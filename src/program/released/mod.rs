@@ -1,7 +1,7 @@
 //! The public paths of released versions, wherever their items are defined today.
 //!
 //! Items are listed by name, so that an item which becomes `pub` for another crate of the workspace
-//! is not published. `tests/it/library.rs` holds this list to what was released.
+//! is not published. `tests/it/library.rs` checks this list against the released API.
 
 #![allow(deprecated, reason = "former names stay available")]
 

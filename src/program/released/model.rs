@@ -1,4 +1,4 @@
-//! Types and their algebra: rules, ledgers, signatures and what nodes report.
+//! The data types and their operations: rules, ledgers, signatures and the reports of nodes.
 
 pub mod balance {
     pub use tradewind_model::rule::balance::{

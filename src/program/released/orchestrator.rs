@@ -12,37 +12,37 @@ use crate::build_info;
 pub struct Orchestrator(tradewind_orchestrator::Orchestrator);
 
 impl Orchestrator {
-    /// Opens the store and the ports, and serves.
+    /// Opens the store and the ports, and starts serving.
     ///
     /// # Errors
-    /// Nothing runs then.
+    /// Fails if the orchestrator cannot start. Nothing keeps running in that case.
     pub async fn start(options: OrchestratorOptions) -> Result<Orchestrator, OrchestratorError> {
         tradewind_orchestrator::Orchestrator::start(build_info::complete(options))
             .await
             .map(Orchestrator)
     }
 
-    /// Where gRPC is served.
+    /// The address of the gRPC port.
     pub fn grpc_addr(&self) -> SocketAddr {
         self.0.grpc_addr()
     }
 
-    /// Where HTTP is served.
+    /// The address of the HTTP port.
     pub fn http_addr(&self) -> SocketAddr {
         self.0.http_addr()
     }
 
-    /// The key that signs.
+    /// The public half of the cluster key, with which the orchestrator signs.
     pub fn public_key(&self) -> PublicKey {
         self.0.public_key()
     }
 
-    /// The fleet.
+    /// The id of the fleet.
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster()
     }
 
-    /// Why it accepts no writes, if so.
+    /// The reason why the orchestrator accepts no writes, or `None` if it accepts them.
     pub fn fenced(&self) -> Option<String> {
         self.0.fenced()
     }

@@ -10,11 +10,13 @@ use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 use super::Client;
 use crate::console::failure::Failure;
 
-/// How an older orchestrator refuses a request whose names are in a list that it does not know.
-/// It sends no details, and the same code as for an invalid name.
+/// The error message with which an older orchestrator refuses names in a field that it does not
+/// know. Only the message identifies this case: the status has no details, and the same code as for
+/// an invalid name.
 const OLDER_RELEASE_NO_NAMES: &str = "give at least one name";
 
-/// A name that the fleet has certificates for. Times are in milliseconds since 1970; 0 for none.
+/// The status of a name for which the fleet has certificates. Times are in milliseconds since 1970,
+/// or 0 if absent.
 pub(crate) type CertificateRow = proto::CertificateStatus;
 
 /// An uploaded certificate, for one of its names. Times are in milliseconds since 1970.
@@ -29,8 +31,8 @@ impl Client {
             .max_decoding_message_size(super::rules::MESSAGE_BYTES)
     }
 
-    /// Orders certificates for names; gives those that were not there before. Without a `challenge`,
-    /// known names keep theirs.
+    /// Orders certificates for `names`, and returns the names that are new. Without a `challenge`,
+    /// known names keep their current challenge type.
     pub(crate) async fn add_certificates(
         &self,
         names: &[String],
@@ -42,6 +44,7 @@ impl Client {
             Some(Challenge::Dns) => message.dns_names = names.to_vec(),
             Some(Challenge::Http) => message.http_names = names.to_vec(),
         }
+
         let what = "no certificate is ordered";
         let added = self.certificate_service().add_certificates(self.request(message)).await;
         match (added, challenge) {
@@ -62,11 +65,13 @@ impl Client {
         self.ask("the certificates cannot be listed", listed).await
     }
 
-    /// Fails unless the connection is encrypted, which it is only with a token that names the cluster.
+    /// Fails unless the connection is encrypted. Encryption requires a token that names the
+    /// cluster.
     pub(crate) fn check_encrypted(&self) -> Result<(), Failure> {
         if self.token.current().as_deref().and_then(Grant::parse).is_some() {
             return Ok(());
         }
+
         let cause = "no private key was sent, because the connection to the orchestrator is not \
                      encrypted";
         Err(Failure::usage(cause).next(
@@ -74,7 +79,7 @@ impl Client {
         ))
     }
 
-    /// Uploads a certificate for these of its names; returns the names whose certificate has changed.
+    /// Uploads a certificate for `names`. Returns the names whose certificate has changed.
     pub(crate) async fn put_certificate(
         &self,
         chain: &[Bytes],
@@ -83,19 +88,21 @@ impl Client {
         source: &str,
     ) -> Result<Vec<String>, Failure> {
         self.check_encrypted()?;
+
         let request = self.request(proto::PutCertificateRequest {
             chain: chain.to_vec(),
             key: key.clone(),
             names: names.to_vec(),
             source: source.to_owned(),
         });
+
         let mut client = self.certificate_service();
         let stored = client.put_certificate(request);
         let stored = self.ask("the certificate was not stored", stored).await;
         Ok(stored?.changed)
     }
 
-    /// Removes what a source has uploaded for these names.
+    /// Removes the certificates that `source` has uploaded for `names`.
     pub(crate) async fn remove_uploads(
         &self,
         source: &str,

@@ -1,4 +1,5 @@
-//! Client of ControlService: recovery, and the archive of versions that lost in it.
+//! Client of ControlService: recovery, and the archive of rule versions that a recovery has
+//! displaced.
 
 use tradewind_model::ledger::head::Position;
 use tradewind_proto::v1 as proto;
@@ -8,13 +9,12 @@ use super::rules::{Applied, AppliedRule, Stored, historic};
 use super::{Client, all_pages, position};
 use crate::console::failure::Failure;
 
-/// How to recover.
 pub(crate) type RecoverRequest = proto::RecoverRequest;
 
 /// What a recovery did, or would do.
 pub(crate) struct Recovery {
     pub(crate) position: Option<Position>,
-    /// The end of the history before; the same as `position` if nothing was recovered.
+    /// The position before the recovery. Equals `position` if nothing was recovered.
     pub(crate) branch: Option<Position>,
     pub(crate) rules: u64,
     pub(crate) archived: u64,
@@ -34,6 +34,7 @@ impl Client {
     pub(crate) async fn recover(&self, request: RecoverRequest) -> Result<Recovery, Failure> {
         let (mut client, request) = (self.control(), self.request(request));
         let answer = self.ask("nothing was recovered", client.recover(request)).await?;
+
         Ok(Recovery {
             position: position(answer.position.as_ref()),
             branch: position(answer.branch.as_ref()),
@@ -53,6 +54,7 @@ impl Client {
             let (mut client, request) = (self.control(), self.request(request));
             let page = client.list_archived(request);
             let page = self.ask("the archive cannot be listed", page).await?;
+
             let numbered = page.versions.into_iter();
             let numbered = numbered.filter_map(|one| Some((one.number, historic(one.version?)?)));
             Ok((numbered.collect(), page.next_page_token))
@@ -60,16 +62,19 @@ impl Client {
         .await
     }
 
-    /// Writes an archived version as a new version; 0 is the last one.
+    /// Writes an archived version as a new version. A `number` of 0 selects the latest archived
+    /// version.
     pub(crate) async fn restore(&self, rule: &str, number: u64) -> Result<Applied, Failure> {
         let request = proto::RestoreArchivedRequest { rule: rule.to_string(), number };
         let (mut client, request) = (self.control(), self.write_request(request));
         let answer = self.ask("nothing was restored", client.restore_archived(request)).await?;
+
         let rules = answer.result.into_iter().map(AppliedRule::from).collect();
         Ok(Applied { position: position(answer.position.as_ref()), rules })
     }
 
-    /// Deletes an archived version, or all of a rule (0); returns how many.
+    /// Deletes an archived version, or all archived versions of the rule if `number` is 0. Returns
+    /// how many were deleted.
     pub(crate) async fn discard(&self, rule: &str, number: u64) -> Result<u64, Failure> {
         let request = proto::DiscardArchivedRequest { rule: rule.to_string(), number };
         let (mut client, request) = (self.control(), self.request(request));

@@ -22,15 +22,15 @@ pub(crate) struct Fleet {
     pub(crate) groups: Vec<GroupRow>,
     pub(crate) epoch: u64,
     pub(crate) revision: u64,
-    /// Why it accepts no writes; empty if it does.
+    /// Why the orchestrator accepts no writes. Empty if it accepts them.
     pub(crate) fenced: String,
-    /// Information for operators that is no problem.
+    /// Messages for operators that do not describe a problem.
     pub(crate) notices: Vec<String>,
-    /// What needs attention, the worst first.
+    /// The problems that need attention, worst first.
     pub(crate) problems: Vec<ProblemEntry>,
 }
 
-/// How far a commit has come.
+/// The progress of a commit through the fleet.
 pub(crate) type Propagation = proto::GetPropagationResponse;
 
 /// The rules to wait for, and for how long.
@@ -46,7 +46,8 @@ impl Client {
         self.nodes_with_problems_of("").await
     }
 
-    /// All nodes with the problems of one rule. Orchestrators up to 0.5.0 list those of all rules.
+    /// Lists all nodes, together with the problems of one rule. Orchestrators up to 0.5.0 return
+    /// the problems of all rules.
     pub(crate) async fn nodes_with_problems_of(&self, rule: &str) -> Result<Fleet, Failure> {
         let mut answer = self.node_page(PAGE, String::new(), rule).await?;
         let mut nodes = std::mem::take(&mut answer.nodes);
@@ -56,6 +57,7 @@ impl Client {
             nodes.extend(page.nodes);
             page_token = page.next_page_token;
         }
+
         let head = answer.head.and_then(|signed| signed.head);
         let mut fleet = Fleet {
             nodes: nodes.into_iter().map(with_sighting).collect(),
@@ -66,6 +68,7 @@ impl Client {
             notices: answer.notices,
             problems: Vec::from_wire(&answer.problems, "problems").map_err(malformed)?,
         };
+
         if fleet.nodes.iter().any(|node| node.state.is_empty()) {
             fleet.judge();
         }
@@ -95,7 +98,7 @@ impl Client {
         self.fleet_selection(&Selection::default()).await
     }
 
-    /// That document, or one of its lists.
+    /// Fetches the document of `GET /v1/fleet`, or the list in it that `selection` chooses.
     pub(crate) async fn fleet_selection(&self, selection: &Selection) -> Result<Value, Failure> {
         let request = self.request(proto::GetFleetRequest::from(selection.clone()));
         let mut client = self.fleet();
@@ -104,7 +107,7 @@ impl Client {
         serde_json::from_str(&answer.document).map_err(malformed)
     }
 
-    /// The id of the cluster; none where the orchestrator does not say.
+    /// Fetches the id of the cluster. Returns `None` if the orchestrator does not report it.
     pub(super) async fn cluster(&self) -> Option<Bytes> {
         let head = self.node_page(1, String::new(), "").await.ok()?.head?.head?;
         Some(head.cluster).filter(|cluster| !cluster.is_empty())
@@ -139,14 +142,16 @@ impl Client {
         self.ask("the rule cannot be read", self.fleet().get_propagation(request)).await.map(drop)
     }
 
-    /// Waits for rules. Returns `None` if the orchestrator is too old for that.
+    /// Waits until the rules have reached the nodes. Returns `None` if the orchestrator is too old
+    /// for this call.
     pub(crate) async fn wait_for_rules(
         &self,
         request: AwaitedRules,
     ) -> Result<Option<proto::WaitForRulesResponse>, Failure> {
         match self.fleet().wait_for_rules(self.request(request)).await {
             Ok(response) => Ok(Some(response.into_inner())),
-            // Such an orchestrator may also refuse a method whose right it does not know.
+            // An old orchestrator may also deny a method because it does not know the required
+            // permission.
             Err(status)
                 if matches!(
                     status.code(),
@@ -159,7 +164,8 @@ impl Client {
         }
     }
 
-    /// How far a revision (0: the newest), or a rule's newest version, has come.
+    /// Fetches the propagation of a revision, or of a rule's newest version. Revision 0 means the
+    /// newest revision.
     pub(crate) async fn propagation(
         &self,
         revision: u64,
@@ -173,7 +179,7 @@ impl Client {
 }
 
 impl Fleet {
-    /// What a node knows, from its `GET /v1/fleet`.
+    /// Converts a node's view of the fleet, from its `GET /v1/fleet`.
     pub(crate) fn of_node(document: FleetDocument) -> Fleet {
         let nodes = document.nodes.into_iter().map(|one| NodeStatus {
             node: one.name,
@@ -193,6 +199,7 @@ impl Fleet {
             last_seen_ms_ago: document.at.saturating_sub(one.last_message_at.unwrap_or_default()),
             ..NodeStatus::default()
         });
+
         let notices = document.problems.iter().filter_map(ProblemEntry::notice).collect();
         let age_ms = document.age_ms;
         let outdated = (age_ms > OUTDATED_MS).then(|| ProblemEntry {
@@ -208,6 +215,7 @@ impl Fleet {
             text: format!("this node and its neighbours only: {why}"),
             ..ProblemEntry::default()
         });
+
         Fleet {
             nodes: nodes.collect(),
             groups: Vec::new(),
@@ -219,17 +227,20 @@ impl Fleet {
         }
     }
 
-    /// Finds states and problems for an orchestrator of the first release, which tells none.
+    /// Derives the node states and problems, which an orchestrator of the first release does not
+    /// report.
     fn judge(&mut self) {
         let error = |text: String| ProblemEntry {
             severity: "error".to_string(),
             text,
             ..ProblemEntry::default()
         };
+
         if !self.fenced.is_empty() {
             let text = format!("the orchestrator takes no writes: {}", self.fenced);
             self.problems.push(error(text));
         }
+
         for row in &mut self.nodes {
             let node = &row.node;
             let report = row.report.clone().unwrap_or_default();
@@ -247,13 +258,15 @@ impl Fleet {
             if row.connected && row.behind_ms > BEHIND_MS {
                 found.push(("behind", format!("{node}: behind for {} ms", row.behind_ms)));
             }
+
             row.state = found.first().map_or("live", |(state, _)| state).to_string();
             self.problems.extend(found.into_iter().map(|(_, text)| error(text)));
         }
     }
 }
 
-/// What a neighbour has seen of a node takes precedence over the node's own, older report.
+/// Applies a neighbour's sighting of the node, which takes precedence over the node's own, older
+/// report.
 fn with_sighting(mut node: NodeStatus) -> NodeStatus {
     if let Some(sighting) = &node.sighting {
         let report = node.report.get_or_insert_default();
@@ -267,11 +280,12 @@ pub(super) fn malformed(error: impl Display) -> Failure {
     Failure::failed(format!("the answer is malformed: {error}"))
 }
 
-/// Nodes that one message lists.
 const PAGE: u32 = 1_000;
-/// A node of a fleet of the first release that has been behind for less time is catching up.
+/// How long a node may lag before it is reported as behind. Only used with orchestrators of the
+/// first release.
 const BEHIND_MS: u64 = 1_000;
-/// A node renews its view of the fleet every second while it is read.
+/// The age at which a node's view of the fleet is reported as outdated. A node refreshes the view
+/// every second while it has readers.
 const OUTDATED_MS: u64 = 5_000;
 
 #[cfg(test)]

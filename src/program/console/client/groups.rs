@@ -1,5 +1,5 @@
-//! The calls about groups of nodes. Each is a method of its own, so that an orchestrator of an earlier
-//! release refuses it instead of taking the group for a node.
+//! The calls for node groups. Each has its own RPC method, so that an older orchestrator refuses
+//! the call instead of mistaking the group for a node.
 
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -8,7 +8,6 @@ use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use super::Client;
 use crate::console::failure::Failure;
 
-/// The token of a group that is to be made.
 pub(crate) type GroupTokenRequest = proto::CreateGroupTokenRequest;
 
 /// What the revocation of a group affected.
@@ -18,7 +17,7 @@ pub(crate) type RevokedGroup = proto::RevokeGroupResponse;
 pub(crate) type ForgottenGroup = proto::ForgetGroupResponse;
 
 impl Client {
-    /// A new token of a group, and when it expires, in milliseconds since 1970.
+    /// Creates a token for a group. Returns the token and its expiry in milliseconds since 1970.
     pub(crate) async fn create_group_token(
         &self,
         request: GroupTokenRequest,
@@ -29,7 +28,8 @@ impl Client {
         Ok((answer.token, answer.expires_ms))
     }
 
-    /// Refuses the tokens that a group has until now, and unless `tokens_only` its certificates.
+    /// Revokes all existing tokens of a group. Also revokes its certificates, unless `tokens_only`
+    /// is set.
     pub(crate) async fn revoke_group(
         &self,
         group: &str,

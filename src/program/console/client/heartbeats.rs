@@ -17,7 +17,8 @@ use crate::console::failure::Failure;
 /// to another one.
 pub(crate) struct HeartbeatClient {
     client: Client,
-    /// The id of the cluster, which a dead orchestrator cannot be asked for any more.
+    /// The id of the cluster. It is fetched in advance, because a dead orchestrator cannot be asked
+    /// for it.
     cluster: Option<Bytes>,
 }
 
@@ -28,7 +29,7 @@ pub(crate) enum Acknowledgement {
     Unsupported,
     /// The source does not own its prefix.
     NotOwner,
-    /// The source owns its prefix, but nobody would miss its heartbeats.
+    /// The source owns its prefix, but orchestrators would not report missing heartbeats.
     Unregistered,
     /// Orchestrators expect further heartbeats.
     Registered,
@@ -39,7 +40,6 @@ impl HeartbeatClient {
         HeartbeatClient { client, cluster: None }
     }
 
-    /// Sends one heartbeat.
     pub(crate) async fn send(
         &mut self,
         heartbeat: &SyncReport,
@@ -51,9 +51,11 @@ impl HeartbeatClient {
         {
             result = self.send_once(heartbeat).await;
         }
+
         if result.is_ok() && self.cluster.is_none() && !self.client.others.is_empty() {
             self.cluster = timeout(RESPONSE_TIMEOUT, self.client.cluster()).await.ok().flatten();
         }
+
         result.map_err(|status| self.client.failed("a heartbeat was not delivered", &status))
     }
 
@@ -61,6 +63,7 @@ impl HeartbeatClient {
         let request = self.client.request(heartbeat_message(heartbeat));
         let mut service = SyncServiceClient::new(self.client.channel());
         let response = timeout(RESPONSE_TIMEOUT, service.send_heartbeat(request)).await;
+
         match response.map_err(|_| Status::deadline_exceeded("no response came in time"))? {
             Ok(response) if response.get_ref().is_registered => Ok(Acknowledgement::Registered),
             Ok(response) if response.get_ref().owns_prefix => Ok(Acknowledgement::Unregistered),
@@ -71,5 +74,6 @@ impl HeartbeatClient {
     }
 }
 
-/// Short enough to reach another orchestrator well within the default heartbeat timeout.
+/// The timeout for one heartbeat. It is short enough to fail over to another orchestrator before
+/// the source is reported as silent by default.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,16 +7,13 @@ use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use super::{Client, all_pages};
 use crate::console::failure::Failure;
 
-/// A token to be made.
 pub(crate) type TokenRequest = proto::CreateTokenRequest;
 
-/// What is known of a token.
 pub(crate) type TokenRow = proto::IssuedToken;
-/// What a revocation has achieved.
 pub(crate) type Revoked = proto::RevokeResponse;
 
 impl Client {
-    /// A new token, and when it expires, in milliseconds since 1970.
+    /// Creates a token. Returns the token and its expiry in milliseconds since 1970.
     pub(crate) async fn create_token(
         &self,
         request: TokenRequest,
@@ -24,9 +21,11 @@ impl Client {
         let has_ports = !request.ports.is_empty();
         let has_pools = !request.pools.is_empty();
         let has_only_pools = has_pools && request.write.is_empty() && request.hosts.is_empty();
+
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_token(self.request(request));
         let answer = self.ask("no token was made", answer).await?;
+
         // An earlier release ignores the pools, so its token may have fewer limits than were asked for.
         let lacks_pools = |grant: Grant| grant.identity.pools().next().is_none();
         if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
@@ -35,6 +34,7 @@ impl Client {
                 Failure::failed(cause).next("update the orchestrators, or leave out --pool")
             );
         }
+
         if has_ports
             && Grant::parse(&answer.token).is_none_or(|it| it.identity.ports().next().is_none())
         {
@@ -43,12 +43,14 @@ impl Client {
                 Failure::failed(cause).next("update the orchestrators, or leave out --port")
             );
         }
+
         if has_only_pools
             && Grant::parse(&answer.token).is_some_and(|it| it.identity.has_all_hosts())
         {
             let cause = "no token was made: the orchestrator's release would give it every host";
             return Err(Failure::failed(cause).next("update the orchestrators, or add --prefix"));
         }
+
         Ok((answer.token, answer.expires_ms))
     }
 
@@ -63,21 +65,22 @@ impl Client {
         .await
     }
 
-    /// The cluster keys, and who uses what former ones have certified.
+    /// Lists the cluster keys, and the holders of credentials that former keys have certified.
     pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, Failure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.list_keys(self.request(proto::ListKeysRequest {}));
         self.ask("the keys cannot be listed", answer).await
     }
 
-    /// Refuses what former cluster keys have certified; returns how many counted until now.
+    /// Invalidates the credentials that former cluster keys have certified. Returns the number of
+    /// newly retired keys.
     pub(crate) async fn retire_keys(&self) -> Result<u32, Failure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let done = client.retire_keys(self.request(proto::RetireKeysRequest {}));
         Ok(self.ask("the former keys were not retired", done).await?.retired)
     }
 
-    /// Refuses what was issued to a name until now.
+    /// Revokes all credentials that have been issued to `name` so far.
     pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, Failure> {
         let request = proto::RevokeRequest { name: name.to_owned(), drain };
         // The response lists every token that the holder has made.

@@ -29,7 +29,7 @@ use tradewind_node::subscriber::failure::{NOT_GRPC, is_not_grpc};
 use tradewind_platform::http_client::client::root_cause;
 use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1 as proto;
-// The rows that commands show as the orchestrator sends them.
+// Commands display these generated types without converting them.
 pub(crate) use tradewind_proto::v1::{
     NodeRejection, NodeStatus, RejectedRule, Report, RequestCounts, RolloutComparison,
     RolloutGroup, RolloutStatus,
@@ -49,13 +49,13 @@ use crate::console::failure::Failure;
 use crate::console::http::{check_url, without_scheme_of_tls};
 use crate::console::output;
 
-/// A connection to an orchestrator; to another one after a write that it did not answer.
+/// A client of an orchestrator. It fails over to another orchestrator if a write gets no response.
 #[derive(Clone)]
 pub(crate) struct Client {
     connection: Arc<ArcSwap<Connection>>,
     token: Bearer,
     note: CommitNote,
-    /// All orchestrators if there are several.
+    /// The URLs of all orchestrators. Empty if there is only one.
     others: Arc<[String]>,
 }
 
@@ -65,10 +65,11 @@ struct Connection {
 }
 
 impl Client {
-    /// Connects, or fails with the next step.
+    /// Connects to the orchestrator at `url`.
     pub(crate) async fn connect(url: &str, token: Option<&str>) -> Result<Client, Failure> {
         let url = &without_scheme_of_tls(url, token);
         let endpoint = endpoint(url)?;
+
         let connecting = endpoint.connect_with_connector(connector(token));
         let channel = connecting.await.map_err(|error| {
             let why = root_cause(&error);
@@ -81,6 +82,7 @@ impl Client {
                 .evidence(why)
                 .next(next)
         })?;
+
         Client::on_channel(channel, url.clone(), token)
     }
 
@@ -89,6 +91,7 @@ impl Client {
             let cause = "the token contains characters that are not allowed in a header";
             return Err(Failure::usage(cause));
         }
+
         let connection = Connection { channel, url };
         Ok(Client {
             connection: Arc::new(ArcSwap::from_pointee(connection)),
@@ -109,6 +112,7 @@ impl Client {
         if rest.is_empty() {
             return Client::connect(first, token).await;
         }
+
         let mut failures = Vec::new();
         for url in urls {
             match Client::connect_answering(url, token).await {
@@ -117,12 +121,14 @@ impl Client {
                 Err(failure) => failures.push(format!("  {url}: {}", failure.reason())),
             }
         }
+
         Err(Failure::failed("no orchestrator can be reached")
             .evidence(output::lines(failures))
             .next(START_ONE))
     }
 
-    /// The same for one that has to answer soon, because there is another one.
+    /// Connects and runs a health check, with a short timeout because other orchestrators can be
+    /// tried.
     async fn connect_answering(url: &str, token: Option<&str>) -> Result<Client, Failure> {
         let answering = async {
             let client = Client::connect(url, token).await?;
@@ -131,6 +137,7 @@ impl Client {
             let failed = |status: tonic::Status| Failure::failed(status.message().to_owned());
             checked.map(|_| client).map_err(failed)
         };
+
         let answered = tokio::time::timeout(ANSWERING, answering).await;
         answered.unwrap_or_else(|_| Err(Failure::failed("no answer came in time")))
     }
@@ -139,16 +146,18 @@ impl Client {
         self.connection.load().channel.clone()
     }
 
-    /// Makes this client, its clones and its clients of nodes use the newest token in a file.
+    /// Makes this client, its clones and its node clients reload their token from `file`.
     pub(crate) fn follow_token_file(&self, file: &Path) {
         self.token.follow(file);
     }
 
-    /// Goes to another orchestrator of this cluster, if there is one that answers.
+    /// Switches to another responding orchestrator of the same cluster. Returns whether one was
+    /// found.
     async fn move_on(&self, cluster: &[u8]) -> bool {
         let token = self.token.current();
         let current = self.connection.load().url.clone();
         let is_other = |url: &&String| without_scheme_of_tls(url, token.as_deref()) != current;
+
         for url in self.others.iter().filter(is_other) {
             let Ok(other) = Client::connect_answering(url, token.as_deref()).await else {
                 continue;
@@ -158,10 +167,11 @@ impl Client {
                 return true;
             }
         }
+
         false
     }
 
-    /// Says with each write who makes it, and why.
+    /// Attaches the author and the reason in `note` to each write.
     pub(crate) fn with_note(self, note: CommitNote) -> Client {
         Client { note, ..self }
     }
@@ -175,14 +185,14 @@ impl Client {
         request
     }
 
-    /// A request that writes.
+    /// Builds a request that also carries the commit note.
     fn write_request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = self.request(message);
         add_note(request.metadata_mut(), &self.note);
         request
     }
 
-    /// The answer to a request; `what` says what could not be done without it.
+    /// Awaits a response, and converts an error into a `Failure` whose message begins with `what`.
     async fn ask<T>(
         &self,
         what: &str,
@@ -205,10 +215,12 @@ impl Client {
             return Failure::failed(format!("{what}: {}", status.message()))
                 .evidence(output::lines(lines));
         }
+
         let info = details.error_info();
         if let Some(version) = info.and_then(|info| info.metadata.get("current_version")) {
             lines.push(format!("  the current version is v{version}"));
         }
+
         let cause = format!("{what}: {}", status.message());
         let url = &self.connection.load().url;
         let failure = match status.code() {
@@ -226,7 +238,7 @@ impl Client {
             tonic::Code::PermissionDenied => Failure::denied(cause).next(
                 "ask an operator for a token with another role, prefix or host: tradewind token NAME",
             ),
-            // Not what the orchestrator says, but what happened on the way to it.
+            // A status with a source is a transport error, and does not come from the orchestrator.
             _ if std::error::Error::source(status).is_some() => {
                 Failure::failed(format!("{what}: the orchestrator at {url} did not answer"))
                     .evidence(root_cause(status))
@@ -237,6 +249,7 @@ impl Client {
             }
             _ => Failure::failed(cause),
         };
+
         let next = info.and_then(|info| info.metadata.get("next"));
         let failure = match next {
             Some(next) => failure.next(next),
@@ -257,8 +270,8 @@ fn endpoint(url: &str) -> Result<Endpoint, Failure> {
     Ok(endpoint.connect_timeout(CONNECT))
 }
 
-/// All entries of a list that comes in pages. `page` gets the token of each page, and gives that of the
-/// next one.
+/// Collects all entries of a paginated list. `page` takes a page token, and returns the entries and
+/// the next token.
 async fn all_pages<T, F>(page: impl Fn(String) -> F) -> Result<Vec<T>, Failure>
 where
     F: Future<Output = Result<(Vec<T>, String), Failure>>,
@@ -278,12 +291,10 @@ pub(crate) fn position(message: Option<&proto::Position>) -> Option<Position> {
     message.and_then(|at| Position::try_from(at).ok())
 }
 
-/// Where there is no orchestrator.
+/// The advice when no orchestrator can be reached.
 pub(crate) const START_ONE: &str =
     "start one with `tradewind orchestrator`, or name another: --orchestrator URL";
-/// How long connecting may take.
 const CONNECT: Duration = Duration::from_secs(5);
-/// How long connecting and a first answer may take where there is another orchestrator.
+/// The time allowed for connecting and a health check when another orchestrator can be tried.
 const ANSWERING: Duration = Duration::from_secs(2);
-/// How long an answer may take.
 const ANSWER: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Lets a process that keeps running notice that its orchestrator is gone, and find one again.
+//! Lets a long-running command detect the loss of its orchestrator, and reconnect.
 
 use std::time::Duration;
 
@@ -10,17 +10,19 @@ use crate::console::credential::connector;
 use crate::console::failure::Failure;
 use crate::console::http::{Http, without_scheme_of_tls};
 
-/// How long an orchestrator may take for a health check. A false alarm costs little, while pods stop
-/// serving within seconds.
+/// The timeout for an orchestrator's health check. It is short because a false alarm costs little,
+/// whereas pods stop serving within seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// A client of orchestrators that cannot be reached now. Its calls fail until one answers.
+    /// Creates a client for orchestrators that are currently unreachable. Its calls fail until an
+    /// orchestrator responds.
     pub(crate) fn unconnected(urls: &[String], token: Option<&str>) -> Result<Client, Failure> {
         let first =
             urls.first().ok_or_else(|| Failure::usage("--orchestrator: no URL is given"))?;
         let url = without_scheme_of_tls(first, token);
         let channel = endpoint(&url)?.connect_with_connector_lazy(connector(token));
+
         let mut client = Client::on_channel(channel, url, token)?;
         if urls.len() > 1 {
             client.others = urls.into();
@@ -35,18 +37,20 @@ impl Client {
         matches!(tokio::time::timeout(CHECK_TIMEOUT, check).await, Ok(Ok(_)))
     }
 
-    /// Moves this client and its clones to a new connection, to the first orchestrator that answers.
-    /// Returns whether there is one.
+    /// Reconnects this client and its clones to the first orchestrator that responds. Returns
+    /// whether one was found.
     pub(crate) async fn reconnect(&self) -> bool {
         let only = [self.connection.load().url.clone()];
         let urls = if self.others.is_empty() { &only[..] } else { &self.others[..] };
         let token = self.token.current();
+
         for url in urls {
             if let Ok(other) = Client::connect_answering(url, token.as_deref()).await {
                 self.connection.store(other.connection.load_full());
                 return true;
             }
         }
+
         false
     }
 

@@ -25,7 +25,7 @@ impl Client {
         Vec::from_wire(&answer.problems, "problems").map_err(malformed)
     }
 
-    /// Begins a silence now, or ends it if it `lasts` no time.
+    /// Starts a silence now, or ends it if `lasts` is zero.
     pub(crate) async fn set_silence(
         &self,
         silence: Silence,
@@ -36,6 +36,7 @@ impl Client {
         let duration_ms = millis(lasts);
         let request =
             self.request(proto::SetSilenceRequest { scope, name, duration_ms, reason, author });
+
         let answer = self.ask(&what, self.problems().set_silence(request)).await?;
         Silence::from_wire(&answer.silence.unwrap_or_default(), "silence").map_err(malformed)
     }
@@ -48,7 +49,7 @@ impl Client {
         Vec::from_wire(&answer.silences, "silences").map_err(malformed)
     }
 
-    /// Lets the orchestrator post a test.
+    /// Makes the orchestrator send a test notification.
     pub(crate) async fn test_notification(&self) -> Result<(), Failure> {
         let request = self.request(proto::TestNotificationRequest {});
         self.ask("the test was not delivered", self.problems().test_notification(request))

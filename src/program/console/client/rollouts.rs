@@ -8,16 +8,16 @@ use super::rules::{Applied, MESSAGE_BYTES, Write, write_messages};
 use super::{Client, position};
 use crate::console::failure::Failure;
 
-/// How rules are to take over.
+/// The rollout options of a write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Staging {
-    /// Only those of which the orchestrator's settings say so.
+    /// Whether to roll out only the rules for which the orchestrator's settings require it.
     pub(crate) by_prefix: bool,
-    /// Empty for the usual ones.
+    /// The stages of the rollout. Empty for the default stages.
     pub(crate) stages: Vec<String>,
-    /// Empty for the usual one.
+    /// The duration of each stage. Empty for the default.
     pub(crate) stage_time: String,
-    /// Empty to wait.
+    /// What to do if a stage has too little data for a decision. Empty means to wait.
     pub(crate) unclear: String,
 }
 
@@ -34,7 +34,8 @@ impl Client {
             .max_encoding_message_size(MESSAGE_BYTES)
     }
 
-    /// One commit of all these writes, in stages where they are asked for or set.
+    /// Commits all `writes` together. Starts a rollout if `staging` or the orchestrator's settings
+    /// ask for one.
     pub(crate) async fn stage(
         &self,
         writes: &[Write],
@@ -44,6 +45,7 @@ impl Client {
         let Staging { by_prefix, stages, stage_time, unclear } = staging.clone();
         let apply = Some(write_messages(writes, dry_run)?);
         let request = proto::StageRulesRequest { apply, by_prefix, stages, stage_time, unclear };
+
         let service = || self.rollout_service();
         let send = || async { service().stage_rules(self.write_request(request.clone())).await };
         let answer = match self.write_once(send).await {
@@ -57,12 +59,14 @@ impl Client {
             }
             Err(failed) => return Err(self.not_applied(&failed)),
         };
+
         let applied = Applied::from(answer.applied.unwrap_or_default());
         let started = Started { id: answer.rollout, rules: answer.rules };
         Ok((applied, Some(started).filter(|started| !started.id.is_empty())))
     }
 
-    /// The rollouts under way and those that ended lately; or those with this name or rule.
+    /// Lists the running and recently ended rollouts. A non-empty `name` selects by rollout name or
+    /// by rule.
     pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, Failure> {
         let request = proto::ListRolloutsRequest { name: name.to_string() };
         let (mut client, request) = (self.rollout_service(), self.request(request));
@@ -71,7 +75,7 @@ impl Client {
         Ok(answer.rollouts)
     }
 
-    /// Pauses, resumes or aborts a rollout; returns the revision of that, and the warnings.
+    /// Pauses, resumes or aborts a rollout. Returns the resulting revision and the warnings.
     pub(crate) async fn control_rollout(
         &self,
         name: &str,
@@ -84,6 +88,7 @@ impl Client {
             let failure = self.failed(&format!("cannot {action} the rollout {name}"), &status);
             failure.next("tradewind rollout status")
         })?;
+
         let answer = answer.into_inner();
         let at = position(answer.position.as_ref());
         Ok((at.map_or(0, |at| at.revision.0), answer.warnings))

@@ -19,25 +19,25 @@ use tradewind_rules::wire::document::{
 use super::{Client, all_pages, position};
 use crate::console::failure::Failure;
 
-/// One write.
+/// A request to create, change or delete one rule.
 pub(crate) struct Write {
     pub(crate) id: RuleId,
-    /// None retires the rule.
+    /// The encoded rule, or `None` to delete the rule.
     pub(crate) data: Option<Bytes>,
     pub(crate) expected: Option<u64>,
-    /// A higher version than the next one.
+    /// An explicit version number, to skip ahead of the next version.
     pub(crate) version: Option<u64>,
-    /// The former id, whose rule another write deletes.
+    /// The rule's former id. A separate write deletes the rule with that id.
     pub(crate) renamed_from: Option<RuleId>,
 }
 
 impl Write {
-    /// Without preconditions.
+    /// Creates a write without preconditions.
     pub(crate) fn new(id: RuleId, data: Option<Bytes>) -> Write {
         Write { id, data, expected: None, version: None, renamed_from: None }
     }
 
-    /// Writes of all rules in a text, without preconditions.
+    /// Parses YAML or JSON into one write for each rule, without preconditions.
     pub(crate) fn all_of(text: &str) -> Result<Vec<Write>, Failure> {
         let rules = rules_from_yaml_or_json(text)
             .map_err(|problems| Failure::failed(problems.to_string()))?;
@@ -52,7 +52,6 @@ pub(crate) struct Applied {
     pub(crate) rules: Vec<AppliedRule>,
 }
 
-/// The result for one rule.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AppliedRule {
@@ -60,7 +59,7 @@ pub(crate) struct AppliedRule {
     pub(crate) version: u64,
     pub(crate) previous_version: u64,
     pub(crate) outcome: String,
-    /// It was being rolled out until this write.
+    /// Whether this write has ended a rollout of the rule.
     pub(crate) ended_rollout: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
@@ -76,29 +75,30 @@ pub(crate) struct Stored {
     pub(crate) created_ms: u64,
     pub(crate) changed_ms: u64,
     pub(crate) retired: bool,
-    /// In a history: how the version came to be, and which node wrote the override.
+    /// How the version was created. Only set in a history.
     pub(crate) kind: String,
+    /// The node that wrote the version as an override. Only set in a history.
     pub(crate) node: String,
     pub(crate) author: String,
     pub(crate) message: String,
-    /// A new version that takes over in stages; `data` is the old one then.
+    /// The ongoing rollout of a new version, during which `data` holds the old version.
     pub(crate) rollout: Option<Rollout>,
 }
 
 /// A rule that has changed since a revision.
 pub(crate) struct Earlier {
     pub(crate) id: String,
-    /// Its current version; 0 if it is deleted.
+    /// The rule's current version, or 0 if it is deleted.
     pub(crate) version: u64,
-    /// The one that changed it last.
+    /// The revision that last changed the rule.
     pub(crate) revision: u64,
-    /// What was in force then; none if there was no such rule.
+    /// The rule at the requested revision. `None` if it did not exist.
     pub(crate) then: Option<Stored>,
-    /// The history does not reach back so far.
+    /// Whether the history does not reach back to the requested revision.
     pub(crate) is_forgotten: bool,
 }
 
-/// A commit.
+/// A commit in the list of recent changes.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Changed {
@@ -107,7 +107,7 @@ pub(crate) struct Changed {
     pub(crate) changed_ms: u64,
     pub(crate) author: String,
     pub(crate) message: String,
-    /// The first of them.
+    /// The changed rules. The list may be truncated, and `rules_total` has the full count.
     pub(crate) rules: Vec<VersionChange>,
     pub(crate) rules_total: u64,
 }
@@ -119,7 +119,7 @@ impl Client {
             .max_encoding_message_size(MESSAGE_BYTES)
     }
 
-    /// One commit of all these writes.
+    /// Commits all `writes` together.
     pub(crate) async fn apply(&self, writes: &[Write], dry_run: bool) -> Result<Applied, Failure> {
         let request = write_messages(writes, dry_run)?;
         let send = || async { self.rules().apply_rules(self.write_request(request.clone())).await };
@@ -127,8 +127,8 @@ impl Client {
         Ok(Applied::from(answer))
     }
 
-    /// Repeats a write that was not answered at another orchestrator of the cluster, with the same
-    /// id: the cluster makes it once.
+    /// Sends a write, and retries it at another orchestrator if no response arrives. The retry has
+    /// the same write id, so the cluster applies the write only once.
     pub(super) async fn write_once<T, F>(&self, send: impl Fn() -> F) -> Result<T, FailedWrite>
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
@@ -138,6 +138,7 @@ impl Client {
             Ok(answer) => return Ok(answer.into_inner()),
             Err(status) => FailedWrite::first(status),
         };
+
         match cluster {
             Some(cluster) if is_lost(&failed.status) && self.move_on(&cluster).await => {
                 let answer = send().await.map(tonic::Response::into_inner);
@@ -155,14 +156,13 @@ impl Client {
         self.failed(what, &failed.status)
     }
 
-    /// One rule.
     pub(crate) async fn get(&self, id: &str) -> Result<Stored, Failure> {
         let request = self.request(proto::GetRuleRequest { id: id.to_string() });
         let answer = self.ask("the rule cannot be shown", self.rules().get_rule(request)).await?;
         answer.rule.map(stored).ok_or_else(|| Failure::failed("the answer has no rule in it"))
     }
 
-    /// All live rules.
+    /// Lists the live rules whose ids start with `prefix`.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored>, Failure> {
         all_pages(async |page_token| {
             let page = self.rule_page(prefix, page_token).await?;
@@ -182,13 +182,13 @@ impl Client {
         self.ask("the rules cannot be listed", self.rules().list_rules(request)).await
     }
 
-    /// The first ids that start so, at most a page of them.
+    /// Lists the first page of the rule ids that start with `prefix`.
     pub(crate) async fn rule_ids(&self, prefix: &str) -> Result<Vec<String>, Failure> {
         let rules = self.rule_page(prefix, String::new()).await?.rules.into_iter();
         Ok(rules.filter_map(|stored| Some(stored.rule?.id)).collect())
     }
 
-    /// Those of these rules that can never match, each with a rule that takes its requests.
+    /// Returns the `rules` that can never match, each with a rule that shadows it.
     pub(crate) async fn never_matching(
         &self,
         rules: Vec<String>,
@@ -200,7 +200,7 @@ impl Client {
         Ok(found.rules.into_iter().map(|one| (one.id, one.by)).collect())
     }
 
-    /// Follows the changes from now on.
+    /// Subscribes to future changes of rules.
     pub(crate) async fn watch(&self) -> Result<Changes, Failure> {
         let mut request = self.request(proto::WatchRulesRequest::default());
         request.metadata_mut().remove("grpc-timeout");
@@ -222,8 +222,8 @@ impl Client {
         .await
     }
 
-    /// The rules that have changed since a revision, or only those that the next one changed, with what
-    /// they said then.
+    /// Lists the rules that have changed since `revision`, with their contents at that revision.
+    /// With `next_only`, lists only the rules that the following revision changed.
     pub(crate) async fn changed_since(
         &self,
         revision: u64,
@@ -245,10 +245,12 @@ impl Client {
     /// The commits since a time, or of the last hour, newest first.
     pub(crate) async fn changes(&self, since_ms: Option<u64>) -> Result<Vec<Changed>, Failure> {
         let (mut client, mut changes, mut page_token) = (self.rules(), Vec::new(), String::new());
+
         loop {
             let request = self.request(proto::ListRecentChangesRequest { since_ms, page_token });
             let page = client.list_recent_changes(request);
             let page = self.ask("the changes cannot be listed", page).await?;
+
             changes.extend(page.changes.into_iter().map(Changed::from));
             page_token = match page.next_page_token {
                 Some(next) if !next.is_empty() => next,
@@ -283,6 +285,7 @@ impl From<proto::RecentChange> for Changed {
             from: rule.previous_version,
             to: rule.version,
         };
+
         Changed {
             epoch: at.map(|at| at.epoch.0),
             revision: at.map(|at| at.revision.0),
@@ -298,7 +301,7 @@ impl From<proto::RecentChange> for Changed {
 /// Why a write failed.
 pub(super) struct FailedWrite {
     pub(super) status: tonic::Status,
-    /// It may have been made, or may still be.
+    /// Whether the write may have been applied, or may still be.
     may_be_made: bool,
 }
 
@@ -306,17 +309,17 @@ impl FailedWrite {
     fn first(status: tonic::Status) -> FailedWrite {
         use tonic::Code::{Cancelled, DeadlineExceeded, Unknown};
         let may_be_made = match std::error::Error::source(&status) {
-            // The connection broke, or there was none.
+            // The connection broke, or was never established.
             Some(_) => !was_not_sent(&status),
             None => matches!(status.code(), Cancelled | DeadlineExceeded | Unknown),
         };
         FailedWrite { status, may_be_made }
     }
 
-    /// The same write failed again elsewhere.
+    /// Combines this failure with the `status` of a failed retry at another orchestrator.
     fn repeated(&self, status: tonic::Status) -> FailedWrite {
         use tonic::Code::{Aborted, InvalidArgument, NotFound, OutOfRange};
-        // Decided on the newest rules: the first attempt would have to be decided like that, too.
+        // These refusals are based on the newest rules, so the first attempt would be refused too.
         let is_judged = matches!(status.code(), Aborted | InvalidArgument | NotFound | OutOfRange);
         let again = FailedWrite::first(status);
         let may_be_made = again.may_be_made || self.may_be_made && !is_judged;
@@ -324,13 +327,13 @@ impl FailedWrite {
     }
 }
 
-/// Whether it is unknown what became of a request.
+/// Whether `status` leaves the outcome of the request unknown.
 pub(super) fn is_lost(status: &tonic::Status) -> bool {
     use tonic::Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
     matches!(status.code(), Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown)
 }
 
-/// Changes as they are committed.
+/// A stream of rule changes, as they are committed.
 pub(crate) struct Changes {
     client: Client,
     stream: Streaming<proto::WatchRulesResponse>,
@@ -353,7 +356,7 @@ impl From<proto::ApplyRulesResponse> for Applied {
     }
 }
 
-/// The request that stands for these writes.
+/// Builds the request for `writes`, with a new random write id.
 pub(super) fn write_messages(
     writes: &[Write],
     dry_run: bool,
@@ -368,6 +371,7 @@ pub(super) fn write_messages(
             ),
             None => rule_write::Kind::Delete(write.id.to_string()),
         };
+
         let former = write.renamed_from.as_ref().map(ToString::to_string);
         messages.push(proto::RuleWrite {
             kind: Some(kind),
@@ -376,6 +380,7 @@ pub(super) fn write_messages(
             renamed_from: former.unwrap_or_default(),
         });
     }
+
     Ok(proto::ApplyRulesRequest { writes: messages, write_id, dry_run })
 }
 
@@ -406,6 +411,7 @@ fn stored(rule: proto::StoredRule) -> Stored {
         }
         None => (String::new(), None),
     };
+
     Stored {
         id,
         data: data.filter(|_| !rule.retired),
@@ -422,9 +428,9 @@ fn stored(rule: proto::StoredRule) -> Stored {
     }
 }
 
-/// Versions of a rule in one response: the most that there are.
+/// The page size for the history of a rule, which is the maximum.
 const HISTORY_PAGE: u32 = 1_000;
-/// A whole configuration in one message.
+/// The message size limit, which is large enough for a whole configuration.
 pub(super) const MESSAGE_BYTES: usize = 256 << 20;
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
-//! The certificate of a measurement, made anew for each run and shown by all its proxies, and
-//! clients that trust it: one version of TLS, one cipher, one group and no resumption.
+//! The TLS certificate of a benchmark, and the settings of the clients that trust it.
+//!
+//! Each run generates a new certificate, which all of its proxies present. Clients use one TLS
+//! version, one cipher, one key exchange group and no resumption.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,19 +14,19 @@ use tradewind_platform::tls::pem::Pem;
 
 use crate::lab::load::{AnyError, Tls};
 
-/// The name that it is for, and that clients ask for.
+/// The server name in the certificate.
 pub(super) const NAME: &str = "bench.example";
 
-/// Where a run's certificate and its key are, in PEM.
+/// The paths of a run's certificate and key, in PEM format.
 pub(super) struct Identity {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
-    /// Both in one file.
+    /// A file with both the certificate and the key.
     pub(super) both: PathBuf,
 }
 
 impl Identity {
-    /// The one of this folder; made when it is not there yet.
+    /// Returns the certificate in `directory`, and generates it if it does not exist yet.
     pub(super) fn within(directory: &Path) -> Result<Identity, AnyError> {
         let path = |name: &str| directory.join(name);
         let identity = Identity {
@@ -32,6 +34,7 @@ impl Identity {
             key: path("key.pem"),
             both: path("both.pem"),
         };
+
         if !identity.both.exists() {
             identity.make()?;
         }
@@ -42,16 +45,18 @@ impl Identity {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = CertificateParams::new([NAME.to_string()])?.self_signed(&pair)?.pem();
         let key = pair.serialize_pem();
+
         std::fs::write(&self.certificate, &certificate)?;
         std::fs::write(&self.key, &key)?;
         Ok(std::fs::write(&self.both, certificate + &key)?)
     }
 
-    /// Clients: TLS 1.3 with AES-128-GCM and X25519, and every handshake a full one.
+    /// Builds the client settings: TLS 1.3 with AES-128-GCM and X25519, and no resumption.
     pub(super) fn clients(&self) -> Result<Tls, AnyError> {
         let mut trusted = RootCertStore::empty();
         trusted
             .add_parsable_certificates(Pem::read(&std::fs::read(&self.certificate)?)?.certificates);
+
         let provider = CryptoProvider {
             cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
             kx_groups: vec![aws_lc_rs::kx_group::X25519],
@@ -63,6 +68,7 @@ impl Identity {
             .with_no_client_auth();
         config.resumption = rustls::client::Resumption::disabled();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
+
         Ok((Arc::new(config).into(), ServerName::try_from(NAME)?))
     }
 }

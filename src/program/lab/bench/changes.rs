@@ -1,9 +1,12 @@
-//! Rule changes under load: what requests and WebSockets of other rules notice of them.
+//! Measures how rule changes under load affect the requests and WebSockets of other rules.
 //!
-//! Clients send requests at a fixed rate under one rule, WebSockets are open under another, and the
-//! rules of a third kind change all the time, by overlays at the node's peer port. Four phases
-//! follow each other: no changes; changes; the same changes at a second node without clients, which
-//! shows the effect of the load on the machine; and no changes again.
+//! Clients send requests at a fixed rate to one rule, and hold WebSockets open on another. Further
+//! rules change continuously, through overlays at the node's peer port. Each round has four phases:
+//!
+//! 1. No changes.
+//! 2. Changes.
+//! 3. The same changes at a second node without clients, to show the effect of machine load.
+//! 4. No changes again.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -55,22 +58,24 @@ pub(crate) struct ChangesArguments {
     talking: usize,
 }
 
-/// What a phase came to.
+/// The results of one phase.
 struct Phase {
-    /// Milliseconds of requests and of echoes, sorted.
+    /// The request latencies in milliseconds, sorted.
     times: Vec<f64>,
+    /// The WebSocket echo latencies in milliseconds, sorted.
     echoes: Vec<f64>,
     errors: usize,
     resident_mib: f64,
     descriptors: f64,
-    /// Whether the host gave this virtual machine its processor time, if the system reports it.
+    /// Whether the hypervisor stole little CPU time, as far as the system reports it.
     is_calm: bool,
-    /// Rules changed a second, and those that are not at their last change.
+    /// Rule changes per second.
     changed: f64,
+    /// The number of rules whose last change is not in effect.
     stale: usize,
 }
 
-/// What is measured.
+/// The node under test, and its clients.
 struct Site<'a> {
     arguments: &'a ChangesArguments,
     node: &'a Peer,
@@ -79,12 +84,14 @@ struct Site<'a> {
     steady: SocketAddr,
 }
 
-/// Runs and prints it; a failed request, a closed socket or a lost change is a failure.
+/// Runs the benchmark and prints the results. Fails if a request fails, a WebSocket closes or a
+/// change is lost.
 pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Result<(), AnyError> {
     let least = OPERATORS * arguments.batch.max(1);
     if arguments.batch == 0 || arguments.rules < least {
         return Err(Failure::usage(format!("--rules must be at least {least}")).into());
     }
+
     let steady = origin::start(SIZE).await?;
     let [sockets] = free_ports()?;
     let _sockets = origin::spawn(&directory.join("origin"), sockets, 0).await?;
@@ -92,10 +99,12 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     let settings = ["--access-log", "off"];
     let (node, control) = Peer::node(None, &directory.join("node"), &text, &settings)?;
     let (other, elsewhere) = Peer::node(None, &directory.join("other"), &text, &settings)?;
+
     let requests = Requests::get(STEADY, "/", Some(SIZE));
     for node in [&node, &other] {
         node.process.answers(&Clients::new(node.at, &requests)).await?;
     }
+
     let (count, begun) = (arguments.websockets, Instant::now());
     let (single, shared) = split(count, arguments.connections);
     let mut held =
@@ -104,10 +113,12 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     say!(
         "\n{count} WebSockets, {shared} of them over HTTP/2: {first} have echoed after {took:.1} s"
     );
+
     let (clients, before) = (Clients::new(node.at, &requests), load());
     let mut site = Site { arguments, node: &node, held, clients, steady };
-    // Thrown away: connections are made, and buffers grow to what is needed.
+    // This warm-up phase opens the connections and lets buffers grow. Its results are discarded.
     site.phase(None, Duration::from_secs(2)).await?;
+
     let length = Duration::from_secs(arguments.seconds);
     let mut rounds = Vec::new();
     for _ in 0..arguments.rounds.max(1) {
@@ -119,6 +130,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         ]);
     }
     let last = site.held.echo_all().await;
+
     print("all", &rounds.iter().collect::<Vec<_>>());
     let is_calm = |round: &&[Phase; 4]| round.iter().all(|phase| phase.is_calm);
     let calm: Vec<_> = rounds.iter().filter(is_calm).collect();
@@ -126,6 +138,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         print("calm", &calm);
     }
     say!("load {before} before and {} after", load());
+
     let sum = |figure: fn(&Phase) -> usize| rounds.iter().flatten().map(figure).sum::<usize>();
     let (failed, stale) = (sum(|phase| phase.errors), sum(|phase| phase.stale));
     let what = format!(
@@ -138,7 +151,8 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
 }
 
 impl Site<'_> {
-    /// Requests for so long, with changes at the peer port of a node meanwhile.
+    /// Sends requests for the time `lasting`. If `change` has a node's peer and traffic addresses,
+    /// rules are changed at that node meanwhile.
     async fn phase(
         &self,
         change: Option<(SocketAddr, SocketAddr)>,
@@ -146,6 +160,7 @@ impl Site<'_> {
     ) -> Result<Phase, AnyError> {
         self.held.times();
         let before = stolen();
+
         let &ChangesArguments { rate, connections, .. } = self.arguments;
         let load = Load { arrivals: Arrivals::Even(rate), connections, lasting, ..Load::default() };
         let asking = load.measure(self.clients.clone());
@@ -155,8 +170,10 @@ impl Site<'_> {
                 None => Ok((0.0, 0)),
             }
         };
+
         let (outcome, changed) = tokio::join!(asking, changing);
         let (changed, stale) = changed?;
+
         Ok(Phase {
             times: outcome.times(),
             echoes: self.held.times(),
@@ -169,8 +186,10 @@ impl Site<'_> {
         })
     }
 
-    /// Changes rules by turns for so long; how many a second, and how many are lost. Every operator
-    /// has rules of its own, so that the changes of a rule follow each other.
+    /// Changes the rules in turn for the time `lasting`. Returns the changes per second and the
+    /// number of lost changes.
+    ///
+    /// Each operator has its own rules, so that the changes of one rule stay in order.
     async fn change(
         &self,
         (control, traffic): (SocketAddr, SocketAddr),
@@ -178,8 +197,9 @@ impl Site<'_> {
     ) -> Result<(f64, usize), AnyError> {
         let &ChangesArguments { batch, rules, changes, .. } = self.arguments;
         let (begun, steady) = (Instant::now(), self.steady);
+
         let operate = async |operator: usize| {
-            // For each rule what it was changed to last.
+            // `last` records the latest value of each rule.
             let (mut connection, mut last) = (Operator::new(control), BTreeMap::new());
             for post in (operator..).step_by(OPERATORS) {
                 let due = Duration::from_secs_f64((post * batch) as f64 / changes);
@@ -187,6 +207,7 @@ impl Site<'_> {
                     break;
                 }
                 tokio::time::sleep_until((begun + due).into()).await;
+
                 let change = |number: usize| {
                     let own = (post / OPERATORS * batch + number) % (rules / OPERATORS);
                     let (which, value) = (operator + own * OPERATORS, post * batch + number + 1);
@@ -198,10 +219,12 @@ impl Site<'_> {
             }
             Ok::<_, AnyError>(last)
         };
+
         let (a, b, c, d) = tokio::try_join!(operate(0), operate(1), operate(2), operate(3))?;
         let last: BTreeMap<usize, usize> = [a, b, c, d].into_iter().flatten().collect();
         let applied = last.values().max().copied().unwrap_or(0);
         let rate = applied as f64 / begun.elapsed().as_secs_f64();
+
         let (mut client, mut stale) = (Client::new(traffic.to_string(), None), 0);
         for (which, value) in last {
             stale += usize::from(!is_at(&mut client, &host(which), value).await);
@@ -215,7 +238,8 @@ fn host(which: usize) -> String {
     format!("c{which}.example")
 }
 
-/// A rule whose responses have a header with a value: `"id":{…}` of a JSON object.
+/// Returns a rule that sets the response header `x-change` to `value`, as the JSON member
+/// `"id":{…}`.
 pub(super) fn changing(id: &str, host: &str, value: usize, target: SocketAddr) -> String {
     format!(
         "\"{id}\":{{\"data\":{{\"match\":{{\"hosts\":[\"{host}\"]}},\"filters\":[{{\
@@ -224,25 +248,27 @@ pub(super) fn changing(id: &str, host: &str, value: usize, target: SocketAddr) -
     )
 }
 
-/// Whether the next request to a host is served by the rule with this value.
+/// Whether the next response for `host` has `value` in its `x-change` header.
 pub(super) async fn is_at(client: &mut Client, host: &str, value: usize) -> bool {
     let answer = client.exchange(&request("GET", "/", host, "")).await;
     answer.is_ok_and(|it| it.status == 200 && it.header("x-change") == Some(&value.to_string()))
 }
 
-/// The rule that clients ask under, the one of the WebSockets, and those that will change.
+/// Returns the initial rules: one for requests, one for WebSockets, and `count` rules that will
+/// change.
 fn rules(count: usize, steady: SocketAddr, sockets: SocketAddr) -> String {
     let changing =
         (0..count).map(|which| rule(&format!("changing-{which}"), &host(which), &[steady]));
-    // No WebSocket ends because it is silent.
+    // The long idle timeout keeps silent WebSockets open.
     let sockets =
         rule("sockets", SOCKETS, &[sockets]).replace("targets", "timeouts: { idle: 1h }, targets");
     [rule("steady", STEADY, &[steady]), sockets].into_iter().chain(changing).collect()
 }
 
-/// How many WebSockets have a connection each; the rest shares some. A node takes as many
-/// connections as descriptors allow with one to a target for each, and keeps none open for another
-/// request while fewer than one connection in sixteen is left.
+/// Returns how many WebSockets get their own connection, and how many share HTTP/2 connections.
+///
+/// A node needs two file descriptors for each client connection. It also stops keeping connections
+/// alive when less than a sixteenth of its limit is left.
 fn split(websockets: usize, connections: usize) -> (usize, usize) {
     let limit = rlimit::Resource::NOFILE.get().map_or(1_024, |(soft, _)| soft);
     let permits = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(512) / 2;
@@ -250,24 +276,29 @@ fn split(websockets: usize, connections: usize) -> (usize, usize) {
     (single, websockets - single)
 }
 
-/// A table of these rounds. The ratio is that of the 99th percentile to the quiet phases of the
-/// same round, since what slows the machine down for minutes does so for all; and of all requests
-/// together.
+/// Prints a table of the rounds.
+///
+/// The first ratio compares a phase's 99th percentile with the quiet phases of the same round,
+/// which cancels out slowdowns that last for minutes. The second ratio pools the requests of all
+/// rounds.
 fn print(what: &str, rounds: &[&[Phase; 4]]) {
     let what = format!("{what} {} rounds", rounds.len());
     let times = format!("{:>25} {:>25} {:>31}", "p50 ms", "p99 ms", "p99 to quiet, and of all");
     say!("{what:18} {times}  echo p99 ms   RSS MiB  descriptors  changes/s");
+
     let p99 = |phase: &Phase| quantile(&phase.times, 0.99);
     let all = |which: &[usize]| {
         let phases = rounds.iter().flat_map(|round| which.iter().map(|which| &round[*which]));
         quantile(&pooled(phases.map(|phase| phase.times.as_slice())), 0.99)
     };
+
     for (name, which) in [("quiet", 0), ("changes", 1), ("changes elsewhere", 2), ("quiet", 3)] {
         let of = |figure: &dyn Fn(&Phase) -> f64| {
             Spread::of(rounds.iter().map(|round| figure(&round[which])))
         };
         let quiet = |round: &[Phase; 4]| (p99(&round[0]) + p99(&round[3])) / 2.0;
         let ratio = Spread::of(rounds.iter().map(|round| p99(&round[which]) / quiet(round)));
+
         say!(
             "{name:18} {} {} {} {:5.2} {:12.2} {:9.1} {:12.0} {:10.0}",
             of(&|phase| quantile(&phase.times, 0.5)).shown(2),
@@ -282,11 +313,11 @@ fn print(what: &str, rounds: &[&[Phase; 4]]) {
     }
 }
 
-/// Operators that change rules at once.
+/// The number of operators that change rules concurrently.
 const OPERATORS: usize = 4;
-/// Bytes of an answer.
 const SIZE: usize = 1024;
-/// Of a processor; a host that gives more of one to others pauses requests.
+/// The share of one CPU that the hypervisor may steal during a calm phase. More stolen time delays
+/// requests.
 const CALM: f64 = 0.02;
 const STEADY: &str = "steady.example";
 const SOCKETS: &str = "sockets.example";

@@ -66,9 +66,10 @@ pub(crate) enum BenchCommand {
     },
 }
 
-/// `tradewind bench …`.
+/// Runs `tradewind bench`.
 pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     logs::begin("error");
+
     if let BenchCommand::Origin { listen, size } = command {
         return origin::alone(listen, size).map_err(as_failure);
     }
@@ -77,6 +78,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     {
         return proxy::show_config(arguments).map_err(as_failure);
     }
+
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     say!("machine    {cores} cores, load {}", load());
     if let Some(warning) = unoptimised_warning() {
@@ -88,6 +90,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
 
     let directory = std::env::temp_dir().join(format!("tradewind-bench-{}", std::process::id()));
     std::fs::create_dir_all(&directory).map_err(|error| Failure::failed(error.to_string()))?;
+
     let measured = run_control(async {
         let measured = match command {
             BenchCommand::Fleet { rules, updates, .. } if updates.nodes.is_some() => {
@@ -106,7 +109,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
         };
         measured.map_err(as_failure)
     });
-    // The files of a measurement are not needed later.
+
     let _ = std::fs::remove_dir_all(&directory);
     measured
 }

@@ -1,5 +1,7 @@
-//! Who takes part in a measurement, and what is asked of each: proxies that get the same requests,
-//! or this program beside itself with few rules and many, or with its access log on and off.
+//! Starts the contenders of a benchmark, and prepares their requests.
+//!
+//! The contenders are either different proxies that get the same requests, or variants of
+//! Tradewind: with few and many rules, or with the access log on and off.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -56,13 +58,13 @@ impl Work {
     }
 }
 
-/// What the contenders of a work are started with.
+/// The settings with which the contenders of a workload are started.
 pub(super) struct Setup<'a> {
     pub(super) origin: SocketAddr,
-    /// Bytes of the origin's responses.
+    /// The size of the origin's responses, in bytes.
     pub(super) size: usize,
     pub(super) connections: usize,
-    /// Numbers of rules, for `Work::Rules`.
+    /// The rule counts to compare in `Work::Rules`.
     pub(super) rules: &'a [usize],
     pub(super) proxies: &'a [Description],
 }
@@ -72,7 +74,7 @@ pub(super) struct Contender {
     pub(super) name: String,
     pub(super) peer: Peer,
     pub(super) clients: Arc<Clients>,
-    /// In `Work::Site`, these send the measured requests.
+    /// The browsers that send the measured requests in `Work::Site`.
     pub(super) browsers: Option<Arc<Browsers>>,
 }
 
@@ -97,7 +99,7 @@ impl Contender {
     }
 }
 
-/// Starts those of a work, on a processor of their own, and waits until each has answered.
+/// Starts the contenders of a workload on a dedicated CPU, and waits until each has responded.
 pub(super) async fn start(
     work: Work,
     directory: &Path,
@@ -110,13 +112,14 @@ pub(super) async fn start(
         Work::Site => with_site(directory, setup, &usual),
         _ => with_proxies(work, directory, setup, usual),
     })?;
+
     for contender in &started {
         contender.peer.process.answers(&contender.clients).await?;
     }
     Ok(started)
 }
 
-/// All proxies, with the requests of a work.
+/// Starts all proxies, and adapts `requests` to the workload.
 fn with_proxies(
     work: Work,
     directory: &Path,
@@ -130,6 +133,7 @@ fn with_proxies(
         requests.tls = Some(Identity::within(directory)?.clients()?);
     }
     requests.fresh = matches!(work, Work::Connect | Work::Handshake);
+
     let mut contenders = Vec::new();
     for proxy in setup.proxies {
         let peer = proxy.start(directory, &[setup.origin])?;
@@ -138,10 +142,11 @@ fn with_proxies(
             None => say!("{:11}its description has no address for TLS: SKIPPED", proxy.name),
         }
     }
+
     Ok(contenders)
 }
 
-/// The proxies that can do all the work of the site, with browsers as their clients.
+/// Starts the proxies that support the site workload, with browsers as their clients.
 fn with_site(
     directory: &Path,
     setup: &Setup<'_>,
@@ -149,6 +154,7 @@ fn with_site(
 ) -> Result<Vec<Contender>, AnyError> {
     let tls = Identity::within(directory)?.clients()?;
     let probe = Requests { tls: Some(tls.clone()), ..usual.clone() };
+
     let mut contenders = Vec::new();
     for proxy in setup.proxies {
         let name = &proxy.name;
@@ -156,18 +162,22 @@ fn with_site(
             say!("{name:11}has no settings for the site (see --show-config): SKIPPED");
             continue;
         }
+
         let peer = proxy.start_site(directory, setup.origin)?;
         let at = peer.tls.ok_or_else(|| format!("{name} has a site, but no address for TLS"))?;
         let browsers = Browsers::new(at, &tls, setup.connections, &proxy.access_log(directory))?;
         let browsers = Some(Arc::new(browsers));
         contenders.push(Contender { browsers, ..Contender::new(name, peer, at, &probe) });
     }
+
     Ok(contenders)
 }
 
-/// For each of these numbers of rules a node whose rules differ by host, and one whose rules differ
-/// by path. All rules are asked for equally often, which no cache is a match for; where rules are
-/// many, another such node is asked for as few of them as the first one has.
+/// Starts two nodes for each rule count: one whose rules differ by host, and one whose rules differ
+/// by path.
+///
+/// Clients request all rules equally often, which defeats caches. For larger counts, an additional
+/// node gets requests for only as many rules as the first count has.
 fn with_rules(
     directory: &Path,
     origin: SocketAddr,
@@ -175,6 +185,7 @@ fn with_rules(
     usual: &Requests,
 ) -> Result<Vec<Contender>, AnyError> {
     let few = counts.first().copied().unwrap_or(1);
+
     let mut contenders = Vec::new();
     for by in ["hosts", "paths"] {
         for count in counts {
@@ -185,6 +196,7 @@ fn with_rules(
             for met in asked_for {
                 let sent: Vec<Bytes> = (0..met).map(|n| one_of_many(by, n, origin).1).collect();
                 let requests = Requests { sent: sent.into(), ..usual.clone() };
+
                 let own = directory.join(format!("{by}-{count}-{met}"));
                 let (peer, _) = Peer::node(None, &own, &text, &["--access-log", "off"])?;
                 let of = if met == *count { String::new() } else { format!("{met} of ") };
@@ -193,25 +205,27 @@ fn with_rules(
             }
         }
     }
+
     Ok(contenders)
 }
 
-/// A rule with a host of its own, or a path of its own below one of a few hosts; and a request that
-/// it matches.
+/// Returns a rule and a request that matches it. Depending on `by`, the rule has its own host, or
+/// its own path on one of a few shared hosts.
 fn one_of_many(by: &str, number: usize, origin: SocketAddr) -> (String, Bytes) {
     let id = format!("r{number}");
     if by == "hosts" {
         let host = format!("h{number}.example");
         return (rule(&id, &host, &[origin]), request("GET", "/", &host, ""));
     }
+
     let host = format!("h{}.example", number % HOSTS);
     let path = format!("any: [{{ path: {{ prefix: /{id} }} }}]");
     let rule = rule(&id, &host, &[origin]).replace(" }, targets", &format!(", {path} }}, targets"));
     (rule, request("GET", &format!("/{id}/x"), &host, ""))
 }
 
-/// Two nodes without an access log, which show what it means that nodes are two; one that writes it
-/// to standard output, which is discarded; and one that writes it to a file.
+/// Starts nodes that write the access log to a discarded standard output, to a file, or not at all.
+/// Two nodes have no log, to show the variation between identical nodes.
 fn with_logs(
     directory: &Path,
     origin: SocketAddr,
@@ -224,6 +238,7 @@ fn with_logs(
         ("log to /dev/null", "-"),
         ("log to a file", &file),
     ];
+
     let start = |(number, (name, to)): (usize, (&str, &str))| {
         let (own, rule) = (directory.join(number.to_string()), rule("bench", "", &[origin]));
         let (peer, _) = Peer::node(None, &own, &rule, &["--access-log", to])?;
@@ -233,9 +248,8 @@ fn with_logs(
     logs.into_iter().enumerate().map(start).collect()
 }
 
-/// Bytes of an upload.
 pub(super) const UPLOAD: usize = 1 << 20;
-/// How many hosts rules share that differ by path.
+/// The number of hosts that the path-based rules share.
 const HOSTS: usize = 10;
 
 #[cfg(test)]

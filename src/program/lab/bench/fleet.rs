@@ -1,7 +1,7 @@
-//! One rule to many followers, from the write to the last of them that has it.
+//! Measures the time from the write of one rule until the last of many followers has it.
 //!
-//! The orchestrator commits to its store first, with fsync, and signs; followers check what comes,
-//! and report.
+//! The time includes the orchestrator's commit with fsync and its signature. Followers verify each
+//! delta, and report their position.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,7 +19,6 @@ use crate::console::client::{Client, Write};
 use crate::console::output::say;
 use crate::lab::load::AnyError;
 
-/// Runs and prints the measurement.
 pub(super) async fn run(
     (count, rules, rounds): (usize, usize, usize),
     directory: &Path,
@@ -28,28 +27,33 @@ pub(super) async fn run(
     let url = format!("http://{}", orchestrator.grpc_addr());
     let client = Client::connect(&url, None).await?;
     apply_all(&client, &(0..rules).map(|number| rule(number, 0)).collect::<Vec<_>>()).await?;
+
     let (begun, mut followers) = (Instant::now(), Followers::start(&url, count, None));
     followers.wait_for(1, begun).await?;
+
     let mut figures = [const { Vec::new() }; 4];
     for round in 1..=rounds {
         let write = Write::all_of(&rule(round % rules.max(1), round))?;
         let begun = Instant::now();
         let position = client.apply(&write, false).await?.position;
         let answered = begun.elapsed().as_secs_f64() * 1e3;
+
         let revision = position.map_or(0, |at| at.revision.0);
         let [p50, p99, last] = followers.wait_for(revision, begun).await?;
         let round = [p50, p99, last, answered];
         figures.iter_mut().zip(round).for_each(|(all, figure)| all.push(figure));
     }
+
     let [p50, p99, last, answered] = figures.each_mut().map(|all| median(all));
     say!("{count} followers in this process, {rules} rules, medians of {rounds} rounds:");
     say!("p50 {p50:.1} ms, p99 {p99:.1} ms, last {last:.1} ms; write answered {answered:.1} ms");
     say!("load {} at the end", load());
+
     orchestrator.shutdown().await;
     Ok(())
 }
 
-/// One of the rules, which has other targets after each round.
+/// Returns the rule with this `number`. Its targets differ in each round.
 fn rule(number: usize, round: usize) -> String {
     let targets = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 80 + round as u16)));
     peers::rule(&format!("rule-{number}"), &format!("h{number}.example"), &targets)

@@ -1,4 +1,4 @@
-//! Simulated nodes: the stream and the ledger of a node, and no requests.
+//! Simulated nodes, which have a stream and a ledger but serve no requests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,20 +47,22 @@ struct FollowStream {
     said: mpsc::Sender<proto::FollowRequest>,
     messages: Streaming<proto::FollowResponse>,
     reader: OrchestratorReader,
-    /// The last interval of summaries that has come after the welcome.
+    /// The latest summary interval that the orchestrator has sent since its `Welcome`.
     summary_interval: Option<Duration>,
 }
 
 impl FollowStream {
-    /// Opens a stream, as this node.
+    /// Opens a stream, and sends `hello`.
     async fn open(connector: Connector, url: &str, hello: Hello) -> Result<FollowStream, AnyError> {
         let endpoint = Endpoint::from_shared(url.to_string())?;
         let channel = endpoint.connect_with_connector(connector).await?;
         let mut client = FollowServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
+
         let (said, words) = mpsc::channel(16);
         for message in follow_requests(&FromNode::Hello(Box::new(hello))) {
             said.send(message).await?;
         }
+
         let messages = client.follow(ReceiverStream::new(words)).await?.into_inner();
         Ok(FollowStream {
             said,
@@ -70,7 +72,7 @@ impl FollowStream {
         })
     }
 
-    /// The next message; none at the end.
+    /// Returns the next complete message, or `None` when the stream has ended.
     async fn next(&mut self) -> Result<Option<FromOrchestrator>, AnyError> {
         while let Some(message) = self.messages.next().await {
             let message = message?;
@@ -84,7 +86,6 @@ impl FollowStream {
         Ok(None)
     }
 
-    /// Sends a message.
     async fn say(&self, said: &FromNode) -> Result<(), AnyError> {
         for message in follow_requests(said) {
             self.said.send(message).await?;
@@ -93,14 +94,14 @@ impl FollowStream {
     }
 }
 
-/// Simulated nodes of one orchestrator, and the revisions that they get. They check signature,
-/// history and fingerprint, or send summaries of requests.
+/// The simulated nodes of one orchestrator, and the revisions that they receive. The nodes either
+/// verify the signature, history and fingerprint of each delta, or simulate traffic.
 pub(super) struct Followers {
     tasks: JoinSet<()>,
     applied: mpsc::UnboundedReceiver<(u64, Instant)>,
 }
 
-/// How many regions and rules there are.
+/// The shape of the simulated traffic.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
     pub(super) regions: usize,
@@ -113,7 +114,7 @@ impl Followers {
         let (sender, applied) = mpsc::unbounded_channel();
         let mut tasks = JoinSet::new();
         for number in 0..count {
-            // Not all in the same moment.
+            // The nodes spread their connection attempts over this time.
             let spread = Duration::from_millis(count as u64);
             let rng = SmallRng::seed_from_u64(number as u64);
             let (trust, sender) = (Trust::default(), sender.clone());
@@ -121,11 +122,12 @@ impl Followers {
                 Follower { number, traffic, rng, spread, trust, head: None, ledger: None, sender };
             tasks.spawn(node.live(url.to_string()));
         }
+
         Followers { tasks, applied }
     }
 
-    /// Waits until all have this revision or a later one; milliseconds until half of them, 99 % and
-    /// all had it.
+    /// Waits until all nodes have `revision` or a later one. Returns the milliseconds from `begun`
+    /// until 50 %, 99 % and 100 % of the nodes had it.
     pub(super) async fn wait_for(
         &mut self,
         revision: u64,
@@ -143,18 +145,19 @@ impl Followers {
                 }
             }
         }
+
         times.sort_by(f64::total_cmp);
         Ok([0.5, 0.99, 1.0].map(|share| quantile(&times, share)))
     }
 }
 
-/// A simulated node, and what it keeps between two streams.
+/// A simulated node, with the state that it keeps across reconnects.
 struct Follower {
     number: usize,
-    /// That it has; without, it checks what comes.
+    /// The traffic that the node simulates. Without traffic, the node verifies each delta instead.
     traffic: Option<Sizes>,
     rng: SmallRng,
-    /// Over how long the fleet spreads its attempts.
+    /// The period over which the fleet spreads its connection attempts.
     spread: Duration,
     trust: Trust,
     head: Option<SignedHead>,
@@ -163,12 +166,12 @@ struct Follower {
 }
 
 impl Follower {
-    /// Connects again after its stream has ended.
+    /// Follows the orchestrator, and reconnects whenever the stream ends.
     async fn live(mut self, url: String) {
         loop {
             let pause = self.spread.mul_f64(self.rng.random_range(0.0..1.0));
             tokio::time::sleep(pause).await;
-            // The orchestrator is not there for a moment.
+            // Errors are expected while the orchestrator restarts.
             let _ = self.follow(&url).await;
         }
     }
@@ -177,14 +180,17 @@ impl Follower {
         let region = self.traffic.map_or(0, |sizes| self.number % sizes.regions);
         let hello = Hello { region: name(region), head: self.head, ..hello(self.number) };
         let mut stream = FollowStream::open(Connector::new(None), url, hello).await?;
-        // The task ends with the stream.
+
+        // Dropping the `JoinSet` stops this task when the stream ends.
         let mut outlines = JoinSet::new();
         outlines.spawn(fetch_outlines(url.to_owned()));
+
         let mut summaries = 0;
         let mut seconds = self.number as u64;
         let mut ticks = interval(Duration::from_secs(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut every, mut last) = (Duration::ZERO, Instant::now());
+
         loop {
             let mut details = ReportDetails::default();
             let has_changed = tokio::select! {
@@ -208,6 +214,7 @@ impl Follower {
                     Some(_) => continue,
                     None => return Ok(()),
                 },
+
                 _ = ticks.tick(), if self.head.is_some() => {
                     seconds += 1;
                     if seconds.is_multiple_of(stream.summary_interval.unwrap_or(every).as_secs())
@@ -216,6 +223,7 @@ impl Follower {
                         let window = std::mem::replace(&mut last, Instant::now()).elapsed();
                         let summary = summary(window, region, sizes, &mut self.rng);
                         let report = TrafficReport { outcomes: Some(outcomes(&summary)), summary };
+
                         summaries += 1;
                         details.links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
                         stream.say(&FromNode::Traffic(Box::new(report))).await?;
@@ -223,6 +231,7 @@ impl Follower {
                     false
                 }
             };
+
             let Some(head) = &self.head else { continue };
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
@@ -232,7 +241,8 @@ impl Follower {
     }
 }
 
-/// Asks as a node without readers does, over a connection of its own.
+/// Polls the fleet's outline over a separate connection, like a node whose dashboard has no
+/// readers.
 async fn fetch_outlines(url: String) -> Result<(), AnyError> {
     let (endpoint, mut held) = (Endpoint::from_shared(url)?, Outline::default());
     loop {
@@ -242,13 +252,15 @@ async fn fetch_outlines(url: String) -> Result<(), AnyError> {
         held.update(
             &FleetServiceClient::new(channel).get_fleet(request).await?.into_inner().document,
         );
-        // Thousands of copies would take more memory than the orchestrator has.
+
+        // The contents are dropped, because thousands of copies would take more memory than the
+        // orchestrator itself.
         (held.changes, held.nodes) = (None, None);
         tokio::time::sleep(outline::INTERVAL).await;
     }
 }
 
-/// All requests have succeeded.
+/// Returns outcomes in which all requests of `summary` have succeeded.
 fn outcomes(summary: &TrafficSummary) -> OutcomeSummary {
     let good = |requests: Requests| Outcomes { requests: requests.answered, ..Outcomes::default() };
     let of_rule = |traffic: &RuleTraffic| RuleOutcomes {
@@ -263,7 +275,7 @@ fn outcomes(summary: &TrafficSummary) -> OutcomeSummary {
     }
 }
 
-/// Some neighbours, and as many targets as a report can have.
+/// Builds links with a few neighbours, and the maximum number of targets for a report.
 fn links() -> Arc<NodeLinks> {
     let time = Duration::from_millis(5);
     let neighbour = |number| NeighbourLink {
@@ -278,6 +290,7 @@ fn links() -> Arc<NodeLinks> {
         source: "measured".to_owned(),
         handicap: String::new(),
     };
+
     Arc::new(NodeLinks {
         neighbours: (0..NEIGHBOURS).map(neighbour).collect(),
         targets: (0..MAX_LINKS).map(target).collect(),
@@ -285,7 +298,7 @@ fn links() -> Arc<NodeLinks> {
     })
 }
 
-/// About a hundred requests a second, to a target in the region.
+/// Builds a summary with about a hundred requests, which go to a target in the region.
 fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) -> TrafficSummary {
     let mut all = TrafficSummary { window, ..TrafficSummary::default() };
     for _ in 0..BUSY {
@@ -294,6 +307,7 @@ fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) ->
         latencies.add(Latencies::bucket(Duration::from_millis(5)), answered);
         let attempts = Attempts { succeeded: answered, ..Attempts::default() };
         let requests = Requests { answered, failed: 0 };
+
         all.total.add(requests);
         all.latencies += &latencies;
         let (place, state) = ((region % TARGETS) as u32, TargetCondition::Used);
@@ -305,18 +319,19 @@ fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) ->
             targets: vec![TargetTraffic { place, attempts, latencies, state }],
         });
     }
+
     let rtt =
         |other: usize| (name(other), Duration::from_millis(9 * other.abs_diff(region) as u64));
     all.distances = (0..sizes.regions).filter(|other| *other != region).map(rtt).collect();
     all
 }
 
-/// Of a region.
+/// The name of the region with this number.
 pub(super) fn name(number: usize) -> String {
     format!("r{number}")
 }
 
-/// The report of a node where this position is in force.
+/// The report of a node at which `position` is active.
 fn report(position: Position) -> Report {
     Report {
         accepted: Some(position),
@@ -333,10 +348,10 @@ fn report(position: Position) -> Report {
     }
 }
 
-/// The first message of a node with this number.
 fn hello(number: usize) -> Hello {
     let mut seed = [7u8; 32];
     seed[..8].copy_from_slice(&(number as u64).to_be_bytes());
+
     Hello {
         node: NodeId::parse(&format!("follower-{number}")).expect("digits and letters are a name"),
         region: String::new(),
@@ -360,15 +375,13 @@ fn hello(number: usize) -> Hello {
     }
 }
 
-/// Targets of each rule.
 pub(super) const TARGETS: usize = 3;
-/// Rules with requests at one node in a second.
 const BUSY: usize = 10;
 const NEIGHBOURS: usize = 8;
 const SUMMARIES_PER_LINKS: u64 = 3;
-/// How long anything may take.
+/// How long to wait for the next node to report a revision.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// A whole configuration in one message.
+/// The message size limit, which is large enough for a whole configuration.
 const MESSAGE_BYTES: usize = 64 << 20;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The machine that a measurement runs on: its load, and its processors. One is the proxy's and one
-//! everybody else's, so that the proxy never waits for its clients.
+//! Reads the machine's load, and assigns its CPUs. The proxy gets one CPU, and the clients and the
+//! origin another, so that they never compete.
 
 use tokio::runtime::Handle;
 use tradewind_platform::os;
@@ -22,7 +22,8 @@ pub(super) fn stolen() -> f64 {
     ticks.unwrap_or(0.0) / 100.0
 }
 
-/// Processes that this starts run on the first processor alone.
+/// Runs `start` on a thread that is pinned to the first CPU. Processes that it starts inherit the
+/// pinning.
 pub(super) fn on_the_first<R: Send>(start: impl FnOnce() -> R + Send) -> R {
     let starting = || {
         match os::usable_processors()[..] {
@@ -32,23 +33,26 @@ pub(super) fn on_the_first<R: Send>(start: impl FnOnce() -> R + Send) -> R {
         }
         start()
     };
+
     std::thread::scope(|scope| match scope.spawn(starting).join() {
         Ok(started) => started,
         Err(panic) => std::panic::resume_unwind(panic),
     })
 }
 
-/// A runtime whose only thread runs on the last processor until the process ends: for clients and
-/// origin.
+/// Starts the runtime for the clients and the origin. Its only thread is pinned to the last CPU,
+/// and runs until the process ends.
 pub(super) fn thread_on_the_last() -> Result<Handle, AnyError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
+
     let run = move || {
         if let [_, .., last] = os::usable_processors()[..] {
             let _ = os::pin_thread(last);
         }
         runtime.block_on(std::future::pending::<()>());
     };
+
     std::thread::Builder::new().name("clients".to_string()).spawn(run)?;
     Ok(handle)
 }

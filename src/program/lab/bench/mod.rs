@@ -1,7 +1,7 @@
 //! `tradewind bench`: repeatable measurements.
 //!
-//! Every figure is taken beside another in the same run, interleaved, and printed with the load
-//! of the machine. Nothing here is a test; tests assert behaviour.
+//! Each figure is measured interleaved with a reference in the same run, and is printed with the
+//! machine's load. The benchmarks are not tests of behaviour.
 
 pub(crate) mod command;
 

@@ -1,9 +1,9 @@
-//! A fast origin for measurements: answers every request with the same bytes, or as many as the
-//! request names (`/?bytes=N`), and returns what comes over a WebSocket. It also has the files of
-//! `--work site`.
+//! A fast origin server for benchmarks. It sends a fixed response, or a body of the requested size
+//! (`/?bytes=N`). It also echoes WebSockets, and serves the files of `--work site`.
 //!
-//! Part of the measuring process, or a process of its own where sockets are many or where it is to
-//! be ended. It speaks as much HTTP/1.1 as proxies that were sent a `Content-Length` do.
+//! The origin runs inside the benchmark's process. It runs as a separate process if it needs many
+//! sockets, or has to be killed. It supports only HTTP/1.1, and request bodies need a
+//! `Content-Length`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use crate::console::runtime::{Signals, control_runtime};
 use crate::lab::load::{AnyError, Clients, Requests, field, read_head};
 use crate::lab::ports::accept;
 
-/// Responds with `size` bytes until the process ends.
+/// Starts an origin in this process, which responds with `size` bytes.
 pub(in crate::lab) async fn start(size: usize) -> Result<SocketAddr, AnyError> {
     let listener = listen(SocketAddr::from(([127, 0, 0, 1], 0)))?;
     let address = listener.local_addr()?;
@@ -35,7 +35,7 @@ pub(in crate::lab) async fn start(size: usize) -> Result<SocketAddr, AnyError> {
     Ok(address)
 }
 
-/// The same as a process of its own at this address, once it takes connections.
+/// Starts an origin as a separate process at the address `at`, and waits until it responds.
 pub(super) async fn spawn(
     directory: &Path,
     at: SocketAddr,
@@ -54,14 +54,16 @@ pub(super) async fn spawn(
 pub(super) fn alone(at: SocketAddr, size: usize) -> Result<(), AnyError> {
     // On systems without this signal, the caller has to end the origin.
     let _ = os::end_with_parent();
+
     control_runtime(2)?.block_on(async move {
         let mut signals = Signals::new()?;
         let leaving = watch::Sender::new(false);
         let serving = background::spawn(serve(listen(at)?, size, leaving.clone()));
+
         signals.ended().await;
         serving.abort();
         leaving.send_replace(true);
-        // Each connection holds a receiver.
+        // Each connection holds a receiver, so this waits until all connections have ended.
         let _ = tokio::time::timeout(FAREWELL, leaving.closed()).await;
         Ok(())
     })
@@ -69,7 +71,7 @@ pub(super) fn alone(at: SocketAddr, size: usize) -> Result<(), AnyError> {
 
 fn listen(at: SocketAddr) -> Result<TcpListener, AnyError> {
     let socket = TcpSocket::new_v4()?;
-    // Whoever comes back to a port finds connections of before waiting for their end there.
+    // A restarted origin must be able to bind its port while old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(at)?;
     Ok(socket.listen(BACKLOG)?)
@@ -80,7 +82,7 @@ async fn serve(listener: TcpListener, size: usize, leaving: watch::Sender<bool>)
     loop {
         let stream = accept(&listener).await;
         let (usual, leaving) = (usual.clone(), leaving.subscribe());
-        // How a connection ends is the client's business.
+        // Connection errors are ignored, because the client may close at any time.
         background::spawn(async move { converse(stream, usual, leaving).await });
     }
 }
@@ -103,6 +105,7 @@ async fn converse(
             let (mut from, mut to) = stream.split();
             return tokio::io::copy(&mut from, &mut to).await.map(drop);
         }
+
         let path = head.split(' ').nth(1).unwrap_or_default();
         let named = path.split_once("?bytes=").and_then(|(_, bytes)| bytes.parse::<usize>().ok());
         let mut upload = match field(head, "content-length") {
@@ -111,6 +114,8 @@ async fn converse(
             None => 0,
         };
         let file = SITE.iter().find(|file| file.0 == path);
+
+        // The request body is read and discarded.
         received.drain(..end);
         while upload > received.len() {
             upload -= received.len();
@@ -121,6 +126,7 @@ async fn converse(
             }
         }
         received.drain(..upload);
+
         match (file, named) {
             (Some((_, response)), _) => stream.write_all(response).await?,
             (None, Some(bytes)) => stream.write_all(&answer(bytes.min(MAX_BODY_BYTES))).await?,
@@ -129,14 +135,14 @@ async fn converse(
     }
 }
 
-/// A whole response.
+/// Builds a complete response with a body of `size` bytes.
 fn answer(size: usize) -> Vec<u8> {
     let mut answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {size}\r\n\r\n").into_bytes();
     answer.resize(answer.len() + size, b'x');
     answer
 }
 
-/// Agrees to a WebSocket (RFC 6455, section 4.2.2).
+/// Builds the response that accepts a WebSocket handshake (RFC 6455, section 4.2.2).
 fn agreement(key: &str) -> String {
     let salted = format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11");
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, salted.as_bytes());
@@ -150,9 +156,9 @@ fn agreement(key: &str) -> String {
 /// The paths of the site, each with its whole response.
 static SITE: LazyLock<Vec<(&str, Vec<u8>)>> =
     LazyLock::new(|| PAGE_VIEW.iter().map(|it| (it.path.as_str(), it.response())).collect());
-/// Connections that wait to be taken; thousands of WebSockets may come at once.
+/// The listen backlog. Thousands of WebSockets may connect at once.
 const BACKLOG: u32 = 4_096;
-/// Bytes that a request may name.
+/// The largest body that a request can ask for.
 const MAX_BODY_BYTES: usize = 64 << 20;
-/// How long what is under way may take when it ends.
+/// How long running requests may take at shutdown.
 const FAREWELL: Duration = Duration::from_secs(2);

@@ -1,10 +1,10 @@
-//! What a large fleet costs its orchestrator: memory, the time until a write is answered, and the
-//! processor time of its page.
+//! Measures what a large fleet costs its orchestrator: memory, write latency, and CPU time for the
+//! dashboard.
 //!
-//! The orchestrator is a process of its own. Simulated nodes hold their streams, report every
-//! second and send a traffic summary as often as they are asked to. Measured before somebody reads
-//! the document of the page, and while one reader gets it each second. Then the orchestrator is
-//! killed and started again.
+//! The orchestrator runs as a separate process. Simulated nodes hold their streams, report every
+//! second, and send traffic summaries at the requested interval. The benchmark measures first
+//! without a dashboard reader, and then with one reader that polls every second. Finally it kills
+//! and restarts the orchestrator.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,7 +46,6 @@ pub(crate) struct PageArguments {
     program: Option<PathBuf>,
 }
 
-/// Runs and prints the measurement.
 pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(), AnyError> {
     let &PageArguments { nodes, regions, rules: count, keep, no_summaries, .. } = arguments;
     let program = arguments.program.clone().map_or_else(std::env::current_exe, Ok)?;
@@ -57,10 +56,12 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         command.args(["--grpc-listen", &grpc.to_string(), "--http-listen", &http.to_string()]);
         Process::start("the orchestrator", command, directory)
     };
+
     let mut orchestrator = start()?;
     let (page, url) = (Http::new(&format!("http://{http}"), None), format!("http://{grpc}"));
     let is_up = Requests::get("127.0.0.1", "/v1/fleet", None);
     orchestrator.answers(&Clients::new(http, &is_up)).await?;
+
     let client = Client::connect(&url, None).await?;
     let rules: Vec<String> = (0..count).map(|number| rule(number, regions)).collect();
     apply_all(&client, &rules).await?;
@@ -75,6 +76,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     say!("nodes      {nodes} in {regions} regions, {count} rules; the dashboard: http://{http}/");
     let [.., last] = followers.wait_for(1, begun).await?;
     say!("all have all rules after {:.1} s", last / 1e3);
+
     tokio::time::sleep(SETTLING).await;
     if keep {
         Signals::new()?.ended().await;
@@ -112,7 +114,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     Ok(())
 }
 
-/// The milliseconds that writes take, in ascending order.
+/// Measures the latencies of writes, and returns them in milliseconds, sorted.
 async fn time_writes(client: &Client) -> Result<Vec<f64>, AnyError> {
     let end = Instant::now() + MEASURED;
     let mut times = Vec::new();
@@ -123,40 +125,44 @@ async fn time_writes(client: &Client) -> Result<Vec<f64>, AnyError> {
         times.push(begun.elapsed().as_secs_f64() * 1e3);
         tokio::time::sleep(WRITE_PAUSE).await;
     }
+
     times.sort_by(f64::total_cmp);
     Ok(times)
 }
 
-/// What the orchestrator uses of a core, in percent. Raises `most_kib` to its memory.
+/// Measures the orchestrator's CPU usage, in percent of one core. Also records its peak memory in
+/// `most_kib`.
 async fn share(orchestrator: &Process, page: &Http, is_read: bool, most_kib: &mut f64) -> f64 {
     let (begun, used) = (Instant::now(), orchestrator.cpu_seconds());
     let mut ticks = interval(Duration::from_secs(1));
     while begun.elapsed() < MEASURED {
         ticks.tick().await;
         if is_read {
-            // A failure shows as a figure that is too low to be true.
+            // A failure is ignored, because it shows up as an implausibly low figure.
             let _ = page.get("/v1/fleet").await;
         }
         *most_kib = most_kib.max(orchestrator.resident_kib());
     }
+
     100.0 * (orchestrator.cpu_seconds() - used) / begun.elapsed().as_secs_f64()
 }
 
-/// It has a target in each of three regions.
+/// Builds a rule with a target in each of three regions.
 fn rule(number: usize, regions: usize) -> String {
     let targets = (0..TARGETS).map(|place| {
         let region = (number + place * regions / TARGETS) % regions;
         let at = format!("10.{region}.{}.{}:8080", number / 250, number % 250);
         format!("{{ url: \"http://{at}\", region: {} }}", name(region))
     });
+
     let (host, targets) =
         (format!("s{number}.example.com"), targets.collect::<Vec<_>>().join(", "));
     let data = format!("{{ match: {{ hosts: [{host}] }}, targets: [{targets}] }}");
     format!("---\nid: service-{number}\ndata: {data}\n")
 }
 
-/// Each write goes to all nodes, which answer with a report.
+/// The pause between timed writes. Each write goes to all nodes, which respond with a report.
 const WRITE_PAUSE: Duration = Duration::from_millis(250);
-/// Until all nodes have sent summaries.
+/// The time that all nodes need to send their summaries.
 const SETTLING: Duration = Duration::from_secs(10);
 const MEASURED: Duration = Duration::from_secs(30);

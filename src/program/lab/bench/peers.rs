@@ -1,13 +1,17 @@
-//! Proxies under measurement: descriptions, and the processes made of them.
+//! Starts the benchmarked proxies from their descriptions.
 //!
-//! A description is a TOML file: a name, a command, files and variables, in which `{listen}`,
-//! `{tls_listen}`, `{control}` and `{origin}`, their `_host` and `_port`, `{certificate}` and `{key}`
-//! in PEM, `{both}` of them in one file, `{access_log}` and `{dir}` stand for what the run decides.
-//! A line of a file that names `{target}` or `{target_port}` stands once for each origin, with its
-//! `{number}`. Those of the well-known proxies are part of the program.
+//! A description is a TOML file with a name, a command, files and environment variables. The
+//! descriptions of well-known proxies are built in. Each run fills in these placeholders:
 //!
-//! `{site.KEY}` stands for an entry of the table `site` in `--work site`. In other works it stands
-//! for the entry of `without_site`, or for nothing.
+//! - `{listen}`, `{tls_listen}`, `{control}` and `{origin}` are addresses. Each also exists with
+//!   the suffixes `_host` and `_port`.
+//! - `{certificate}` and `{key}` are PEM files, and `{both}` is one file with both.
+//! - `{access_log}` and `{dir}` are the proxy's log file and folder.
+//! - A line of a file with `{target}` or `{target_port}` is repeated for each origin, whose index
+//!   is `{number}`.
+//!
+//! With `--work site`, `{site.KEY}` expands to an entry of the table `site`. In other workloads it
+//! expands to the entry of `without_site`, or to nothing.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,7 +38,7 @@ pub(super) struct Description {
     env: BTreeMap<String, String>,
     #[serde(default)]
     files: BTreeMap<String, String>,
-    /// Empty for a proxy that cannot do all the work of the site.
+    /// The settings for `--work site`. Empty if the proxy lacks a feature that the site needs.
     #[serde(default)]
     site: BTreeMap<String, String>,
     #[serde(default)]
@@ -44,10 +48,10 @@ pub(super) struct Description {
     pub(super) text: String,
 }
 
-/// A proxy under measurement; it ends with this.
+/// A running proxy in a benchmark. Dropping this value stops its process.
 pub(super) struct Peer {
     pub(super) at: SocketAddr,
-    /// Where it speaks TLS, if it does.
+    /// The proxy's TLS address, if it has one.
     pub(super) tls: Option<SocketAddr>,
     pub(super) process: Process,
 }
@@ -56,14 +60,13 @@ pub(super) struct Peer {
 const ACCESS_LOG: &str = "access.log";
 
 impl Description {
-    /// One in a file.
     pub(super) fn read(path: &Path) -> Result<Description, AnyError> {
         let shown = path.display();
         let text = std::fs::read_to_string(path).map_err(|error| format!("{shown}: {error}"))?;
         Description::parse(&text, &shown.to_string())
     }
 
-    /// One in a text, `from` there.
+    /// Parses a description. `from` names its source in error messages.
     pub(super) fn parse(text: &str, from: &str) -> Result<Description, AnyError> {
         let invalid = |reason: String| Failure::configuration(format!("{from}: {reason}"));
         let parsed: Description = toml::from_str(text).map_err(|it| invalid(it.to_string()))?;
@@ -71,7 +74,7 @@ impl Description {
         Ok(Description { text: text.to_string(), ..parsed })
     }
 
-    /// That of a build of Tradewind.
+    /// The description of the Tradewind build at `program`.
     pub(super) fn ours(name: &str, program: &Path) -> Result<Description, AnyError> {
         check_name(name).map_err(Failure::usage)?;
         let mut ours = Description::parse(include_str!("peers/tradewind.toml"), "Tradewind")?;
@@ -80,17 +83,17 @@ impl Description {
         Ok(ours)
     }
 
-    /// Whether it has settings for `--work site`.
+    /// Whether the description has settings for `--work site`.
     pub(super) fn has_site(&self) -> bool {
         !self.site.is_empty()
     }
 
-    /// Where it writes its access log, if it was started below `directory`.
+    /// The path of the proxy's access log, if the proxy was started below `directory`.
     pub(super) fn access_log(&self, directory: &Path) -> PathBuf {
         directory.join(&self.name).join(ACCESS_LOG)
     }
 
-    /// Those whose program is installed; prints the names of the others.
+    /// Keeps the descriptions whose program is installed, and prints the names of the others.
     pub(super) fn installed(all: Vec<Description>) -> Vec<Description> {
         let is_installed = |description: &Description| {
             let there = description.program().is_some();
@@ -107,17 +110,18 @@ impl Description {
         if name.components().count() > 1 {
             return name.is_file().then(|| name.to_path_buf());
         }
+
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
     }
 
-    /// Starts it in front of these origins, with a folder of its own below `directory`, and with
-    /// the certificate of that directory.
+    /// Starts the proxy in front of `origins`. It gets its own folder below `directory`, and uses
+    /// the certificate in `directory`.
     pub(super) fn start(&self, directory: &Path, origins: &[SocketAddr]) -> Result<Peer, AnyError> {
         self.start_with(&self.without_site, directory, origins)
     }
 
-    /// Starts it in the same way, with its settings for `--work site`.
+    /// Like `start`, but with the settings for `--work site`.
     pub(super) fn start_site(
         &self,
         directory: &Path,
@@ -139,6 +143,7 @@ impl Description {
         let [at, tls, control] = free_ports()?;
         let addresses =
             [("listen", at), ("tls_listen", tls), ("control", control), ("origin", origins[0])];
+
         let fill = |text: &str| {
             let mut text = text.to_string();
             for key in self.site.keys() {
@@ -157,22 +162,25 @@ impl Description {
                 .replace("{key}", &identity.key.display().to_string())
                 .replace("{both}", &identity.both.display().to_string())
         };
+
         for (name, text) in &self.files {
             std::fs::write(own.join(name), fill(&for_each(text, origins)))?;
         }
+
         let program = self.program().ok_or("a program is not installed")?;
         let mut command = Command::new(program);
         command.args(self.command.iter().skip(1).map(|argument| fill(argument)));
         command.envs(self.env.iter().map(|(name, value)| (name, fill(value))));
         let output = File::options().create(true).append(true).open(&log)?;
         let process = Process::start_with_output(&self.name, command, &own, output.into())?;
+
         let mut texts = self.command.iter().chain(self.env.values()).chain(self.files.values());
         let tls = texts.any(|text| text.contains("{tls_listen")).then_some(tls);
         Ok(Peer { at, tls, process })
     }
 }
 
-/// The name of a proxy is also that of its folder.
+/// Checks that a proxy's name can also be the name of its folder.
 fn check_name(name: &str) -> Result<(), String> {
     if name.starts_with('.') || name.is_empty() || name.contains('/') {
         return Err(format!("{name:?} is not a name for a folder"));
@@ -180,7 +188,7 @@ fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Each line that names a target, once for each of them.
+/// Repeats each line that has a target placeholder once for each target.
 fn for_each(text: &str, targets: &[SocketAddr]) -> String {
     let lines = text.split_inclusive('\n').flat_map(|line| {
         let times = if line.contains("{target}") || line.contains("{target_port}") {
@@ -198,8 +206,8 @@ fn for_each(text: &str, targets: &[SocketAddr]) -> String {
 }
 
 impl Peer {
-    /// This program, or another build of it, as a node with these rules, one traffic thread and its
-    /// defaults; and where its operators reach it. It is named after its directory.
+    /// Starts a Tradewind node with `rules` and one traffic thread, and returns it with the address
+    /// of its peer port. The node is named after its directory. `program` selects another build.
     pub(super) fn node(
         program: Option<&Path>,
         directory: &Path,
@@ -209,6 +217,7 @@ impl Peer {
         std::fs::create_dir_all(directory)?;
         let file = directory.join("rules.yaml");
         std::fs::write(&file, rules)?;
+
         let [at, control] = free_ports()?;
         let own = std::env::current_exe()?;
         let id = directory.file_name().unwrap_or_default().to_string_lossy().replace('_', "-");
@@ -217,12 +226,13 @@ impl Peer {
         command.args(["--listen", &at.to_string(), "--peer-listen", &control.to_string()]);
         command.arg("--data").arg(directory.join("node"));
         command.arg("--rules").arg(&file).args(settings);
+
         let process = Process::start("the node", command, directory)?;
         Ok((Peer { at, tls: None, process }, control))
     }
 }
 
-/// A rule for one host, or for all, with these targets.
+/// Builds a rule for `host` with these targets. An empty `host` matches all hosts.
 pub(super) fn rule(id: &str, host: &str, targets: &[SocketAddr]) -> String {
     let hosts =
         if host.is_empty() { String::new() } else { format!("match: {{ hosts: [{host}] }}, ") };
@@ -231,7 +241,7 @@ pub(super) fn rule(id: &str, host: &str, targets: &[SocketAddr]) -> String {
     format!("---\nid: {id}\ndata: {{ {hosts}targets: [{}] }}\n", targets.join(", "))
 }
 
-/// The well-known ones.
+/// The built-in descriptions of well-known proxies.
 pub(super) const KNOWN: [&str; 7] = [
     include_str!("peers/nginx.toml"),
     include_str!("peers/haproxy.toml"),

@@ -1,5 +1,4 @@
-//! A measured program as a process: its use of the machine as the system reports it, and its log.
-//! The process ends when this is dropped.
+//! A child process of a benchmark, with its resource usage and its log.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -13,16 +12,17 @@ use crate::lab::load::{AnyError, Clients};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A running program, with the processes below it.
+/// A running program, whose figures include its descendants. Dropping this value stops the program.
 pub(super) struct Process {
     name: String,
     child: Child,
-    /// Its standard error.
+    /// The file that receives the program's standard error.
     said: PathBuf,
 }
 
 impl Process {
-    /// Starts it, with standard error in a file in `directory` and standard output discarded.
+    /// Starts `command`. Standard error goes to a file in `directory`, and standard output is
+    /// discarded.
     pub(super) fn start(
         name: &str,
         command: Command,
@@ -31,7 +31,8 @@ impl Process {
         Process::start_with_output(name, command, directory, Stdio::null())
     }
 
-    /// Starts it, with standard error in a file in `directory` and standard output in `output`.
+    /// Starts `command`. Standard error goes to a file in `directory`, and standard output to
+    /// `output`.
     pub(super) fn start_with_output(
         name: &str,
         mut command: Command,
@@ -46,7 +47,7 @@ impl Process {
         Ok(Process { name: name.to_string(), child, said })
     }
 
-    /// The end of its log, as a reason why it does not respond.
+    /// Builds the error for a program that did not start, with the last line of its log.
     fn is_not_up(&self) -> Failure {
         let said = self.said();
         let failure = Failure::failed(format!("{} did not come up", self.name));
@@ -56,7 +57,7 @@ impl Process {
         }
     }
 
-    /// Waits until it answers these requests well.
+    /// Waits until `clients` get a good response. Fails if the process exits first.
     pub(super) async fn answers(&self, clients: &Clients) -> Result<(), Failure> {
         let is_up = tokio::select! {
             is_up = clients.wait_until_answered() => is_up,
@@ -73,12 +74,11 @@ impl Process {
         }
     }
 
-    /// Its log so far.
+    /// Returns everything that the program has written to standard error.
     pub(super) fn said(&self) -> String {
         std::fs::read(&self.said).map_or(String::new(), |it| String::from_utf8_lossy(&it).into())
     }
 
-    /// Whether it still runs.
     pub(super) fn runs(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -88,34 +88,32 @@ impl Process {
         self.each(cpu_seconds)
     }
 
-    /// What it holds of memory, in KiB.
     pub(super) fn resident_kib(&self) -> f64 {
         self.each(|pid| status(pid, "VmRSS:"))
     }
 
-    /// Its threads.
     pub(super) fn threads(&self) -> f64 {
         self.each(|pid| status(pid, "Threads:"))
     }
 
-    /// Its open files and sockets.
+    /// The number of open files and sockets.
     pub(super) fn descriptors(&self) -> f64 {
         self.each(|pid| entries(pid, "fd").len() as f64)
     }
 
-    /// Kills it.
     pub(super) fn kill(&mut self) {
-        // One that has ended already is as dead.
+        // Errors are ignored, because the process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Asks it to end, and waits until it has; one that does not is killed.
+    /// Sends SIGTERM and waits for the process to exit. Kills it after two seconds.
     pub(super) fn end(&mut self) {
         // The process id of an ended process may already belong to another one.
         if !self.runs() {
             return;
         }
+
         let _ = Command::new("kill").arg(self.child.id().to_string()).status();
         for _ in 0..100 {
             if !self.runs() {
@@ -123,10 +121,11 @@ impl Process {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
+
         self.kill();
     }
 
-    /// The sum over its process and all below.
+    /// Sums `figure` over the process and all of its descendants.
     fn each(&self, figure: impl Fn(u32) -> f64) -> f64 {
         let mut left = vec![self.child.id()];
         let mut sum = 0.0;
@@ -142,13 +141,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Asked first, so that a master ends its workers.
+        // SIGTERM comes first, so that a master process stops its workers.
         self.end();
     }
 }
 
-/// What the scheduler has given to each thread that there is, to the nanosecond (the first field of
-/// schedstat); 0 where the kernel does not report it.
+/// The CPU time of a process's current threads, from the nanoseconds in the first field of
+/// `schedstat`. Returns 0 if the kernel does not report it.
 fn cpu_seconds(pid: u32) -> f64 {
     let nanos = entries(pid, "task").into_iter().filter_map(|thread| {
         let text = std::fs::read_to_string(thread.join("schedstat")).ok()?;

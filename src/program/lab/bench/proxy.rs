@@ -1,9 +1,9 @@
-//! Requests through a node, beside other proxies where they are installed.
+//! Compares a node with the other proxies that are installed.
 //!
-//! Each proxy is a process of its own with one worker on one processor; its CPU time is the
-//! system's own account. Origin and clients have another processor. Rounds are interleaved, and
-//! ratios are to nginx in the same run, and for uploads to HAProxy. Without that proxy, they are to
-//! the first one.
+//! Each proxy is a separate process with one worker on one CPU, and the kernel reports its CPU
+//! time. The origin and the clients use another CPU. Rounds are interleaved. Ratios refer to nginx
+//! in the same run, or to HAProxy for uploads. If that proxy is missing, they refer to the first
+//! proxy.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,17 +22,18 @@ use super::site::content;
 use crate::console::output::say;
 use crate::lab::load::{AnyError, Arrivals, Load};
 
-/// Runs and prints the comparison.
 pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<(), AnyError> {
     arguments.validate()?;
     for warning in arguments.ignored_flags() {
         eprintln!("warning: {warning}");
     }
+
     let works = arguments.works();
     let mut proxies = Vec::new();
     if works.iter().any(|work| work.compares_proxies()) {
         proxies = Description::installed(arguments.proxies()?);
     }
+
     let mut results = Vec::new();
     // A file that cannot be written is reported before anything is measured.
     write_json(arguments, &results)?;
@@ -41,6 +42,7 @@ pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<
         results.extend(measure(*work, arguments, &proxies, &own).await?);
         write_json(arguments, &results)?;
     }
+
     say!("\nload {} at the end", load());
     Ok(())
 }
@@ -59,7 +61,8 @@ fn write_json(arguments: &ProxyArguments, results: &[Value]) -> Result<(), AnyEr
         .map_err(|error| format!("--json: cannot write {}: {error}", file.display()).into())
 }
 
-/// Prints the results of a work, and returns them if they are CPU times.
+/// Measures one workload and prints the results. Also returns them as JSON, except for
+/// `Work::Idle`.
 async fn measure(
     work: Work,
     arguments: &ProxyArguments,
@@ -71,6 +74,7 @@ async fn measure(
     let clients = thread_on_the_last()?;
     let origin = clients.spawn(origin::start(size)).await??;
     let setup = Setup { origin, size, connections, rules: &arguments.rules, proxies };
+
     let requests = match work {
         Work::Upload => arguments.requests / 100,
         Work::Large | Work::Connect | Work::Handshake | Work::Site => arguments.requests / 4,
@@ -83,6 +87,7 @@ async fn measure(
         logs: None,
         load: Load { connections, requests: requests.max(1), ..Load::default() },
     };
+
     let (before, mut all, mut transfers) = (load(), Vec::new(), Vec::new());
     for start in 1..=arguments.starts.get() {
         let own = directory.join(start.to_string());
@@ -92,6 +97,7 @@ async fn measure(
             idle(&contenders, arguments.idle).await?;
             continue;
         }
+
         transfers = inspect_site(&contenders, &plan.clients).await?;
         if matches!(work, Work::Rate | Work::Random) && !plan.load.on_time {
             let rate = match rate {
@@ -104,12 +110,14 @@ async fn measure(
             };
             plan.load.on_time = true;
         }
+
         plan.logs = (work == Work::Log).then_some(own);
         rounds::run(&contenders, &plan, &mut all).await?;
     }
     if work == Work::Idle {
         return Ok(None);
     }
+
     let Load { arrivals, connections, requests, .. } = plan.load;
     let (word, starts, after) = (format!("{work:?}").to_lowercase(), arguments.starts, load());
     let each = match work {
@@ -125,6 +133,7 @@ async fn measure(
     if work == Work::Site {
         print_transfers(&all, &transfers);
     }
+
     let proxies: Vec<Value> = all.iter().map(Series::to_json).collect();
     Ok(Some(json!({ "work": word, "bytes": size, "proxies": proxies })))
 }
@@ -134,7 +143,8 @@ fn print_tables(work: Work, all: &[Series]) {
     // HAProxy splices uploads, which makes it the fastest of the other proxies.
     let bases: &[&str] = if work == Work::Upload { &["haproxy", "nginx"] } else { &["nginx"] };
     let base = bases.iter().copied().find(|base| all.iter().any(|series| series.name == *base));
-    // Rules are told apart by host, then by path.
+
+    // `Work::Rules` gets two tables: one for rules by host, and one for rules by path.
     let parts = if work == Work::Rules { all.len() / 2 } else { all.len() };
     for part in all.chunks(parts.max(1)) {
         rounds::print(part, base.unwrap_or(&part[0].name), upload);
@@ -155,7 +165,8 @@ async fn inspect_site(
     Ok(transfers)
 }
 
-/// The sizes belong beside the CPU time, because weaker compression is cheaper.
+/// Prints the transferred sizes. They put the CPU time in context, because weaker compression is
+/// cheaper.
 fn print_transfers(all: &[Series], transfers: &[Transfer]) {
     say!("{}", content::summary());
     for (series, Transfer { text, compressed, images }) in all.iter().zip(transfers) {
@@ -167,17 +178,19 @@ fn print_transfers(all: &[Series], transfers: &[Transfer]) {
     }
 }
 
-/// Holds so many connections at each, one proxy after the other, and prints what they cost.
+/// Holds idle connections at each proxy in turn, and prints the memory per connection.
 async fn idle(contenders: &[Contender], connections: usize) -> Result<(), AnyError> {
     say!("\nidle: {connections} connections after a request each");
     say!("            KiB/connection at once   after {} s", SETTLED.as_secs());
     for Contender { name, peer, clients, .. } in contenders {
         drop(clients.hold(connections / 20 + 1).await?);
         tokio::time::sleep(Duration::from_secs(1)).await;
+
         let before = peer.process.resident_kib();
         let held = clients.hold(connections).await?;
         let each = || (peer.process.resident_kib() - before) / connections as f64;
         let at_once = each();
+
         tokio::time::sleep(SETTLED).await;
         say!("{name:11} {at_once:22.2} {:12.2}", each());
         drop(held);
@@ -185,7 +198,6 @@ async fn idle(contenders: &[Contender], connections: usize) -> Result<(), AnyErr
     Ok(())
 }
 
-/// Bytes of an answer that is large.
 const LARGE: usize = 100 << 10;
-/// What programs need to notice that nothing happens, and to give memory back.
+/// The time that proxies need to release the memory of idle connections.
 const SETTLED: Duration = Duration::from_secs(25);

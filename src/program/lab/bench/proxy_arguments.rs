@@ -1,4 +1,4 @@
-//! The command line of `tradewind bench proxy`: which works and which proxies it selects.
+//! The command line of `tradewind bench proxy`, which selects the workloads and the proxies.
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -88,7 +88,7 @@ impl ProxyArguments {
         Ok(())
     }
 
-    /// A warning for each flag that has no effect on any of the selected works.
+    /// Returns a warning for each flag that has no effect on any selected workload.
     pub(super) fn ignored_flags(&self) -> Vec<String> {
         type AppliesTo = fn(Work) -> bool;
         let flags: [(&str, bool, AppliesTo); 11] = [
@@ -104,8 +104,10 @@ impl ProxyArguments {
             ("peer", !self.peer.is_empty(), Work::compares_proxies),
             ("peer-file", !self.peer_file.is_empty(), Work::compares_proxies),
         ];
+
         let works = self.works().iter().filter_map(Work::to_possible_value);
         let works: Vec<String> = works.map(|work| work.get_name().to_string()).collect();
+
         let mut warnings = Vec::new();
         for (flag, is_given, applies_to) in flags {
             if is_given && !self.works().iter().copied().any(applies_to) {
@@ -120,6 +122,7 @@ impl ProxyArguments {
         let mut all = self.builds()?;
         let files = self.peer_file.iter().map(|file| Description::read(file));
         let files = files.collect::<Result<Vec<Description>, AnyError>>()?;
+
         let mut names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
         for text in KNOWN {
             let known = Description::parse(text, "a built-in description")?;
@@ -134,6 +137,7 @@ impl ProxyArguments {
         if let Some(name) = self.peer.iter().find(|name| !names.contains(name)) {
             Err(Failure::usage(format!("--peer {name}: not one of {}", names.join(", "))))?;
         }
+
         all.extend(files);
         for (index, proxy) in all.iter().enumerate() {
             if all[..index].iter().any(|earlier| earlier.name == proxy.name) {
@@ -141,6 +145,7 @@ impl ProxyArguments {
                 Err(failure.next("change `name` in the file, or write --program NAME=FILE"))?;
             }
         }
+
         Ok(all)
     }
 
@@ -148,6 +153,7 @@ impl ProxyArguments {
         if self.program.is_empty() {
             return Ok(vec![Description::ours("tradewind", &std::env::current_exe()?)?]);
         }
+
         let build = |given: &String| {
             let (name, file) = given.split_once('=').unwrap_or(("tradewind", given));
             if !Path::new(file).is_file() {

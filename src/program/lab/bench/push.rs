@@ -1,9 +1,9 @@
-//! From a rule pushed to a running node to the first request that it serves.
+//! Measures the time from the push of a rule to the first request that the rule serves.
 //!
-//! Pushed in two ways: to the node's peer port for that node only (an overlay), without an
-//! orchestrator and a disk in between; and through an orchestrator, which writes to its disk before
-//! it answers and before it sends. What the disk takes for so little is measured beside it. A
-//! client asks over a kept connection until the new answer comes.
+//! Rules are pushed in two ways. An overlay goes directly to the node's peer port, without an
+//! orchestrator or a disk. A normal write goes through an orchestrator, which syncs it to disk
+//! first, so the time for a small synced write is measured too. A client polls over a keep-alive
+//! connection until it gets the new response.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::console::client::{Client, Write};
 use crate::console::output::say;
 use crate::lab::load::{self as http, AnyError, Clients, Requests, request};
 
-/// Pushes so many times, once the node has so many rules; for each of those numbers.
+/// Measures `pushes` pushes for each rule count in `rules`.
 pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Result<(), AnyError> {
     say!("rules      from the push to the first request served by it, {pushes} pushes");
     say!("                  p50        p99       last   the push answered, p50");
@@ -31,6 +31,7 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
         let mut operator = Operator::new(control);
         measure(&node, *count, pushes, None, async |rule| operator.push(&rule, "1h").await).await?;
     }
+
     say!("through the orchestrator                                  a write of 4 KiB synced, p50");
     for count in rules {
         let own = directory.join(format!("orchestrated-{count}"));
@@ -39,7 +40,8 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
         let client = Client::connect(&url, None).await?;
         let all: Vec<String> = (1..*count).map(filler).chain([UP.to_string()]).collect();
         apply_all(&client, &all).await?;
-        // Its own rules do not affect the measurement.
+
+        // The node's own rules file does not affect the measurement.
         let settings = ["--access-log", "off", "--orchestrator", &url];
         let (node, _) = Peer::node(None, &own, &filler(0), &settings)?;
         let push = async |rule: String| {
@@ -47,14 +49,16 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
             Ok(())
         };
         measure(&node, *count, pushes, Some(&own), push).await?;
+
         drop(node);
         orchestrator.shutdown().await;
     }
+
     say!("load {} at the end", load());
     Ok(())
 }
 
-/// Writes rules, as many in a commit as it may have.
+/// Writes rules in commits of up to 5,000.
 pub(super) async fn apply_all(client: &Client, rules: &[String]) -> Result<(), AnyError> {
     for some in rules.chunks(5_000) {
         client.apply(&Write::all_of(&some.concat())?, false).await?;
@@ -62,8 +66,8 @@ pub(super) async fn apply_all(client: &Client, rules: &[String]) -> Result<(), A
     Ok(())
 }
 
-/// Pushes by turns with asking, and prints what that took; `disk` is where a write is synced before
-/// each.
+/// Pushes a rule repeatedly, polls until each version is served, and prints the times. With `disk`,
+/// also times a synced write in that directory before each push.
 async fn measure(
     node: &Peer,
     rules: usize,
@@ -75,6 +79,7 @@ async fn measure(
     let mut client = http::Client::new(node.at.to_string(), None);
     let ask = request("GET", "/", "push.example", "");
     let millis = |since: Instant| since.elapsed().as_secs_f64() * 1e3;
+
     let [mut served, mut answered, mut synced] = [const { Vec::new() }; 3];
     for number in 0..pushes {
         if let Some(disk) = disk {
@@ -84,22 +89,26 @@ async fn measure(
             file.sync_data()?;
             synced.push(millis(begun));
         }
+
         let answer = number.to_string();
         let rule = format!(
             "{{\"pushed\":{{\"data\":{{\"match\":{{\"hosts\":[\"push.example\"]}},\
              \"respond\":{{\"body\":\"{answer}\"}}}}}}}}"
         );
+
         let begun = Instant::now();
         push(rule).await?;
         answered.push(millis(begun));
         while client.exchange(&ask).await?.body != answer.as_bytes() {}
         served.push(millis(begun));
     }
+
     for each in [&mut served, &mut answered, &mut synced] {
         each.sort_by(f64::total_cmp);
     }
     let [p50, p99, last] = [0.5, 0.99, 1.0].map(|share| quantile(&served, share));
     let answered = quantile(&answered, 0.5);
+
     let synced = disk.map(|_| format!("{:14.2} ms", quantile(&synced, 0.5))).unwrap_or_default();
     say!("{rules:8} {p50:9.2} ms {p99:7.2} ms {last:7.2} ms {answered:14.2} ms{synced}");
     Ok(())
@@ -133,5 +142,5 @@ fn filler(number: usize) -> String {
     )
 }
 
-/// Served once all that a node begins with is in force.
+/// A catch-all rule, whose response shows that the node's initial rules are active.
 const UP: &str = "---\nid: up\ndata: { respond: { body: up } }\n";

@@ -1,8 +1,8 @@
-//! Rounds of requests to several proxies by turns or together, and the table of what came out.
+//! Sends rounds of requests to several proxies, in turn or together, and prints the results.
 //!
-//! The order changes from round to round, so that no proxy is always measured after the same other.
-//! Shown is the middle of the rounds, with the least and the greatest beside it, and for CPU the
-//! middle of the ratios within each round: what makes the machine slow for a while does so for all.
+//! The order changes in each round, so that no proxy always follows the same predecessor. The table
+//! shows the median, minimum and maximum of the rounds. For CPU time it also shows the median of
+//! the per-round ratios, which cancels out temporary slowdowns of the machine.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,14 +15,13 @@ use super::statistics::{Spread, pooled, quantile};
 use crate::console::output::say;
 use crate::lab::load::{AnyError, Arrivals, Load, Outcome};
 
-/// How rounds are made.
 pub(super) struct Plan {
-    /// Where clients run.
+    /// The runtime on which the clients run.
     pub(super) clients: Handle,
     pub(super) rounds: usize,
-    /// All at the same time, on a processor that they share.
+    /// Whether all proxies are measured at the same time, on a shared CPU.
     pub(super) together: bool,
-    /// Where access logs are written, which count as well.
+    /// The directory of the access logs, if logging is part of the measurement.
     pub(super) logs: Option<PathBuf>,
     /// The requests of a round.
     pub(super) load: Load,
@@ -38,24 +37,25 @@ struct Round {
     cpu_us: f64,
     per_second: f64,
     errors: usize,
-    /// In milliseconds, sorted.
+    /// The request latencies in milliseconds, sorted.
     times: Vec<f64>,
 }
 
 impl Plan {
-    /// Requests to one proxy.
+    /// Sends `load` to one proxy.
     pub(super) async fn measure(&self, who: &Contender, load: Load) -> Result<Outcome, AnyError> {
         Ok(who.send(load, &self.clients).await??)
     }
 
-    /// The requests of a round; the first one warms up. Others go on where the last one ended: what
-    /// that asked for may still be in a cache.
+    /// Returns the load of a round. Round 0 is a short warm-up. Each round continues the sequence
+    /// of requests, because the previous round's requests may still be in a cache.
     fn round(&self, number: usize) -> Load {
         let Load { arrivals, requests, .. } = self.load;
         let arrivals = match arrivals {
             Arrivals::Random(rate, seed) => Arrivals::Random(rate, seed + number as u64),
             same => same,
         };
+
         let first = number * requests;
         let requests = if number == 0 { requests / 10 + 1 } else { requests };
         Load { arrivals, requests, first, ..self.load.clone() }
@@ -73,25 +73,31 @@ pub(super) async fn run(
         let names = contenders.iter().map(|it| it.name.clone());
         all.extend(names.map(|name| Series { name, rounds: Vec::new() }));
     }
+
     for number in 0..=plan.rounds {
-        // There and back: each has the one before it in the caches as often as the one after.
+        // The order is reversed in every other round, so each proxy follows both of its neighbours
+        // equally often.
         let turn = |turn| (number + if number % 2 == 0 { turn } else { count - 1 - turn }) % count;
         let groups: Vec<Vec<usize>> = match plan.together {
             true => vec![(0..count).collect()],
             false => (0..count).map(|at| vec![turn(at)]).collect(),
         };
+
         for group in groups {
             if plan.load.on_time {
-                // The proxies before it have had the processor and its caches.
+                // A warm-up is needed, because other proxies have just used the CPU and its caches.
                 let requests = RETURNING * plan.load.connections;
                 plan.measure(&contenders[group[0]], Load { requests, ..plan.round(0) }).await?;
             }
+
             if let Some(logs) = &plan.logs {
-                // A hypervisor gives memory that was not in use just now at a high price.
+                // This touches the memory for the logs in advance, because a hypervisor is slow to
+                // provide memory that was not used recently.
                 let file = logs.join("at-hand");
                 std::fs::write(&file, vec![0; count * plan.load.requests * LINE])?;
                 std::fs::remove_file(&file)?;
             }
+
             let cpu = |which: &usize| contenders[*which].peer.process.cpu_seconds();
             let before: Vec<f64> = group.iter().map(cpu).collect();
             let begin = |which: &usize| contenders[*which].send(plan.round(number), &plan.clients);
@@ -102,6 +108,7 @@ pub(super) async fn run(
             if plan.logs.is_some() {
                 tokio::time::sleep(WRITTEN).await;
             }
+
             for ((which, before), outcome) in group.iter().zip(before).zip(outcomes) {
                 if number > 0 {
                     all[*which].rounds.push(Round::of(&outcome, cpu(which) - before));
@@ -109,6 +116,7 @@ pub(super) async fn run(
             }
         }
     }
+
     Ok(())
 }
 
@@ -124,8 +132,8 @@ impl Round {
     }
 }
 
-/// The table; ratios are to the series named `base`. Per gigabyte where requests bring so many
-/// bytes.
+/// Prints the table, with ratios to the series named `base`. If `upload` is not 0, it is the bytes
+/// per request, and CPU time is shown per gigabyte.
 pub(super) fn print(all: &[Series], base: &str, upload: usize) {
     let (unit, scale, digits) = match upload {
         0 => ("CPU us/request", 1.0, 1),
@@ -133,6 +141,7 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
     };
     let times = format!("{:>25} {:>25} {:>25}", "p50 ms", "p99 ms", "p99.9 ms");
     say!("{:22} {unit:>25} {:>9} requests/s {times}  errors", "", format!("to {base}"));
+
     let base = all.iter().find(|series| series.name == base);
     for series in all {
         let of = |value: &dyn Fn(&Round) -> f64| Spread::of(series.rounds.iter().map(value));
@@ -149,6 +158,7 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
             series.errors(),
         );
     }
+
     for series in all {
         let times = pooled(series.rounds.iter().map(|round| round.times.as_slice()));
         let [p99, p999] = [0.99, 0.999].map(|share| quantile(&times, share));
@@ -157,7 +167,7 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
 }
 
 impl Series {
-    /// Its entry in the file of `--json`, which `benches/charts.py` reads.
+    /// The entry of this series in the `--json` file, which `benches/charts.py` reads.
     pub(super) fn to_json(&self) -> Value {
         let cpu_us: Vec<f64> = self.rounds.iter().map(|round| round.cpu_us).collect();
         json!({ "name": self.name, "cpuUs": cpu_us, "errors": self.errors() })
@@ -167,19 +177,18 @@ impl Series {
         self.rounds.iter().map(|round| round.errors).sum()
     }
 
-    /// How the CPU of each round stands to that of another in the same round, in the middle.
+    /// The median ratio of this series' CPU time to that of `base` in the same round.
     fn cpu_to(&self, base: &Series) -> f64 {
         let pairs = self.rounds.iter().zip(&base.rounds);
         Spread::of(pairs.map(|(own, base)| own.cpu_us / base.cpu_us)).middle
     }
 }
 
-/// Requests of each connection that do not count, at the beginning of each round at a rate: of the
-/// first ones the caches know nothing any more, and the queue they make must have passed.
+/// The unmeasured requests per connection before each fixed-rate round. They warm the caches, and
+/// let the resulting queue drain.
 const RETURNING: usize = 5;
-/// Bytes of a line in an access log, at the most.
 const LINE: usize = 512;
-/// From the last answer of a round until what was logged is written.
+/// How long to wait after a round until the access logs are written.
 const WRITTEN: Duration = Duration::from_millis(600);
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! What is made of figures: quantiles, ranges over rounds, and the slope of a line through samples.
+//! Statistics for benchmarks: quantiles, ranges over rounds, and linear regression.
 
-/// The value at a share of sorted values.
+/// The nearest-rank quantile of sorted values, or 0 if there are none.
 pub(super) fn quantile(sorted: &[f64], share: f64) -> f64 {
     let index = ((sorted.len() as f64 * share).ceil() as usize).clamp(1, sorted.len().max(1)) - 1;
     sorted.get(index).copied().unwrap_or(0.0)
@@ -13,26 +13,26 @@ pub(super) fn pooled<'s>(samples: impl Iterator<Item = &'s [f64]>) -> Vec<f64> {
     all
 }
 
-/// The middle value, or half way between the two in the middle; 0 of none.
+/// Sorts `values` and returns their median, or 0 if there are none.
 pub(super) fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     let upper = values.get(values.len() / 2).copied().unwrap_or(0.0);
     (quantile(values, 0.5) + upper) / 2.0
 }
 
-/// Their mean; 0 where there are none.
+/// The mean, or 0 if there are no values.
 pub(super) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len().max(1) as f64
 }
 
-/// How far off the scatter of values alone may bring their mean; infinite for fewer than two.
+/// The standard error of the mean. Infinite for fewer than two values.
 pub(super) fn standard_error(values: &[f64]) -> f64 {
     let (count, mean) = (values.len() as f64, mean(values));
     let squares: f64 = values.iter().map(|one| (one - mean).powi(2)).sum();
     if values.len() > 1 { (squares / (count - 1.0) / count).sqrt() } else { f64::INFINITY }
 }
 
-/// The least, the middle and the greatest of several rounds.
+/// The minimum, median and maximum of several rounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Spread {
     pub(super) least: f64,
@@ -47,7 +47,7 @@ impl Spread {
         Spread { least: quantile(&values, 0.0), middle, most: quantile(&values, 1.0) }
     }
 
-    /// `4.36 (3.73..4.40)`, so wide that columns line up.
+    /// Formats the values as `4.36 (3.73..4.40)`, padded so that columns line up.
     pub(super) fn shown(&self, digits: usize) -> String {
         let Spread { least, middle, most } = *self;
         let range = format!("({least:.digits$}..{most:.digits$})");
@@ -60,23 +60,26 @@ impl Spread {
 pub(super) struct Slope {
     /// Rise per unit of the first coordinate.
     pub(super) rise: f64,
-    /// Its standard error: how much of a rise the scatter alone makes.
+    /// The standard error of `rise`.
     pub(super) error: f64,
 }
 
 impl Slope {
-    /// Through fewer than three points, or points one above the other, there is none.
+    /// Fits a line to `points`. Returns `None` for fewer than three points, or if all have the same
+    /// x.
     pub(super) fn through(points: &[(f64, f64)]) -> Option<Slope> {
         let count = points.len() as f64;
         if points.len() < 3 {
             return None;
         }
+
         let mean_x = points.iter().map(|(x, _)| x).sum::<f64>() / count;
         let mean_y = points.iter().map(|(_, y)| y).sum::<f64>() / count;
         let width: f64 = points.iter().map(|(x, _)| (x - mean_x).powi(2)).sum();
         if width <= 0.0 {
             return None;
         }
+
         let both: f64 = points.iter().map(|(x, y)| (x - mean_x) * (y - mean_y)).sum();
         let rise = both / width;
         let off = |(x, y): &(f64, f64)| (y - mean_y - rise * (x - mean_x)).powi(2);

@@ -1,7 +1,7 @@
-//! Many updates in a fleet of real processes: the bytes and the CPU time of each, and the time until
-//! all nodes have the last one.
+//! Measures many updates in a fleet of real processes: the bytes and the CPU time per update, and
+//! the time until all nodes have the last update.
 //!
-//! The figures of an update include what the fleet uses meanwhile anyway, which the row "idle" shows.
+//! The figures per update include the fleet's background usage, which the row "idle" shows.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -42,15 +42,15 @@ pub(crate) struct UpdatesArguments {
 struct Fleet {
     orchestrator: Process,
     client: Client,
-    /// In front of the orchestrator: for the nodes whose streams keep working, and for the others.
+    /// The gates in front of the orchestrator. The first is for nodes whose streams keep working,
+    /// and the second for nodes whose streams stall.
     gates: [Gate; 2],
-    /// With their peer ports.
+    /// The nodes, each with its peer port.
     nodes: Vec<(Peer, SocketAddr)>,
     rules: usize,
     updates: usize,
 }
 
-/// Runs and prints the measurement.
 pub(super) async fn run(
     arguments: &UpdatesArguments,
     rules: usize,
@@ -66,6 +66,7 @@ pub(super) async fn run(
     say!(
         "streams  updates/s    kB in   kB out   CPU ms   kB to peers   CPU ms   converged after ms"
     );
+
     for streams in ["healthy", "stalled", "none"] {
         match streams {
             "stalled" => fleet.gates[1].silence(true),
@@ -75,11 +76,13 @@ pub(super) async fn run(
             }
             _ => {}
         }
+
         tokio::time::sleep(SETTLING).await;
         for rate in std::iter::once(0).chain(arguments.rates.iter().copied()) {
             say!("{streams:8} {}", fleet.measure(rate, arguments.seconds).await?);
         }
     }
+
     say!("load {} at the end", load());
     Ok(())
 }
@@ -98,6 +101,7 @@ impl Fleet {
             .args(["--http-listen", &dashboard.to_string(), "--data"])
             .arg(directory.join("store"));
         let orchestrator = Process::start("the orchestrator", command, directory)?;
+
         let is_ready =
             http::Clients::new(dashboard, &http::Requests::get("localhost", "/readyz", None));
         orchestrator.answers(&is_ready).await?;
@@ -107,10 +111,12 @@ impl Fleet {
             &(0..rules).map(|it| format!("---\n{}\n", rule(it, 0))).collect::<Vec<_>>(),
         )
         .await?;
+
         let gates = [
             Gate::start(open, grpc.to_string()).await?,
             Gate::start(stalled, grpc.to_string()).await?,
         ];
+
         let mut nodes = Vec::new();
         for number in 0..arguments.nodes.unwrap_or_default() {
             let url = format!("http://{}", if number % 5 == 0 { open } else { stalled });
@@ -122,18 +128,21 @@ impl Fleet {
             node.process.answers(&is_ready).await?;
             nodes.push((node, port));
         }
-        // New nodes look for neighbours more often.
+
+        // New nodes look for neighbours more often, which would distort the measurement.
         tokio::time::sleep(SETTLING * 4).await;
         Ok(Fleet { orchestrator, client, gates, nodes, rules, updates: 0 })
     }
 
-    /// One row of the table.
+    /// Measures updates at `rate`, and returns a row of the table. A rate of 0 measures the idle
+    /// fleet.
     async fn measure(&mut self, rate: u32, seconds: u32) -> Result<String, AnyError> {
         let (before, begun) = (self.used().await?, Instant::now());
         let updates = self.update(rate, Duration::from_secs(seconds.into())).await?;
         let written = Instant::now();
         self.converge().await?;
         let converged = written.elapsed().as_secs_f64() * 1e3;
+
         tokio::time::sleep_until((begun + Duration::from_secs(seconds.into())).into()).await;
         let (after, lasted) = (self.used().await?, begun.elapsed().as_secs_f64());
         let count = if rate == 0 { lasted } else { updates as f64 };
@@ -141,13 +150,14 @@ impl Fleet {
             std::array::from_fn(|at| (after[at] - before[at]) / count);
         let figures = format!("{received:8.2} {sent:8.2} {cpu:8.2} {to_peers:13.2} {node_cpu:8.2}");
         let achieved = count / written.duration_since(begun).as_secs_f64().max(seconds.into());
+
         Ok(match rate {
             0 => format!("{:>9} {figures}", "idle"),
             _ => format!("{achieved:9.0} {figures} {converged:20.0}"),
         })
     }
 
-    /// The figures of a row so far, in kB and ms.
+    /// Returns the cumulative usage in kB and ms, in the order of the table's columns.
     async fn used(&self) -> Result<[f64; 5], AnyError> {
         let passed = |way: usize| self.gates.iter().map(|it| it.passed()[way] as f64).sum::<f64>();
         let (mut bytes, mut cpu, nodes) = (0.0, 0.0, self.nodes.len() as f64);
@@ -159,14 +169,17 @@ impl Fleet {
             let sent = sent.filter_map(|line| line.split_once("\"out\"} ")?.1.parse::<f64>().ok());
             bytes += sent.sum::<f64>();
         }
+
         let orchestrator = self.orchestrator.cpu_seconds() * 1e3;
         Ok([passed(0) / 1e3, passed(1) / 1e3, orchestrator, bytes / nodes / 1e3, cpu / nodes * 1e3])
     }
 
-    /// Writes at the orchestrator, or without one at the first node. Returns the number of updates.
+    /// Writes updates at the orchestrator, or at the first node once the orchestrator has stopped.
+    /// Returns the number of updates.
     async fn update(&mut self, rate: u32, lasting: Duration) -> Result<usize, AnyError> {
         let node = (!self.orchestrator.runs()).then_some(self.nodes[0].1);
         let (mut writes, begun, before) = (JoinSet::new(), Instant::now(), self.updates);
+
         for number in 0..u64::from(rate) * lasting.as_secs() {
             let due = Duration::from_secs_f64(number as f64 / f64::from(rate));
             tokio::time::sleep_until((begun + due).into()).await;
@@ -176,6 +189,7 @@ impl Fleet {
             if begun.elapsed() > lasting {
                 break;
             }
+
             self.updates += 1;
             let (client, rule) =
                 (self.client.clone(), rule(self.updates % self.rules, self.updates));
@@ -187,6 +201,7 @@ impl Fleet {
                 Ok::<_, AnyError>(())
             });
         }
+
         writes.join_all().await.into_iter().collect::<Result<(), _>>()?;
         Ok(self.updates - before)
     }
@@ -212,7 +227,7 @@ impl Fleet {
     }
 }
 
-/// The body of a successful response of a peer port.
+/// Sends a request to a peer port, and returns the body of a successful response.
 async fn exchange(
     at: SocketAddr,
     method: &str,
@@ -232,8 +247,8 @@ fn rule(number: usize, update: usize) -> String {
     json!({ format!("rule-{number}"): { "data": data } }).to_string()
 }
 
-/// Writes in progress at the most. They change different rules.
+/// The maximum number of concurrent writes. Each changes a different rule.
 const WRITERS: usize = 16;
-/// For the nodes to notice what has happened to their streams.
+/// The time that nodes need to notice a change in their streams.
 const SETTLING: Duration = Duration::from_secs(12);
 const PATIENCE: Duration = Duration::from_secs(120);

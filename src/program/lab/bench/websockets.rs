@@ -1,8 +1,8 @@
-//! WebSockets through a proxy: over a connection each, or as streams of a shared one over HTTP/2;
-//! and many that are held open.
+//! WebSocket clients for benchmarks. A WebSocket has its own connection, or is a stream of a shared
+//! HTTP/2 connection.
 //!
-//! Messages are whole frames (RFC 6455) with a mask of zeros, so that the origin can return the
-//! same bytes. No proxy looks into them.
+//! Messages are whole frames (RFC 6455) with a mask of zeros, so that the origin can echo the bytes
+//! unchanged. No proxy inspects the frames.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ use crate::lab::load::{AnyError, PATIENCE, connect, read_head};
 /// A client's side of a WebSocket.
 pub(super) struct WebSocket(Box<dyn Stream>);
 
-/// A connection of HTTP/2 over which WebSockets are streams (RFC 8441).
+/// An HTTP/2 connection that carries WebSockets as streams (RFC 8441).
 pub(super) struct Http2Connection {
     url: String,
     sender: http2::SendRequest<Empty<Bytes>>,
@@ -39,10 +39,12 @@ impl WebSocket {
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         );
         stream.write_all(request.as_bytes()).await?;
+
         // The server sends nothing before the first message, so these bytes are the response head.
         let mut head = Vec::new();
         read_head(&mut stream, &mut head).await?;
-        // What a server makes of this key (RFC 6455, section 1.3).
+
+        // This is the accept value for the sample key in RFC 6455, section 1.3.
         let accept = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
         let head = String::from_utf8_lossy(&head);
         if !head.starts_with("HTTP/1.1 101 ") || !head.contains(accept) {
@@ -51,12 +53,12 @@ impl WebSocket {
         Ok(WebSocket(stream))
     }
 
-    /// Says something, and has to hear the same; whether it did.
+    /// Sends a text message, and returns whether it was echoed.
     pub(super) async fn echo(&mut self, text: &str) -> bool {
         self.exchange(0x81, text.as_bytes()).await
     }
 
-    /// Takes leave as one should; whether the other side did, too.
+    /// Sends a close frame, and returns whether the server answered with one.
     pub(super) async fn close(mut self) -> bool {
         self.exchange(0x88, &1000_u16.to_be_bytes()).await
     }
@@ -71,18 +73,20 @@ impl WebSocket {
             self.0.read_exact(&mut heard).await?;
             Ok::<_, std::io::Error>(heard == frame)
         };
+
         matches!(tokio::time::timeout(PATIENCE, exchange).await, Ok(Ok(true)))
     }
 }
 
 impl Http2Connection {
-    /// Has had a response of any kind: before that it is unknown whether the server accepts
-    /// WebSockets.
+    /// Connects and completes one ordinary request. Until then, it is unknown whether the server
+    /// accepts WebSockets.
     pub(super) async fn connect(at: SocketAddr, host: &str) -> Result<Http2Connection, AnyError> {
         let stream = TokioIo::new(connect(&at.to_string(), None).await?);
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
-        // Ends with its sender and its streams.
+        // The task ends once the sender and all streams are dropped.
         background::spawn(connection);
+
         let url = format!("http://{host}/");
         sender.send_request(Request::builder().uri(&url).body(Empty::new())?).await?;
         Ok(Http2Connection { url, sender })
@@ -106,15 +110,15 @@ impl Http2Connection {
 /// Open WebSockets, which are closed when this is dropped.
 pub(super) struct HeldWebSockets {
     silent: Vec<WebSocket>,
-    /// A task for each that talks all the time; it ends when its WebSocket does.
+    /// A task for each WebSocket that sends messages continuously. A task ends with its WebSocket.
     talking: JoinSet<()>,
-    /// Milliseconds of their echoes.
+    /// The echo latencies of the `talking` WebSockets, in milliseconds.
     times: Arc<Mutex<Vec<f64>>>,
 }
 
 impl HeldWebSockets {
-    /// Opens so many with a connection each, and so many as streams of shared ones; the first few
-    /// talk all the time.
+    /// Opens `single` WebSockets with a connection each, and `shared` WebSockets as HTTP/2 streams.
+    /// The first `talking` WebSockets send messages continuously.
     pub(super) async fn open(
         at: SocketAddr,
         host: &str,
@@ -123,6 +127,7 @@ impl HeldWebSockets {
     ) -> Result<HeldWebSockets, AnyError> {
         let (mut silent, mut tasks, mut connection) = (Vec::new(), JoinSet::new(), None);
         let times = Arc::<Mutex<Vec<f64>>>::default();
+
         for number in 0..single + shared {
             let opened = async {
                 if number < single {
@@ -135,10 +140,12 @@ impl HeldWebSockets {
             };
             let fail = |why| format!("WebSocket {number} does not open: {why}");
             let mut socket = opened.await.map_err(fail)?;
+
             if number >= talking {
                 silent.push(socket);
                 continue;
             }
+
             let times = times.clone();
             tasks.spawn(async move {
                 loop {
@@ -152,10 +159,12 @@ impl HeldWebSockets {
                 }
             });
         }
+
         Ok(HeldWebSockets { silent, talking: tasks, times })
     }
 
-    /// Lets each send a message; how many got its echo. The others are dropped.
+    /// Sends a message on each silent WebSocket, and drops those without an echo. Returns the total
+    /// number of WebSockets that still work.
     pub(super) async fn echo_all(&mut self) -> usize {
         let mut groups = JoinSet::new();
         for _ in 0..self.silent.len().div_ceil(GROUP) {
@@ -170,14 +179,16 @@ impl HeldWebSockets {
                 well
             });
         }
+
         while let Some(Ok(well)) = groups.join_next().await {
             self.silent.extend(well);
         }
+
         while self.talking.try_join_next().is_some() {}
         self.silent.len() + self.talking.len()
     }
 
-    /// Milliseconds, sorted, of those that talk all the time, since this was asked last.
+    /// Takes the echo latencies since the last call, in milliseconds and sorted.
     pub(super) fn times(&self) -> Vec<f64> {
         let mut times = self.times.locked();
         let mut times = std::mem::take(&mut *times);
@@ -186,9 +197,9 @@ impl HeldWebSockets {
     }
 }
 
-/// How often those that talk do.
+/// The pause between the messages of a talking WebSocket.
 const EVERY: Duration = Duration::from_millis(100);
-/// WebSockets that send their message one after the other.
+/// The number of WebSockets that one task of `echo_all` checks in sequence.
 const GROUP: usize = 500;
-/// Streams over one connection; fewer than a node takes.
+/// The number of streams per HTTP/2 connection, which is below a node's limit.
 const STREAMS: usize = 100;

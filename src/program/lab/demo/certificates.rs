@@ -44,6 +44,7 @@ impl RelayAuthority {
             issued: WallTime(0),
             issuers: Vec::new(),
         };
+
         let own = self.authority.credentials(&identity, &[], LIFETIME).ok()?;
         Some(Arc::new(RelayCertificate(ControlTls::new(vec![self.key.public()], Some(own)).ok()?)))
     }

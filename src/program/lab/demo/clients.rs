@@ -1,7 +1,8 @@
 //! The demo's clients, and the simulated DNS with which they find a node.
 //!
-//! Like a DNS provider, it checks the `ready` rule of each node. Like real clients, they ask DNS again
-//! only when they have no open connection, so a drain moves them within a minute.
+//! Like a DNS provider, the simulated DNS checks the `ready` rule of each node. Like real clients,
+//! the demo's clients resolve again only when they have no open connection, so a drain moves them
+//! within a minute.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -25,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Entry {
     address: SocketAddr,
     tally: Arc<Tally>,
-    /// False while its `ready` rule answers 503.
+    /// False while the node's `ready` rule answers 503.
     is_ready: AtomicBool,
 }
 
@@ -33,19 +34,21 @@ pub(super) struct Entry {
 struct Clients {
     /// All nodes, the nearest first.
     nearest: Vec<Arc<Entry>>,
-    /// Kept connections, each with the index of its node in `nearest`.
+    /// Idle connections, each with the index of its node in `nearest`.
     idle: Mutex<Vec<(usize, Client)>>,
 }
 
 impl Entry {
-    /// Begins to check the node with this traffic port. `tally` counts the requests through it.
+    /// Starts the health check of the node with this traffic address. `tally` counts the node's
+    /// requests.
     pub(super) fn start(address: SocketAddr, tally: Arc<Tally>) -> Arc<Entry> {
         let entry = Arc::new(Entry { address, tally, is_ready: AtomicBool::new(true) });
         background::spawn(entry.clone().check());
         entry
     }
 
-    /// A killed node keeps its clients, so that `demo status` shows their failures.
+    /// Polls the node's `ready` rule. Connection errors are ignored, so a killed node keeps its
+    /// clients and `demo status` shows their failures.
     async fn check(self: Arc<Entry>) {
         let check = request("GET", READY_PATH, HOST, "");
         let mut client = Client::new(self.address.to_string(), None);
@@ -73,10 +76,11 @@ impl Clients {
         (self.nearest[index].tally.clone(), answered)
     }
 
-    /// A kept connection, or a new one to the node that DNS names.
+    /// Returns an idle connection, or a new connection to the node that DNS resolves to.
     async fn connection(&self) -> (usize, Client) {
         // If no node is ready, DNS answers as if all were.
         let resolved = self.nearest.iter().position(|it| it.is_ready.load(Relaxed)).unwrap_or(0);
+
         loop {
             let idle = self.idle.locked().pop();
             let Some((index, mut client)) = idle else { break };
@@ -86,6 +90,7 @@ impl Clients {
                 return (index, client);
             }
         }
+
         (resolved, Client::new(self.nearest[resolved].address.to_string(), None))
     }
 }

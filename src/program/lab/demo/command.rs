@@ -20,11 +20,11 @@ use crate::console::propagation::propagation_text;
 use crate::console::runtime::{Signals, control_runtime, wait_for};
 use crate::lab::gate;
 
-/// `tradewind demo …`.
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
     let control = Http::new(&format!("http://{}", arguments.control), None);
     let Some(command) = arguments.command else { return stage(&arguments) };
     let no_demo = |it: Failure| it.next("is a demo running? start one with `tradewind demo`");
+
     match command {
         DemoCommand::Target { listen, region, name } => target::alone(listen, &region, name),
         DemoCommand::Link { listen, to } => gate::alone(listen, to),
@@ -44,13 +44,15 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
     }
 }
 
-/// Starts the fleet and keeps it until a signal arrives, or checks it and ends.
+/// Starts the fleet, and runs it until a signal arrives. With `--check`, verifies the fleet and
+/// exits instead.
 ///
 /// A signal ends the process at once: nobody needs the data of a demo, so no node is shut down.
 fn stage(arguments: &DemoArguments) -> Result<(), Failure> {
     logs::begin("error");
     let directory = std::env::temp_dir().join(format!("tradewind-demo-{}", std::process::id()));
     let runtime = control_runtime(2)?;
+
     let ended = runtime.block_on(async {
         let mut signals = Signals::new()?;
         tokio::select! {
@@ -59,6 +61,7 @@ fn stage(arguments: &DemoArguments) -> Result<(), Failure> {
             ended = play(&directory, arguments) => ended,
         }
     });
+
     runtime.shutdown_background();
     remove(&directory);
     ended
@@ -68,26 +71,30 @@ async fn play(directory: &Path, arguments: &DemoArguments) -> Result<(), Failure
     let &DemoArguments { check, free_ports, rate, control, .. } = arguments;
     // Either rate takes about 40 % of one core in its build.
     let rate = rate.unwrap_or(if unoptimised_warning().is_some() { 10 } else { 100 });
+
     let begun = Instant::now();
     let addresses = if check || free_ports { Addresses::anywhere()? } else { Addresses::usual() };
     let fleet = Fleet::start(directory, addresses, rate).await?;
     let ready = fleet.reached(0, STEP_TIMEOUT).await;
+
     let banner = fleet.banner(begun.elapsed());
     let own = match control.to_string() {
         usual if usual == DEFAULT_CONTROL => String::new(),
         at => format!("--control {at} "),
     };
     say!("{}", banner.replace("tradewind demo ", &format!("tradewind demo {own}")));
+
     fleet.load();
     background::spawn(fleet.clone().warn());
     ready?;
+
     if check {
         return verify(&fleet).await;
     }
     control::serve(control, fleet).await
 }
 
-/// Disk threads may still write for a moment.
+/// Removes the demo's directory. Retries, because disk threads may still write for a moment.
 fn remove(directory: &Path) {
     for _ in 0..20 {
         let removed = std::fs::remove_dir_all(directory);
@@ -100,23 +107,26 @@ fn remove(directory: &Path) {
 
 /// Checks what the demo shows: steering, propagation, no failed request.
 async fn verify(fleet: &Fleet) -> Result<(), Failure> {
-    // A busy machine answers few requests, which says nothing about where they go.
+    // A busy machine may answer too few requests to show where they are routed.
     if !becomes_true(|| fleet.sent() >= ENOUGH).await {
         let failure = Failure::not_met(format!("only {} requests were answered", fleet.sent()));
         return Err(failure.next("raise --rate, or try again when the machine is less busy"));
     }
+
     let is_steered = becomes_true(|| fleet.local_share() >= 0.9).await;
     let share = 100.0 * fleet.local_share();
     say!("steering   {share:.0} % of requests are answered in their own region");
     if !is_steered {
         return Err(Failure::not_met("requests do not go to the nearest target"));
     }
+
     let client = Client::connect(&fleet.orchestrator_url(), None).await?;
     let text = "id: pushed\ndata:\n  match: { any: [{ path: { exact: /pushed } }] }\n  \
                 respond: { status: 200, body: pushed }\n";
     let applied = client.apply(&Write::all_of(text)?, false).await?;
     let revision = applied.position.map_or(0, |at| at.revision.0);
     say!("{}", propagation_text(&fleet.reached(revision, STEP_TIMEOUT).await?));
+
     let failures = fleet.failures();
     say!("failures   {failures} of {} requests", fleet.sent());
     let failed = || Failure::not_met(format!("{failures} requests failed"));
@@ -135,6 +145,7 @@ async fn becomes_true(claim: impl Fn() -> bool) -> bool {
 fn status_text(status: &Value) -> String {
     let empty = Vec::new();
     let list = |name: &str| status[name].as_array().unwrap_or(&empty);
+
     let nodes = list("nodes").iter().map(|node| {
         let targets = node["targets"].as_object().into_iter().flatten();
         let shares: Vec<String> =
@@ -148,6 +159,7 @@ fn status_text(status: &Value) -> String {
             shares.join(", "),
         ]
     });
+
     let heading = ["NODE", "STATE", "REQ/S", "FAILED", "P50", "ANSWERED BY (LAST 2 S)"];
     let mut text = output::table(&heading, nodes.collect());
     text.push_str(&format!(
@@ -156,6 +168,7 @@ fn status_text(status: &Value) -> String {
         status["sent"],
         status["failures"]
     ));
+
     if let Some(shortfall) = status["shortfall"].as_str() {
         text.push_str(&format!("\n{shortfall}"));
     }
@@ -166,7 +179,8 @@ fn status_text(status: &Value) -> String {
     text
 }
 
-/// Requests after which the shares of the targets are meaningful.
+/// The number of requests after which the shares of the targets are meaningful.
 const ENOUGH: u64 = 200;
-/// Ends a step that would hang. It is long, because a busy machine is no failure of the demo.
+/// The timeout for each step of the start and the check. It is long, so that a busy machine does
+/// not fail the demo.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);

@@ -17,22 +17,23 @@ use super::arguments::DemoCommand;
 use super::fleet::Fleet;
 use crate::console::failure::Failure;
 
-/// Serves the control port.
 pub(super) async fn serve(at: SocketAddr, fleet: Fleet) -> Result<(), Failure> {
     let listener = TcpListener::bind(at)
         .await
         .map_err(|error| Failure::failed(format!("the demo cannot listen on {at}: {error}")))?;
+
     let access = Access::new(Token::new(None), at.ip(), Vec::new());
     let router = Router::new()
         .route("/status", get(async |State(fleet): State<Fleet>| Json(fleet.status().await)))
         .route("/change", post(change))
         .layer(middleware::from_fn_with_state(access, check))
         .with_state(fleet);
+
     let served = axum::serve(listener, router).await;
     served.map_err(|error| Failure::failed(format!("the demo's control port failed: {error}")))
 }
 
-/// A web page must not stop nodes of a demo.
+/// Refuses cross-site requests, so that a web page cannot stop the nodes of a demo.
 async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
     match access.check_host(&request).and_then(|()| Access::check_post(&request)) {
         Ok(()) => next.run(request).await,

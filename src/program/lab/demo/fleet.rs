@@ -1,4 +1,4 @@
-//! The demo's fleet: its processes, their addresses, and the faults that are made.
+//! The demo's fleet: its processes, their addresses, and fault injection.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ use crate::lab::distances::Distances;
 use crate::lab::gate::Gate;
 use crate::lab::ports::free_ports;
 
-/// Where everything listens.
+/// The listen addresses of the demo.
 pub(super) struct Addresses {
     grpc: SocketAddr,
     http: SocketAddr,
@@ -38,11 +38,11 @@ pub(super) struct Addresses {
     traffic: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     targets: Vec<SocketAddr>,
-    /// One for each region, at its first node.
+    /// The relay address of each region, which belongs to the region's first node.
     relays: Vec<SocketAddr>,
 }
 
-/// The whole fleet; clones are handles to the same one.
+/// A shared handle to the demo's fleet.
 #[derive(Clone)]
 pub(super) struct Fleet(Arc<Inner>);
 
@@ -64,27 +64,30 @@ struct Member {
     tally: Arc<Tally>,
 }
 
-/// The site with compression, a password and a rate limit, which the containers have, too.
+/// A site with compression, a password and a rate limit. The demo in containers uses the same site.
 const SITE: &str = include_str!("../../../../docs/examples/demo-site.yaml");
-/// A rule with a cache, without its targets. They are all in the last region, far from most nodes.
+/// The beginning of a rule with a cache. Its targets are appended later, and are all in the last
+/// region, far from most nodes.
 const NEWS_RULE: &str = "- id: news
   data:
     match: { any: [{ path: { prefix: /news } }] }
     filters: [{ cache: {} }]
     targets:
 ";
-/// A rule without its targets, which other regions reach only over the relay of the last one.
+/// The beginning of a rule whose targets are in the last region, and are reached over that region's
+/// relay.
 const ORDERS_RULE: &str = "- id: orders
   data:
     match: { any: [{ path: { prefix: /orders } }] }
     targets:
 ";
-/// Regions, and the round trips between them.
 const REGIONS: [&str; 3] = ["fra", "iad", "sin"];
+/// The round-trip times between the regions, in milliseconds.
 const RTT: [(&str, &str, u64); 3] = [("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)];
 const NODES_PER_REGION: usize = 3;
 const TARGETS_PER_REGION: usize = 2;
-/// Until the load has reached its rate, and then some.
+/// How long after the start a low request rate can be reported. The load reaches its full rate well
+/// before then.
 const NOTICED: Duration = Duration::from_secs(15);
 const NODES: usize = REGIONS.len() * NODES_PER_REGION;
 const TARGETS: usize = REGIONS.len() * TARGETS_PER_REGION;
@@ -112,6 +115,7 @@ impl Addresses {
         let (nodes, targets) = others.split_at(2 * NODES);
         let (traffic, peers) = nodes.split_at(NODES);
         let (targets, relays) = targets.split_at(TARGETS);
+
         Addresses {
             grpc: all[0],
             http: all[1],
@@ -128,6 +132,7 @@ impl Addresses {
         for (a, b, ms) in RTT {
             distances.set(a, b, Duration::from_millis(ms));
         }
+
         for (all, each) in [(&self.targets, TARGETS_PER_REGION), (&self.peers, NODES_PER_REGION)] {
             for (index, at) in all.iter().enumerate() {
                 distances.set_region(&at.to_string(), REGIONS[index / each]);
@@ -136,6 +141,7 @@ impl Addresses {
         for at in self.gates.iter().chain([&self.grpc]) {
             distances.set_region(&at.to_string(), REGIONS[0]);
         }
+
         distances
     }
 
@@ -145,6 +151,7 @@ impl Addresses {
             let region = REGIONS[index / TARGETS_PER_REGION];
             text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
         }
+
         for (rule, via) in [(NEWS_RULE, ""), (ORDERS_RULE, ", via: region")] {
             text.push_str(rule);
             for at in &self.targets[TARGETS - TARGETS_PER_REGION..] {
@@ -154,6 +161,7 @@ impl Addresses {
                 ));
             }
         }
+
         let matching = format!("{{ any: [{{ path: {{ exact: {READY_PATH} }} }}] }}");
         text.push_str(&format!("- id: ready\n  data: {{ match: {matching}, ready: {{}} }}\n"));
         text + SITE
@@ -161,7 +169,7 @@ impl Addresses {
 }
 
 impl Fleet {
-    /// Starts everything: targets, orchestrator with rules, nodes, load.
+    /// Starts the targets, the orchestrator with its rules, and the nodes.
     pub(super) async fn start(
         directory: &Path,
         addresses: Addresses,
@@ -171,9 +179,11 @@ impl Fleet {
         for (index, at) in addresses.targets.iter().enumerate() {
             targets.push(Target::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await?);
         }
+
         let orchestrator = start_orchestrator(directory, &addresses).await?;
         let client = Client::connect(&format!("http://{}", addresses.grpc), None).await?;
         client.apply(&Write::all_of(&addresses.rules())?, false).await?;
+
         let links =
             Links::new(addresses.distances(), addresses.relays.iter().copied().zip(REGIONS));
         let authority = RelayAuthority::new(directory);
@@ -183,11 +193,13 @@ impl Fleet {
             let mut options = node_options(directory, &addresses, index, links.clone());
             let certify = |it: &RelayAuthority| it.certify(options.id.as_str(), &options.region);
             options.simulated_identity = authority.as_ref().and_then(certify);
+
             let started = Node::start(options.clone()).await;
             let fail = |error| Failure::failed(format!("a node cannot start: {error}"));
             let running = Mutex::new(Some(started.map_err(fail)?));
             nodes.push(Member { options, running, gate, tally: Arc::default() });
         }
+
         Ok(Fleet(Arc::new(Inner {
             addresses,
             directory: directory.to_path_buf(),
@@ -200,7 +212,8 @@ impl Fleet {
         })))
     }
 
-    /// Begins to send requests through every node, or through the next one while it is not ready.
+    /// Starts the clients of each node. They use the next nearest node while their own is not
+    /// ready.
     pub(super) fn load(&self) {
         let nodes = self.0.nodes.iter().zip(&self.0.addresses.traffic);
         let entries: Vec<_> =
@@ -211,7 +224,8 @@ impl Fleet {
         }
     }
 
-    /// Says once if the machine takes much less than it should, and not because it stood still.
+    /// Warns once if the machine cannot sustain the request rate. Two checks in a row must agree,
+    /// so that a brief stall is ignored.
     pub(super) async fn warn(self) {
         let mut before = None;
         loop {
@@ -225,19 +239,20 @@ impl Fleet {
         }
     }
 
-    /// What to know when the machine takes less than half of the requests.
+    /// Returns a warning if the machine handles less than half of the requested rate.
     fn shortfall(&self) -> Option<String> {
         let Inner { nodes, targets, rate, begun, .. } = &*self.0;
         let taken = nodes.iter().map(|node| node.tally.recent().count).sum::<usize>() / 2;
         let wanted = nodes.len() * *rate as usize;
-        // A target that was made slow may be the reason, too.
+
+        // A slowed target also lowers the rate, which is not the machine's fault.
         let is_slowed = targets.iter().any(|target| target.slowness() > 0);
         let is_little = !is_slowed && begun.elapsed() >= NOTICED && taken < wanted / 2;
         let what = format!("this machine takes only {taken} of {wanted} requests a second");
         is_little.then_some(what)
     }
 
-    /// Waits until every node has a revision in force; 0 is the newest.
+    /// Waits until `revision` is active at every node. Revision 0 means the newest revision.
     pub(super) async fn reached(
         &self,
         revision: u64,
@@ -245,6 +260,7 @@ impl Fleet {
     ) -> Result<Propagation, Failure> {
         let client = Client::connect(&self.orchestrator_url(), None).await?;
         let begun = Instant::now();
+
         loop {
             match client.propagation(revision, "").await {
                 Ok(state) if state.reached as usize == self.0.nodes.len() => return Ok(state),
@@ -259,7 +275,7 @@ impl Fleet {
         format!("http://{}", self.0.addresses.grpc)
     }
 
-    /// Of the last requests, those answered in the region of the node that they went through.
+    /// The share of recent requests that were answered by a target in the node's own region.
     pub(super) fn local_share(&self) -> f64 {
         let (mut local, mut all) = (0, 0);
         for node in &self.0.nodes {
@@ -271,6 +287,7 @@ impl Fleet {
             local += near.map(|(_, count)| count).sum::<usize>();
             all += recent.count;
         }
+
         local as f64 / all.max(1) as f64
     }
 
@@ -278,7 +295,7 @@ impl Fleet {
         self.0.nodes.iter().map(|node| node.tally.failed.load(Relaxed)).sum()
     }
 
-    /// Why one of them failed.
+    /// The reason for one of the failed requests. Empty if none has failed.
     pub(super) fn reason(&self) -> String {
         self.0.nodes.iter().find_map(|node| node.tally.why()).unwrap_or_default().to_string()
     }
@@ -287,7 +304,7 @@ impl Fleet {
         self.0.nodes.iter().map(|node| node.tally.sent.load(Relaxed)).sum()
     }
 
-    /// Makes a fault, or removes all; what was done.
+    /// Injects or removes faults, and returns a description of the change.
     pub(super) async fn change(&self, command: DemoCommand) -> Result<String, String> {
         Ok(match command {
             DemoCommand::Slow { target, by } => {
@@ -345,24 +362,26 @@ impl Fleet {
         find(&self.0.nodes, "node", name, |member| member.options.id.to_string())
     }
 
-    /// Starts a node again, maybe with nothing on its disk.
+    /// Restarts a node. With `empty_disk`, deletes its data first.
     async fn restart(&self, name: &str, empty_disk: bool) -> Result<(), String> {
         let member = self.member(name)?;
         let mut running = member.running.lock().await;
         if let Some(node) = running.take() {
             node.kill();
         }
+
         if empty_disk {
             // A thread of the killed node may still write.
             tokio::time::sleep(Duration::from_millis(100)).await;
             let data = &member.options.data;
             std::fs::remove_dir_all(data).map_err(|why| format!("{}: {why}", data.display()))?;
         }
+
         *running = Some(start_again(&member.options).await?);
         Ok(())
     }
 
-    /// Undoes everything that was done.
+    /// Removes all injected faults.
     async fn heal(&self) -> Result<(), String> {
         self.0.links.heal();
         for target in &self.0.targets {
@@ -370,12 +389,14 @@ impl Fleet {
             target.cut(false);
         }
         self.0.nodes.iter().for_each(|node| node.gate.silence(false));
+
         let mut orchestrator = self.0.orchestrator.lock().await;
         if orchestrator.is_none() {
             let started = start_orchestrator(&self.0.directory, &self.0.addresses).await;
             *orchestrator = Some(started.map_err(|failure| failure.to_string())?);
         }
         drop(orchestrator);
+
         for member in &self.0.nodes {
             if member.running.lock().await.is_none() {
                 self.restart(member.options.id.as_str(), false).await?;
@@ -384,7 +405,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Which targets answer through which node.
+    /// Builds the document for `demo status`, which shows the targets that answer through each
+    /// node.
     pub(super) async fn status(&self) -> Value {
         let mut nodes = Vec::new();
         for member in &self.0.nodes {
@@ -392,6 +414,7 @@ impl Fleet {
             let share = |count: usize| (100.0 * count as f64 / recent.count.max(1) as f64).round();
             let targets: BTreeMap<&String, f64> =
                 recent.by_target.iter().map(|(name, count)| (name, share(*count))).collect();
+
             let up = member.running.lock().await.is_some();
             nodes.push(json!({
                 "node": member.options.id.as_str(),
@@ -403,16 +426,19 @@ impl Fleet {
                 "targets": targets,
             }));
         }
+
         let is_silent = self.0.nodes.iter().all(|node| node.gate.is_silent());
         let orchestrator = match (self.0.orchestrator.lock().await.is_some(), is_silent) {
             (false, _) => "cut",
             (true, true) => "silent",
             (true, false) => "up",
         };
+
         let slowed = self.0.targets.iter().filter(|target| target.slowness() > 0);
         let addresses = &self.0.addresses;
         let texts =
             |list: &[SocketAddr]| list.iter().map(SocketAddr::to_string).collect::<Vec<_>>();
+
         json!({
             "addresses": {
                 "orchestrator": addresses.grpc.to_string(),
@@ -439,6 +465,7 @@ impl Fleet {
             (Some(first), Some(last)) => format!("{first} to {}", last.port()),
             _ => String::new(),
         };
+
         let words = [
             ("{nodes}", self.0.nodes.len().to_string()),
             ("{regions}", REGIONS.len().to_string()),
@@ -454,13 +481,14 @@ impl Fleet {
             ("{peer}", addresses.peers[0].to_string()),
             ("{target}", addresses.targets[0].to_string()),
         ];
+
         let banner = include_str!("banner.txt").to_string();
         words.iter().fold(banner, |text, (name, word)| text.replace(name, word))
     }
 }
 
-/// The indexes of all nodes, the nearest to one node first. The nodes of a region each begin with another
-/// node of the next region, so that its load is spread.
+/// Returns the indexes of all nodes, sorted by distance from the node `home`. Each node of a region
+/// prefers a different node of the next region, which spreads the load.
 fn by_distance_from(home: usize) -> Vec<usize> {
     let own = REGIONS[home / NODES_PER_REGION];
     let mut nodes: Vec<usize> = (0..NODES).collect();
@@ -484,6 +512,7 @@ fn node_options(
         index.is_multiple_of(NODES_PER_REGION).then(|| addresses.relays[index / NODES_PER_REGION]);
     let first = addresses.peers[0];
     let seeds = if index == 0 { addresses.peers[1..2].to_vec() } else { vec![first] };
+
     NodeOptions {
         control_certificates: None,
         release: RELEASE,
@@ -508,7 +537,7 @@ fn node_options(
         trusted: Vec::new(),
         token: None,
         peer_auth: None,
-        // For `tradewind tap`.
+        // `tradewind tap` needs an access log, even one that is not written.
         access_log: AccessLog::unwritten().ok().map(Arc::new),
         joined: None,
         allow_targets: Vec::new(),
@@ -520,7 +549,7 @@ fn node_options(
     }
 }
 
-/// The one with this name; or which ones there are.
+/// Finds an item by name. The error lists the known names.
 fn find<'a, T>(
     all: &'a [T],
     kind: &str,
@@ -533,7 +562,7 @@ fn find<'a, T>(
     })
 }
 
-/// Retries, because the ports and the disk of a killed node are in use for a moment.
+/// Starts a node that was killed. Retries, because its ports and its disk stay in use for a moment.
 async fn start_again(options: &NodeOptions) -> Result<Node, String> {
     let mut last = String::new();
     for _ in 0..50 {

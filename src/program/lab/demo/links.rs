@@ -9,14 +9,14 @@ use tradewind_model::lock::Locked;
 
 use crate::lab::distances::Distances;
 
-/// What is sent over a cut link arrives after this time, so its connection is lost for good.
+/// The delay of a cut link. It is so long that connections over the link are lost for good.
 const NEVER: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) struct Links {
     distances: Distances,
     /// The address and the region of each relay.
     relays: Vec<(String, &'static str)>,
-    /// Pairs of regions, in both orders.
+    /// The cut links, as pairs of regions in both orders.
     cut: Mutex<BTreeSet<(String, String)>>,
 }
 
@@ -30,7 +30,7 @@ impl Links {
         Arc::new(Links { distances, relays, cut: Mutex::default() })
     }
 
-    /// Cuts the link that a text such as `fra-sin` names; false if it names none.
+    /// Cuts the link with a name such as `fra-sin`. Returns false if there is no such link.
     pub(super) fn cut(&self, name: &str) -> bool {
         let is_region = |name: &str| self.relays.iter().any(|(_, region)| *region == name);
         let pair = name.split_once('-').filter(|(a, b)| a != b && is_region(a) && is_region(b));

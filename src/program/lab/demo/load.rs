@@ -21,18 +21,18 @@ pub(super) struct Tally {
     pub(super) sent: AtomicU64,
     pub(super) failed: AtomicU64,
     recent: Mutex<VecDeque<Sample>>,
-    /// Why the first one failed.
+    /// The reason for the first failure.
     why: OnceLock<String>,
 }
 
 struct Sample {
     at: Instant,
     took: Duration,
-    /// None when it failed.
+    /// The target that answered, or `None` if the request failed.
     target: Option<String>,
 }
 
-/// The last two seconds.
+/// The results of the last two seconds.
 pub(super) struct Recent {
     pub(super) count: usize,
     pub(super) failed: usize,
@@ -47,6 +47,7 @@ impl Tally {
             self.failed.fetch_add(1, Relaxed);
             self.why.get_or_init(|| format!("{why} after {took:.1?}"));
         }
+
         let at = Instant::now();
         let mut recent = self.recent.locked();
         recent.push_back(Sample { at, took, target: answered.ok() });
@@ -55,7 +56,6 @@ impl Tally {
         }
     }
 
-    /// Why a request failed, if one did.
     pub(super) fn why(&self) -> Option<&str> {
         self.why.get().map(String::as_str)
     }
@@ -65,10 +65,12 @@ impl Tally {
         let fresh = || recent.iter().filter(|sample| sample.at.elapsed() <= WINDOW);
         let mut times: Vec<Duration> = fresh().map(|sample| sample.took).collect();
         times.sort();
+
         let mut by_target: BTreeMap<String, usize> = BTreeMap::new();
         for target in fresh().filter_map(|sample| sample.target.clone()) {
             *by_target.entry(target).or_default() += 1;
         }
+
         let p50 = times.get(times.len() / 2).copied().unwrap_or_default();
         let failed = times.len() - by_target.values().sum::<usize>();
         Recent { count: times.len(), failed, p50, by_target }
@@ -84,6 +86,7 @@ where
     if rate == 0 {
         return;
     }
+
     let arrivals = Arrivals::AtMost(rate.into());
     let load = Load { arrivals, connections: AT_ONCE, ..Load::default() };
     background::spawn(load.drive(move |number, _| {
@@ -92,7 +95,9 @@ where
             let begun = Instant::now();
             let (tally, answered) = sending.await;
             let took = begun.elapsed();
-            // Else the machine stood still, which says nothing about the node.
+
+            // A failure long after the timeout means that the machine stalled, which is not the
+            // node's fault.
             if answered.is_ok() || took < PATIENCE + WINDOW {
                 tally.note(took, answered);
             }
@@ -112,14 +117,16 @@ fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>) {
     });
 }
 
-/// `tradewind demo load`.
+/// Runs `tradewind demo load`.
 pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Failure> {
     if nodes.is_empty() {
         return Err(Failure::usage("--node URL is needed, once per node"));
     }
+
     logs::begin("info");
     run_control(async move {
         let mut signals = Signals::new()?;
+
         let mut tallies = Vec::new();
         for node in nodes {
             let url = node.trim_start_matches("http://");
@@ -129,11 +136,13 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Failu
             start(&at, &Requests::get(host, &format!("/{path}"), None), rate, tally.clone());
             tallies.push(tally);
         }
+
         loop {
             tokio::select! {
                 () = tokio::time::sleep(SAY_EVERY) => {}
                 () = signals.ended() => return Ok(()),
             }
+
             for (node, tally) in nodes.iter().zip(&tallies) {
                 let recent = tally.recent();
                 tracing::info!(
@@ -146,9 +155,9 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Failu
     })
 }
 
-/// What counts as recent.
+/// The period that `Tally::recent` covers.
 const WINDOW: Duration = Duration::from_secs(2);
-/// Requests at a time through a node: as many as there are at the usual rate where the nearest
+/// The maximum number of concurrent requests per node. It sustains the default rate if the nearest
 /// target takes 300 ms.
 const AT_ONCE: usize = 32;
 /// The interval of log lines of `tradewind demo load`.

@@ -24,21 +24,21 @@ use crate::console::failure::Failure;
 use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
-/// A running target. It ends with its process.
+/// A demo target, which runs until the process ends.
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) address: SocketAddr,
     pub(super) region: String,
-    /// What its responses call it.
+    /// The name that appears in the target's responses.
     name: String,
     /// Milliseconds added to every answer.
     slowness: Arc<AtomicU64>,
-    /// Whether it refuses connections, as if its process had ended.
+    /// Whether the target refuses connections, as if its process had ended.
     is_cut: Arc<watch::Sender<bool>>,
 }
 
 impl Target {
-    /// Without a name it is called by its address.
+    /// Starts a target. Its name defaults to its address.
     pub(super) async fn start(
         listen: SocketAddr,
         region: &str,
@@ -50,6 +50,7 @@ impl Target {
         os::check_port_is_free(listen).map_err(fail)?;
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
         let address = listener.local_addr().map_err(fail)?;
+
         let (slowness, is_cut) = (Arc::new(AtomicU64::new(0)), Arc::new(watch::Sender::new(false)));
         let name = name.unwrap_or_else(|| address.to_string());
         let target = Target { address, region: region.to_string(), name, slowness, is_cut };
@@ -82,6 +83,7 @@ async fn serve(mut listener: TcpListener, target: Target) {
             listener = listen_again(target.address, &mut is_cut).await;
             continue;
         };
+
         let (target, mut is_cut) = (target.clone(), is_cut.clone());
         background::spawn(async move {
             let service = service_fn(move |request| answer(target.clone(), request));
@@ -115,6 +117,7 @@ async fn answer(
     if request.uri().path() == "/readyz" {
         return Ok(Response::new(Full::new(Bytes::from_static(b"ready\n"))));
     }
+
     let added = target.slowness();
     tokio::time::sleep(Duration::from_millis(2 + added)).await;
     if request.uri().path() == "/catalog" {
@@ -123,6 +126,7 @@ async fn answer(
     if request.uri().path().starts_with("/news") {
         return Ok(news(&target));
     }
+
     let header = |name: &str| {
         let value = request.headers().get(name).and_then(|value| value.to_str().ok());
         value.unwrap_or("-").to_string()
@@ -136,7 +140,7 @@ async fn answer(
     Ok(json_response(&target, &body))
 }
 
-/// A response that caches may store. Each one that a target makes has a new edition.
+/// Builds a cacheable response. Each call produces a new edition number.
 fn news(target: &Target) -> Response<Full<Bytes>> {
     static EDITIONS: AtomicU64 = AtomicU64::new(1);
     let edition = EDITIONS.fetch_add(1, Relaxed);
@@ -166,7 +170,7 @@ fn json_response(target: &Target, body: &serde_json::Value) -> Response<Full<Byt
 /// The response header with the name of the target.
 pub(super) const TARGET_HEADER: &str = "x-demo-target";
 
-/// `tradewind demo target`.
+/// Runs `tradewind demo target`.
 pub(super) fn alone(listen: SocketAddr, region: &str, name: Option<String>) -> Result<(), Failure> {
     logs::begin("info");
     run_control(async move {

@@ -1,8 +1,8 @@
-//! A second node that starts with the latencies of its peer, or with none.
+//! Measures the cold start of a second node, with and without latencies from a peer.
 //!
-//! The first node has traffic all the time. The second one starts beside it, in front of the same
-//! targets; its first requests are compared with its own mean once it is settled. So few requests
-//! scatter by a tenth; several second nodes start at a time, each in a world of its own.
+//! The first node has traffic throughout. The second node starts in front of the same targets, and
+//! its first requests are compared with its own mean after it has settled. The mean of so few
+//! requests varies by 10 %, so several independent setups run at the same time.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,18 +18,18 @@ use crate::lab::bench::peers::Peer;
 use crate::lab::bench::statistics::mean;
 use crate::lab::load::{AnyError, Clients, Sample};
 
-/// What came of one cold start.
+/// The results of one cold start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cold {
     pub(super) with_peer: bool,
-    /// Mean of the first requests, in milliseconds.
+    /// The mean latency of the first requests, in milliseconds.
     pub(super) first: f64,
-    /// Mean of those after it had settled.
+    /// The mean latency after the node has settled, in milliseconds.
     pub(super) settled: f64,
     pub(super) errors: usize,
 }
 
-/// A world: its targets, the node that knows them, and where that one's operators reach it.
+/// One independent setup: its targets, its first node, and that node's peer port.
 struct World {
     plan: Plan,
     directory: PathBuf,
@@ -38,15 +38,16 @@ struct World {
     control: SocketAddr,
 }
 
-/// `PAIRS` cold starts with a peer and as many without, all at the same time. The two of a pair
-/// have the same seed.
+/// Runs `PAIRS` cold starts with a peer and as many without, all at the same time. Both starts of a
+/// pair use the same seed.
 pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyError> {
-    // All ports are chosen before any connection is opened, which may use one of them.
+    // All ports are bound first, because an outgoing connection could otherwise take one of them.
     let mut opened = Vec::new();
     for number in 0..2 * PAIRS {
         let seed = plan.seed.wrapping_mul(PAIRS).wrapping_add(number / 2);
         opened.push((Plan { seed, ..plan.clone() }, Target::all(seed).await?));
     }
+
     let mut worlds = Vec::new();
     for (number, (plan, targets)) in opened.into_iter().enumerate() {
         let directory = directory.join(number.to_string());
@@ -55,30 +56,36 @@ pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyE
         first.process.answers(&Clients::new(first.at, &requests())).await?;
         worlds.push(World { plan, directory, targets, first, control });
     }
+
     let start = |(number, world)| background::spawn(one(world, number % 2 == 0));
     let starting: Vec<_> = worlds.into_iter().enumerate().map(start).collect();
-    // The processes end after all measurements.
+
+    // The nodes are kept running until all measurements have finished.
     let (mut starts, mut ended) = (Vec::new(), Vec::new());
     for start in starting {
         let (cold, nodes) = start.await??;
         ended.push(nodes);
         starts.push(cold);
     }
+
     Ok(starts)
 }
 
-/// What came of one, and its two nodes, which run on.
+/// Measures one cold start. Also returns both nodes, which keep running.
 async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyError> {
     let World { plan, directory, targets, first, control } = world;
-    // From the second one's first request on each node has half of the traffic: the targets have as
-    // much to do as before.
+
+    // Once the second node has joined, each node gets half of the traffic, so the load on the
+    // targets stays the same.
     let rate = plan.rate * SHARE;
     let (joined, after) = (WARM_UP + JOINING, SETTLING + plan.lasting);
     let (begun, clients) = (Instant::now(), Clients::new(first.at, &requests()));
+
     let known = async {
         load(rate, joined, plan.seed).measure(clients.clone()).await;
         load(rate / 2.0, after, !plan.seed).measure(clients.clone()).await;
     };
+
     let second = async {
         tokio::time::sleep_until((begun + WARM_UP).into()).await;
         let seed = with_peer.then_some(control);
@@ -86,7 +93,9 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
             plan.ours.start(&directory.join("second"), &targets, OwnNode::DEFAULT, seed)?;
         let node = Http::new(&format!("http://{control}"), None);
         tokio::time::sleep_until((begun + joined).into()).await;
-        // Else the comparison would be of nothing. A slow machine needs longer than `JOINING`.
+
+        // The comparison is only valid if the node knows latencies exactly when it has a peer. A
+        // slow machine needs longer than `JOINING` for that.
         let knows = async || {
             let info = node.get("/v1/latency-info").await.ok()?;
             Some(!info["targets"].as_object()?.is_empty())
@@ -97,12 +106,15 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        // Its clients come at other times than the first one's.
+
+        // A different seed gives the second node its own arrival times.
         let load = load(rate / 2.0, after, plan.seed ^ 0x5eed);
         Ok::<_, AnyError>((load.measure(Clients::new(second.at, &requests())).await, second))
     };
+
     let ((), second) = tokio::join!(known, second);
     let (outcome, second) = second?;
+
     let times = |samples: &[Sample]| {
         let good = samples.iter().filter(|sample| sample.good);
         mean(&good.map(|sample| sample.ms).collect::<Vec<f64>>())
@@ -118,16 +130,17 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
     Ok((cold, [first, second]))
 }
 
-/// Of the requests a second of the other scenarios: little enough that two nodes, of which neither
-/// sees the other's queues, do not get into each other's way. What counts here is what is known.
+/// The request rate of a cold start, as a share of the rate in other scenarios. It is low enough
+/// that two nodes do not interfere, although neither sees the other's queues. Only their knowledge
+/// of latencies then matters.
 pub(super) const SHARE: f64 = 0.4;
-/// Starts of a kind at a time: with the others' share of the traffic, as many requests a second
-/// altogether as three proxies have in the other scenarios.
+/// The number of concurrent cold starts of each kind. Together they get about as many requests as
+/// three proxies do in the other scenarios.
 const PAIRS: u64 = 4;
-/// Requests that count as the first ones.
+/// The number of requests that are measured as the cold phase.
 pub(super) const FIRST: usize = 50;
-/// From the second node's start until its traffic comes: as long as a load balancer needs to see
-/// that it is ready, for the node with a peer and the one without.
+/// The time from the second node's start to its first request, with or without a peer. A load
+/// balancer needs about this long to see that the node is ready.
 const JOINING: Duration = Duration::from_secs(3);
-/// From its first request until it counts as settled.
+/// The time from the second node's first request until it is considered settled.
 const SETTLING: Duration = Duration::from_secs(5);

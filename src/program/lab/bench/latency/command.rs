@@ -46,39 +46,45 @@ pub(crate) struct LatencyArguments {
     json: Option<PathBuf>,
 }
 
-/// Runs and prints everything.
 pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result<(), AnyError> {
     if !(1.0..=5_000.0).contains(&arguments.rate) || arguments.runs == 0 || arguments.seconds < 5 {
         let need = "--rate is from 1 to 5000, --runs at least 1, --seconds at least 5";
         return Err(Failure::usage(need).into());
     }
+
     let LatencyArguments { scenario, runs, seconds, rate, seed, distance, .. } = arguments;
     let scenarios = if scenario.is_empty() { Scenario::value_variants() } else { &scenario };
     if arguments.references && scenarios.iter().all(|scenario| *scenario == Scenario::Cold) {
         eprintln!("warning: --references has no effect on --scenario cold");
     }
+
     let ours = NodeSetup { program: arguments.program, distance };
     let contenders = Contender::all(arguments.references, &ours)?;
     let plan = Plan { ours, rate, lasting: Duration::from_secs(seconds), seed };
+
     let save = |results: &[Value]| {
         let Some(path) = &arguments.json else { return Ok(()) };
         let all = json!({ "runs": runs, "seconds": seconds, "rate": rate, "seed": seed, "scenarios": results });
         std::fs::write(path, format!("{all:#}\n"))
             .map_err(|error| format!("cannot write {}: {error}", path.display()))
     };
-    // A wrong path is reported before the measurements.
+
+    // Saving now reports a wrong path before the measurements begin.
     let mut results = Vec::new();
     save(&results)?;
+
     let workloads: Vec<_> = scenarios.iter().copied().filter_map(Workload::of).collect();
     if !workloads.is_empty() {
         results.extend(with_pods(&workloads, &contenders, &plan, runs, directory).await?);
         save(&results)?;
     }
+
     let others: Vec<_> =
         scenarios.iter().copied().filter(|it| Workload::of(*it).is_none()).collect();
     if !others.is_empty() {
         results.extend(at_distances(&others, &contenders, &plan, runs, directory).await?);
     }
+
     Ok(save(&results)?)
 }
 
@@ -98,6 +104,7 @@ async fn with_pods(
         workload::WARM_UP.as_secs(),
         (plan.lasting * workload::DURATION_FACTOR).as_secs()
     );
+
     let (before, mut results) = (load(), Vec::new());
     let mut all = vec![Vec::new(); workloads.len() * contenders.len()];
     for number in 0..runs {
@@ -106,11 +113,13 @@ async fn with_pods(
         let ended = workload::run(workloads, contenders, &plan, &own).await?;
         all.iter_mut().zip(ended).for_each(|(runs, run)| runs.push(run));
     }
+
     for (Workload { scenario, .. }, all) in workloads.iter().zip(all.chunks(contenders.len())) {
         heading(*scenario, runs, &before);
         report::scenario(*scenario, contenders, all);
         results.push(report::json(*scenario, contenders, all));
     }
+
     Ok(results)
 }
 
@@ -136,6 +145,7 @@ async fn at_distances(
         (from - WARM_UP).as_secs_f64(),
         (to - WARM_UP).as_secs_f64()
     );
+
     let mut results = Vec::new();
     for scenario in scenarios {
         let (before, mut starts) = (load(), Vec::new());
@@ -147,9 +157,11 @@ async fn at_distances(
                 starts.extend(cold::run(&plan, &own).await?);
                 continue;
             }
+
             let ended = scenario::run(*scenario, contenders, &plan, &own).await?;
             all.iter_mut().zip(ended).for_each(|(runs, run)| runs.push(run));
         }
+
         heading(*scenario, runs, &before);
         if *scenario == Scenario::Cold {
             report::cold(&starts);
@@ -158,6 +170,7 @@ async fn at_distances(
             results.push(report::json(*scenario, contenders, &all));
         }
     }
+
     Ok(results)
 }
 

@@ -1,7 +1,8 @@
-//! `tradewind bench latency`: what choosing by latency is worth, with real processes.
+//! `tradewind bench latency`: measures the benefit of latency-based balancing, with real processes.
 //!
-//! Eight targets at different distances, or eight pods nearby, all served by this process; each
-//! proxy has eight of its own, and clients that come when they are due. Read in this order:
+//! This process serves eight targets at different distances, or eight nearby pods, for each proxy.
+//! Clients send their requests on a schedule, regardless of responses. The modules are listed in
+//! reading order.
 
 mod pods;
 mod proxies;

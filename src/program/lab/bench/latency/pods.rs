@@ -30,13 +30,13 @@ use super::targets::SIZE;
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;
 
-/// What the pods of one proxy share.
+/// The state that the pods behind one proxy share.
 pub(super) struct Application {
     scenario: Scenario,
     rng: Mutex<SmallRng>,
-    /// The end of the warm-up, before which nothing goes wrong.
+    /// The end of the warm-up. No fault is injected before this time.
     pub(super) measured_from: OnceLock<Instant>,
-    /// The requests since then, without health checks.
+    /// The number of requests since the warm-up, excluding health checks.
     pub(super) received: AtomicUsize,
 }
 
@@ -60,6 +60,7 @@ pub(super) async fn start(
         measured_from: OnceLock::new(),
         received: AtomicUsize::new(0),
     });
+
     let mut addresses = Vec::new();
     for number in 0..PODS {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -68,6 +69,7 @@ pub(super) async fn start(
             Pod { application: application.clone(), number, workers: Semaphore::new(workers) };
         background::spawn(Arc::new(pod).listen(listener));
     }
+
     Ok((application, addresses))
 }
 
@@ -110,10 +112,12 @@ impl Pod {
         let (tx, rx) = mpsc::channel(1);
         let mut response = Response::new(StreamBody::new(ReceiverStream::new(rx)));
         response.headers_mut().insert(CONTENT_LENGTH, SIZE.into());
+
         let path = request.uri().path();
         if path != "/health" && application.measured_for().is_some() {
             application.received.fetch_add(1, Relaxed);
         }
+
         let work = match path {
             "/health" => None,
             REPORT_PATH => Some(REPORT_TIME),
@@ -123,6 +127,7 @@ impl Pod {
             }
             _ => Some(application.page_time()),
         };
+
         let working = background::spawn(async move {
             self.pause().await;
             if let Some(time) = work {
@@ -130,9 +135,11 @@ impl Pod {
                 sleep(time).await;
                 self.pause().await;
             }
-            // The proxy may have left.
+
+            // The proxy may have disconnected.
             let _ = tx.try_send(Ok(Frame::data(Bytes::from_static(&[b'x'; SIZE]))));
         });
+
         if application.scenario != Scenario::Streams {
             working.await?;
         }

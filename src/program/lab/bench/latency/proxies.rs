@@ -1,7 +1,7 @@
 //! The proxies that are compared, in front of eight targets each.
 //!
-//! The others' configurations are the files beside this one. What requests may take and how often
-//! they are tried is the same for all; what to do about a target in trouble is each one's own.
+//! The configurations of the other proxies are the TOML files in this folder. All proxies have the
+//! same timeouts and number of attempts, but each has its own way to handle a faulty target.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,17 +22,17 @@ pub(super) enum Distance {
     Target,
 }
 
-/// A proxy that takes part.
+/// A proxy in the comparison.
 pub(super) enum Contender {
     OwnNode(OwnNode),
-    /// Another one, with the text of its description.
+    /// Another proxy, with the TOML text of its description.
     Other {
         name: String,
         text: &'static str,
     },
 }
 
-/// This program, with the settings that are compared.
+/// A Tradewind node, with the settings that are compared.
 #[derive(Clone, Copy)]
 pub(super) struct OwnNode {
     name: &'static str,
@@ -40,7 +40,7 @@ pub(super) struct OwnNode {
     hedges: bool,
 }
 
-/// How nodes of ours are started.
+/// How Tradewind nodes are started.
 #[derive(Clone, Debug)]
 pub(super) struct NodeSetup {
     pub(super) program: Option<PathBuf>,
@@ -48,22 +48,25 @@ pub(super) struct NodeSetup {
 }
 
 impl Contender {
-    /// Our node first, and the installed ones of the other proxies.
+    /// Returns the Tradewind nodes and the other installed proxies. The default node comes first.
     pub(super) fn all(references: bool, ours: &NodeSetup) -> Result<Vec<Contender>, AnyError> {
         let hedged = OwnNode { name: "tradewind-hedged", hedges: true, ..OwnNode::DEFAULT };
         let mut all = vec![Contender::OwnNode(OwnNode::DEFAULT)];
         if ours.knows_hedging() {
             all.push(Contender::OwnNode(hedged));
         }
+
         for text in OTHERS {
             let installed = Description::installed(vec![describe(text, PER_TRY)?]).pop();
             all.extend(installed.map(|it| Contender::Other { name: it.name, text }));
         }
+
         if references {
             for policy in ["least_requests", "round_robin"] {
                 all.push(Contender::OwnNode(OwnNode { name: policy, policy, hedges: false }));
             }
         }
+
         Ok(all)
     }
 
@@ -74,7 +77,7 @@ impl Contender {
         }
     }
 
-    /// Starts it, with a folder of its own below `directory`.
+    /// Starts the proxy in front of `targets`, with its own folder below `directory`.
     pub(super) fn start(
         &self,
         directory: &Path,
@@ -92,7 +95,7 @@ impl Contender {
         }
     }
 
-    /// The same for pods.
+    /// Starts the proxy in front of `pods`, with its own folder below `directory`.
     pub(super) fn start_for_pods(
         &self,
         directory: &Path,
@@ -115,7 +118,8 @@ impl OwnNode {
     pub(super) const DEFAULT: OwnNode =
         OwnNode { name: "tradewind", policy: "latency", hedges: false };
 
-    /// Its defaults, but for what all proxies have in common.
+    /// Builds the node's rule. It has the timeouts and retries that all proxies share, and
+    /// otherwise the defaults.
     fn rule(self, targets: &[SocketAddr], per_try: &str) -> String {
         let hedge = if self.hedges { ", hedge: true" } else { "" };
         let settings = format!(
@@ -128,7 +132,8 @@ impl OwnNode {
 }
 
 impl NodeSetup {
-    /// Another build may be older than `retry.hedge`, and would not start with it.
+    /// Whether the program supports `retry.hedge`. An older build would not start with that
+    /// setting.
     fn knows_hedging(&self) -> bool {
         self.program.as_ref().is_none_or(|program| {
             let schema = Command::new(program).arg("schema").output();
@@ -136,8 +141,8 @@ impl NodeSetup {
         })
     }
 
-    /// A node in front of these targets; it, and where its operators reach it. `seed` is the peer
-    /// port of another one.
+    /// Starts a node in front of `targets`, and returns it with the address of its peer port.
+    /// `seed` is the peer port of another node.
     pub(super) fn start(
         &self,
         directory: &Path,
@@ -149,15 +154,18 @@ impl NodeSetup {
         let address = |target: &Target| if at_node { target.near } else { target.far };
         let addresses: Vec<SocketAddr> = targets.iter().map(address).collect();
         let rule = node.rule(&addresses, PER_TRY);
+
         std::fs::create_dir_all(directory)?;
         let file = directory.join("distances.toml");
         std::fs::write(&file, distances(&addresses))?;
+
         let (file, seed) = (file.display().to_string(), seed.map(|seed| format!("http://{seed}")));
         let mut settings = NODE_FLAGS.to_vec();
         if at_node {
             settings.extend(["--simulate", &file]);
         }
         settings.extend(seed.iter().flat_map(|seed| ["--seed", seed]));
+
         Peer::node(self.program.as_deref(), directory, &rule, &settings)
     }
 }
@@ -166,7 +174,8 @@ fn describe(text: &str, per_try: &str) -> Result<Description, AnyError> {
     Description::parse(&text.replace("{per_try}", per_try), "a description of our own")
 }
 
-/// A node of ours is as far from its targets as they are from the other proxies.
+/// Builds the `--simulate` file, which gives a node the same distances to its targets as the other
+/// proxies have.
 fn distances(targets: &[SocketAddr]) -> String {
     let (mut rtt, mut regions) = ("[rtt]\n".to_string(), "[regions]\n".to_string());
     for (number, (at, ms)) in targets.iter().zip(ROUND_TRIPS_MS).enumerate() {
@@ -179,6 +188,8 @@ fn distances(targets: &[SocketAddr]) -> String {
 const OTHERS: [&str; 3] =
     [include_str!("nginx.toml"), include_str!("haproxy.toml"), include_str!("envoy.toml")];
 const NODE_FLAGS: [&str; 6] = ["--access-log", "off", "--drain-delay", "1ms", "--region", "here"];
-/// The timeout of an attempt. With pods it is that of the request, because reports and queues take seconds.
+/// The timeout of an attempt.
 const PER_TRY: &str = "2s";
+/// The timeout of an attempt with pods. It equals the request timeout, because reports and queues
+/// take seconds.
 const PER_TRY_OF_PODS: &str = "10s";

@@ -1,4 +1,4 @@
-//! What is printed: a table for each scenario, medians with the range of the runs.
+//! Prints a table for each scenario, with the median and the range of the runs.
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use super::targets::Fault;
 use crate::console::output::{say, table};
 use crate::lab::bench::statistics::{Spread, mean, standard_error};
 
-/// One scenario's runs, those of ours first.
+/// Prints the table of one scenario. The first entry of `all` has the runs of Tradewind.
 pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>]) {
     let troubled = scenario.fault() != Fault::None;
     let mut heading = vec![
@@ -27,13 +27,15 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
     if troubled {
         heading.extend(["SHARE %", "LEFT AFTER S", "BACK AFTER S"]);
     }
+
     let rows = contenders.iter().zip(all).map(|(contender, runs)| {
         let of = |figure: fn(&Run) -> f64| shown(runs.iter().map(figure), 1);
         let sum = |figure: fn(&Run) -> usize| runs.iter().map(figure).sum::<usize>();
-        // All ran at the same time: what disturbed one disturbed the others.
+        // Runs are compared in pairs, because simultaneous runs suffer the same disturbances.
         let below = |figure: fn(&Run) -> f64| {
             all[0].iter().zip(runs).filter(|(ours, other)| figure(ours) < figure(other)).count()
         };
+
         let mut row = vec![
             contender.name().to_string(),
             of(|run| run.mean),
@@ -50,6 +52,7 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
         }
         row
     });
+
     say!("{}", table(&heading, rows.collect()));
     if troubled {
         let left = LEFT * 100.0;
@@ -57,7 +60,8 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
     }
 }
 
-/// The same for programs: medians of the times and shares, and sums of the counts.
+/// Returns the results of one scenario as JSON: medians of the times and shares, and sums of the
+/// counts.
 pub(super) fn json(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>]) -> Value {
     let proxies = contenders.iter().zip(all).map(|(contender, runs)| {
         let median = |figure: fn(&Run) -> f64| Spread::of(runs.iter().map(figure)).middle;
@@ -72,11 +76,12 @@ pub(super) fn json(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>
             "failures": runs.iter().map(|run| run.errors).sum::<usize>(),
         })
     });
+
     let description = scenario.to_possible_value().and_then(|it| Some(it.get_help()?.to_string()));
     json!({ "name": scenario.name(), "description": description, "proxies": proxies.collect::<Vec<_>>() })
 }
 
-/// The cold starts.
+/// Prints the table of the cold starts.
 pub(super) fn cold(starts: &[Cold]) {
     let heading = ["PEER", "FIRST MS", "SETTLED MS", "RATIO", "MEAN RATIO", "ERRORS"];
     let rows = [("with", true), ("without", false)].map(|(name, with_peer)| {
@@ -91,6 +96,7 @@ pub(super) fn cold(starts: &[Cold]) {
             some().map(|start| start.errors).sum::<usize>().to_string(),
         ]
     });
+
     say!("{}", table(&heading, rows.to_vec()));
     let share = SHARE * 100.0;
     say!("FIRST: the mean of {FIRST} requests, at {share} % of the traffic; RATIO: to SETTLED");

@@ -1,4 +1,5 @@
-//! One run: a proxy before eight targets, a target in trouble for a while, and what came of it.
+//! Runs one scenario, in which a proxy balances over eight targets and one target has a temporary
+//! fault.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -51,38 +52,40 @@ pub(super) enum Scenario {
     Streams,
 }
 
-/// How runs are made.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) ours: NodeSetup,
-    /// Requests a second on average.
+    /// The average number of requests per second.
     pub(super) rate: f64,
-    /// How long requests count.
+    /// How long requests are measured after the warm-up.
     pub(super) lasting: Duration,
     pub(super) seed: u64,
 }
 
-/// What came of one run of one proxy.
+/// The results of one run of one proxy.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Run {
-    /// Of good answers, in milliseconds.
+    /// The mean latency of good responses, in milliseconds.
     pub(super) mean: f64,
     pub(super) median: f64,
     pub(super) p99: f64,
     pub(super) requests: usize,
     pub(super) errors: usize,
-    /// The requests that the targets received, with retries and copies.
+    /// The number of requests that the targets received, including retries and hedges.
     pub(super) attempts: usize,
-    /// The troubled target's share of what came to the targets before its trouble.
+    /// The faulty target's share of the traffic before its fault.
     pub(super) before: f64,
-    /// Seconds until it had less than `LEFT` of the traffic; infinite: never.
+    /// The seconds until the faulty target had less than `LEFT` of the traffic. Infinite if that
+    /// never happened.
     pub(super) left: f64,
-    /// Seconds from its healing until it had half of its share again; infinite: never.
+    /// The seconds from the target's recovery until it had regained half of its share. Infinite if
+    /// that never happened.
     pub(super) back: f64,
 }
 
 impl Run {
-    /// Without the figures of a troubled target.
+    /// Summarises `outcome`. The figures about the faulty target are left at 0.
     pub(super) fn of(outcome: &Outcome, attempts: usize) -> Run {
         let times = outcome.times();
         Run {
@@ -96,7 +99,7 @@ impl Run {
         }
     }
 
-    /// The retries and copies, as a share of the requests.
+    /// The retries and hedges, as a share of the requests.
     pub(super) fn extra_share(&self) -> f64 {
         self.attempts.saturating_sub(self.requests) as f64 / self.requests.max(1) as f64
     }
@@ -107,7 +110,7 @@ impl Scenario {
         format!("{self:?}").to_lowercase()
     }
 
-    /// What is wrong meanwhile.
+    /// The fault that the scenario injects.
     pub(super) fn fault(self) -> Fault {
         match self {
             Scenario::Slowed => Fault::Slow(10.0),
@@ -121,37 +124,37 @@ impl Scenario {
 }
 
 impl Plan {
-    /// When the trouble begins and when it ends.
+    /// When the fault begins and ends, relative to the start of the run.
     pub(super) fn trouble(&self) -> (Duration, Duration) {
         (WARM_UP + self.lasting.mul_f64(0.2), WARM_UP + self.lasting.mul_f64(0.6))
     }
 }
 
-/// Requests of independent clients, so many a second on average; more connections are opened on
-/// demand, so that requests that hang do not hold up those that come.
+/// Builds a load of independent clients, with `rate` requests per second on average. Connections
+/// are opened on demand, so hanging requests do not delay new ones.
 pub(super) fn load(rate: f64, lasting: Duration, seed: u64) -> Load {
     let arrivals = Arrivals::Random(rate, seed);
     Load { arrivals, connections: CONNECTIONS, lasting, ..Load::default() }
 }
 
-/// The clients of a proxy before targets.
 pub(super) fn requests() -> Requests {
     Requests::get(NAME, "/", Some(targets::SIZE))
 }
 
-/// Runs one scenario for every proxy at the same time, each with targets of its own: what disturbs
-/// the machine disturbs all of them alike. The seed decides when requests come and what they need.
+/// Runs one scenario for all proxies at the same time, so that disturbances of the machine affect
+/// all alike. Each proxy has its own targets. The seed determines the arrival and service times.
 pub(super) async fn run(
     scenario: Scenario,
     contenders: &[Contender],
     plan: &Plan,
     directory: &Path,
 ) -> Result<Vec<Run>, AnyError> {
-    // All ports are chosen before any connection is opened, which may use one of them.
+    // All ports are bound first, because an outgoing connection could otherwise take one of them.
     let mut worlds = Vec::new();
     for _ in contenders {
         worlds.push(Target::all(plan.seed).await?);
     }
+
     for targets in &worlds {
         match scenario {
             Scenario::Mixed => targets.iter().for_each(Target::mix_durations),
@@ -160,12 +163,14 @@ pub(super) async fn run(
             _ => {}
         }
     }
+
     let mut running = Vec::new();
     for (contender, targets) in contenders.iter().zip(&worlds) {
         let proxy = contender.start(directory, targets, &plan.ours)?;
         proxy.process.answers(&Clients::new(proxy.at, &requests())).await?;
         running.push(proxy);
     }
+
     let start = |(proxy, targets): (_, Vec<Target>)| {
         background::spawn(one(scenario, proxy, targets, plan.clone()))
     };
@@ -175,7 +180,8 @@ pub(super) async fn run(
     for run in ending {
         runs.push(run.await?);
     }
-    // The processes end after all measurements.
+
+    // The proxies are kept running until all measurements have finished.
     drop(running);
     Ok(runs)
 }
@@ -190,18 +196,21 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
         tokio::time::sleep_until((begun + to).into()).await;
         troubled.iter().for_each(|target| target.set(Fault::None));
     };
+
     let near_capacity = targets::capacity() * NEAR as f64 / targets.len() as f64;
     let rate = if scenario == Scenario::Overloaded { OVERLOAD * near_capacity } else { plan.rate };
     let end = WARM_UP + plan.lasting;
     let asking = load(rate, end, plan.seed).measure(Clients::new(at, &requests()));
     let (mut outcome, ()) = tokio::join!(asking, troubles);
     outcome.samples.retain(|sample| sample.due >= WARM_UP);
+
     let came = targets
         .iter()
         .enumerate()
         .flat_map(|(number, target)| target.came(begun).into_iter().map(move |at| (at, number)));
     let attempts = came.clone().filter(|(at, _)| *at >= WARM_UP.as_secs_f64()).count();
     let shares = Shares::new(came.collect());
+
     let [warm, from, to, end] = [WARM_UP, from, to, end].map(|at| at.as_secs_f64());
     let before = shares.of(TROUBLED, warm, from).unwrap_or(0.0);
     Run {
@@ -212,15 +221,15 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
     }
 }
 
-/// One of the two nearest.
+/// The index of the faulty target, which is one of the two nearest.
 const TROUBLED: usize = 0;
-/// So many targets are in the proxy's region.
+/// The number of targets in the proxy's region.
 const NEAR: usize = 4;
-/// Their load in the scenario `Overloaded`.
+/// The load in the scenario `Overloaded`, relative to the capacity of the near targets.
 const OVERLOAD: f64 = 1.3;
-/// A target that has less of the traffic is as good as left.
+/// The share of the traffic below which a proxy is considered to have left a target.
 pub(super) const LEFT: f64 = 0.05;
-/// Until proxies know their targets; nothing counts before.
+/// The unmeasured time in which the proxies learn about their targets.
 pub(super) const WARM_UP: Duration = Duration::from_secs(5);
-/// At a time, to one proxy.
+/// The maximum number of concurrent connections to one proxy.
 const CONNECTIONS: usize = 2_048;

@@ -1,6 +1,7 @@
-//! Which share of the requests came to a target, and when that changed.
+//! Computes a target's share of the requests, and when that share changed.
 
-/// When requests came to which target, in seconds from the beginning and in order of time.
+/// The arrival time and the target of each request, sorted by time. Times are seconds since the
+/// start.
 #[derive(Debug)]
 pub(super) struct Shares(Vec<(f64, usize)>);
 
@@ -10,7 +11,7 @@ impl Shares {
         Shares(came)
     }
 
-    /// A target's share of what came from then on and before then; none when nothing came.
+    /// A target's share of the requests that arrived in `from..to`. `None` if no request arrived.
     pub(super) fn of(&self, target: usize, from: f64, to: f64) -> Option<f64> {
         let first = self.0.partition_point(|(at, _)| *at < from);
         let end = self.0.partition_point(|(at, _)| *at < to);
@@ -19,8 +20,8 @@ impl Shares {
         (!among.is_empty()).then(|| own as f64 / among.len() as f64)
     }
 
-    /// Seconds from `from` on until a target's share of a second's traffic is as wanted; infinite
-    /// if that does not happen before `to`.
+    /// Returns the seconds after `from` until the target's share in a one-second window satisfies
+    /// `wanted`. Returns infinity if that does not happen before `to`.
     pub(super) fn until(
         &self,
         target: usize,
@@ -35,7 +36,7 @@ impl Shares {
     }
 }
 
-/// How finely the moment is looked for, in seconds.
+/// The resolution of `Shares::until`, in seconds.
 const STEP: f64 = 0.1;
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Eight targets: each at a distance, with few servers and a queue, and with faults on demand.
+//! Eight simulated targets, each with a distance, a few servers, a queue and injectable faults.
 //!
-//! A target listens twice: at one port every byte of a connection is held back as long as the
-//! distance says, in each direction; at the other nothing is, for a proxy that simulates the
-//! distance at its own end. The kernel accepts connections at once either way. What waits for a
-//! server waits in the order in which it came.
+//! A target listens on two ports. One port delays all bytes in both directions, according to the
+//! distance. The other port has no delay, and is for a proxy that simulates the distance itself.
+//! The kernel accepts connections immediately on both. Requests wait for a server in order of
+//! arrival.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -30,36 +30,34 @@ use tradewind_proxy::upstream::distance::Delayed;
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;
 
-/// What is wrong with a target.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
-    /// Nothing.
     None,
-    /// Every service takes so many times as long.
+    /// Every request takes longer by the given factor.
     Slow(f64),
-    /// Some services take much longer.
+    /// Some requests take much longer.
     Stalling,
-    /// 503, at once.
+    /// Every request gets an immediate 503.
     Failing,
-    /// Requests are taken and not answered until it is healed.
+    /// Requests are accepted, but not answered until the fault ends.
     Hanging,
     /// Connections are closed as soon as they are accepted.
     Dead,
 }
 
-/// A running target. It ends with its process.
+/// A simulated target, which runs until the process ends.
 #[derive(Clone)]
 pub(super) struct Target {
-    /// Where bytes take their time.
+    /// The address that delays traffic according to the distance.
     pub(super) far: SocketAddr,
-    /// Where they do not.
+    /// The address without a delay.
     pub(super) near: SocketAddr,
     state: Arc<State>,
 }
 
 struct State {
     servers: Semaphore,
-    /// Whether some requests are reports.
+    /// Whether some requests are slow reports, which take `REPORT_MS`.
     is_mixed: AtomicBool,
     rng: Mutex<SmallRng>,
     fault: watch::Sender<Fault>,
@@ -67,7 +65,7 @@ struct State {
 }
 
 impl Target {
-    /// One at each distance.
+    /// Starts one target for each entry of `ROUND_TRIPS_MS`.
     pub(super) async fn all(seed: u64) -> Result<Vec<Target>, AnyError> {
         let mut targets = Vec::new();
         for (number, ms) in (0..).zip(ROUND_TRIPS_MS) {
@@ -78,6 +76,7 @@ impl Target {
                 fault: watch::Sender::new(Fault::None),
                 came: Mutex::default(),
             });
+
             let mut addresses = [SocketAddr::from(([127, 0, 0, 1], 0)); 2];
             for (at, delay) in
                 addresses.iter_mut().zip([Duration::from_millis(ms) / 2, Duration::ZERO])
@@ -86,19 +85,20 @@ impl Target {
                 *at = listener.local_addr()?;
                 background::spawn(listen(listener, state.clone(), delay));
             }
+
             let [far, near] = addresses;
             targets.push(Target { far, near, state });
         }
         Ok(targets)
     }
 
-    /// From now on some requests are reports, and there are servers enough for them.
+    /// Turns some requests into slow reports, and adds enough servers for them.
     pub(super) fn mix_durations(&self) {
         self.state.is_mixed.store(true, Relaxed);
         self.add_servers();
     }
 
-    /// From now on no request waits for a server.
+    /// Adds enough servers that no request has to wait.
     pub(super) fn add_servers(&self) {
         self.state.servers.add_permits(MIXED_SERVERS - SERVERS);
     }
@@ -107,7 +107,7 @@ impl Target {
         self.state.fault.send_replace(fault);
     }
 
-    /// When requests came, in seconds from the beginning on.
+    /// The arrival times of the requests, in seconds since `begun`.
     pub(super) fn came(&self, begun: Instant) -> Vec<f64> {
         let came = self.state.came.locked();
         let since = came.iter().filter_map(|at| at.checked_duration_since(begun));
@@ -121,6 +121,7 @@ async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
         if *state.fault.borrow() == Fault::Dead {
             continue;
         }
+
         let (state, mut fault) = (state.clone(), state.fault.subscribe());
         background::spawn(async move {
             let service = service_fn(move |request| answer(state.clone(), request));
@@ -128,8 +129,9 @@ async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
                 Duration::ZERO => Box::new(stream),
                 one_way => Box::new(Delayed::new(stream, one_way)),
             };
+
             tokio::select! {
-                // How it ends is the proxy's business.
+                // Connection errors are ignored, because the proxy may close at any time.
                 _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service) => {}
                 _ = fault.wait_for(|fault| *fault == Fault::Dead) => {}
             }
@@ -145,9 +147,11 @@ async fn answer(
     if !probed {
         state.came.locked().push(Instant::now());
     }
+
     let mut faults = state.fault.subscribe();
-    // The sender is dropped with its target.
+    // This cannot fail, because the sender lives as long as the target.
     let _ = faults.wait_for(|fault| *fault != Fault::Hanging).await;
+
     let mut response = Response::new(Full::new(Bytes::from_static(&[b'x'; SIZE])));
     if *faults.borrow() == Fault::Failing {
         tokio::time::sleep(FAILING).await;
@@ -167,12 +171,13 @@ async fn answer(
         };
         tokio::time::sleep(Duration::from_secs_f64(ms * slowness / 1e3)).await;
     }
+
     Ok(response)
 }
 
-/// How long a request is served: log-normal, as with most services.
+/// Draws a service time from a log-normal distribution, which is typical of real services.
 fn service_ms(rng: &mut SmallRng) -> f64 {
-    // In (0, 1]: its logarithm is finite.
+    // The values are in (0, 1], so their logarithm is finite.
     let [a, b] = [(); 2].map(|()| 1.0 - rng.random::<f64>());
     let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
     MEDIAN_MS * (SIGMA * normal).exp()
@@ -184,26 +189,24 @@ pub(super) fn capacity() -> f64 {
     (ROUND_TRIPS_MS.len() * SERVERS) as f64 * 1e3 / mean_ms
 }
 
-/// Two targets each in the same house, the same city, the same continent, and beyond: from the
-/// proxy to a target and back.
+/// The round-trip times from the proxy to the targets. Two targets each are in the same building,
+/// in the same city, on the same continent, and further away.
 pub(super) const ROUND_TRIPS_MS: [u64; 8] = [2, 2, 10, 10, 35, 35, 80, 80];
-/// Half of the requests are served in less.
+/// The median service time.
 pub(super) const MEDIAN_MS: f64 = 16.0;
-/// Spread of the logarithm: one in a hundred takes five times the median.
+/// The sigma of the log-normal service time. One request in a hundred takes five times the median.
 const SIGMA: f64 = 0.7;
-/// Requests that a target serves at a time.
+/// The number of requests that a target serves concurrently.
 pub(super) const SERVERS: usize = 2;
-/// The same where no request shall wait.
+/// The number of concurrent requests per target in scenarios without queueing.
 const MIXED_SERVERS: usize = 200;
-/// The share of reports where durations are mixed, and how long one takes.
+/// The share of slow reports in the scenario with mixed durations.
 const REPORT_SHARE: f64 = 0.1;
 const REPORT_MS: f64 = 1_500.0;
-/// The share of the requests that stall, and how many times as long they take.
 const STALLING_SHARE: f64 = 0.25;
+/// The factor by which a stalling request takes longer.
 const STALLING_SLOWNESS: f64 = 20.0;
-/// Bytes of an answer.
 pub(super) const SIZE: usize = 256;
-/// How long it takes to fail.
 const FAILING: Duration = Duration::from_millis(1);
 
 #[cfg(test)]

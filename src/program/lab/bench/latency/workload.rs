@@ -21,16 +21,16 @@ use crate::lab::load::{AnyError, Clients, Requests};
 #[derive(Clone, Copy)]
 pub(super) struct Workload {
     pub(super) scenario: Scenario,
-    /// Instances of the proxy, which share the pods and the requests.
+    /// The number of proxy instances, which share the pods and the requests.
     instances: usize,
-    /// Of each pod.
+    /// The number of workers in each pod.
     workers: usize,
-    /// Requests a second.
+    /// Requests per second.
     rate: f64,
 }
 
 impl Workload {
-    /// None for a scenario with targets at different distances.
+    /// Returns the workload of a scenario with pods, or `None` for any other scenario.
     pub(super) fn of(scenario: Scenario) -> Option<Workload> {
         let (instances, workers, rate) = match scenario {
             Scenario::Pauses => (3, 16, 90.0),
@@ -55,6 +55,7 @@ impl Workload {
                 && SmallRng::seed_from_u64(plan.seed << 32 ^ number as u64)
                     .random_bool(REPORT_SHARE)
         };
+
         let pages: Vec<_> = proxies.iter().map(|at| Clients::new(at, &requests())).collect();
         let reports = Clients::new(proxies[0], &Requests::get(NAME, REPORT_PATH, Some(SIZE)));
         let ask = move |number| {
@@ -62,21 +63,24 @@ impl Workload {
             let clients = clients.clone();
             async move { clients.ask(number, |_| ()).await.is_ok() }
         };
+
         application.measured_from.get_or_init(|| Instant::now() + WARM_UP);
         let mut load = load(self.rate, WARM_UP + plan.lasting * DURATION_FACTOR, plan.seed);
         load.connections = CONNECTIONS;
         let mut outcome = load.time(ask).await;
+
         let requests = outcome.samples.iter().filter(|sample| sample.due >= WARM_UP).count();
-        // The time of a report is left out, but not its failure.
+        // Successful reports are excluded from the latencies, but failed reports are still errors.
         let measured = outcome.samples.into_iter().enumerate().filter(|(number, sample)| {
             sample.due >= WARM_UP && !(sample.good && is_report(*number))
         });
         outcome.samples = measured.map(|(_, sample)| sample).collect();
+
         Run { requests, ..Run::of(&outcome, application.received.load(Relaxed)) }
     }
 }
 
-/// One run of each proxy for the first workload, then for the second, and so on.
+/// Runs each workload once for each proxy. The results are ordered by workload, and then by proxy.
 pub(super) async fn run(
     workloads: &[Workload],
     contenders: &[Contender],
@@ -88,6 +92,7 @@ pub(super) async fn run(
         for contender in contenders {
             let (application, pods) =
                 pods::start(workload.scenario, workload.workers, plan.seed).await?;
+
             let mut addresses = Vec::new();
             for instance in 0..workload.instances {
                 let own = directory.join(format!("{}-{instance}", workload.scenario.name()));
@@ -98,9 +103,11 @@ pub(super) async fn run(
             measurements.push(workload.measure(addresses, application, plan.clone()));
         }
     }
+
     for proxy in &running {
         proxy.process.answers(&Clients::new(proxy.at, &requests())).await?;
     }
+
     let measuring: Vec<_> = measurements.into_iter().map(background::spawn).collect();
     let mut overloaded = background::spawn(overload());
     let mut runs = Vec::new();
@@ -113,11 +120,13 @@ pub(super) async fn run(
             }
         }
     }
+
     overloaded.abort();
     Ok(runs)
 }
 
-/// Returns when the tasks of this process run so late that they would measure the machine.
+/// Returns once this process is so overloaded that the results would reflect the machine instead of
+/// the proxies.
 async fn overload() {
     let mut late_ticks = 0;
     while late_ticks < MAX_LATE_TICKS {
@@ -128,10 +137,11 @@ async fn overload() {
 }
 
 pub(super) const WARM_UP: Duration = Duration::from_secs(10);
-/// These scenarios have fewer requests a second than the others, so a p99 needs more time.
+/// How many times longer the scenarios with pods are measured. They have lower request rates, so a
+/// p99 needs more time.
 pub(super) const DURATION_FACTOR: u32 = 3;
 const TICK: Duration = Duration::from_millis(50);
 const MAX_LATE_TICKS: u32 = 10;
 const REPORT_SHARE: f64 = 0.03;
-/// Enough for all requests of several seconds.
+/// The connection limit, which is enough for several seconds of requests.
 const CONNECTIONS: usize = 512;

@@ -27,19 +27,19 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(in crate::lab::bench) struct Browsers {
     at: String,
     tls: Tls,
-    /// Each is opened when it is first needed.
+    /// The HTTP/2 connections, which are opened on first use.
     connections: Vec<Mutex<Option<SendRequest<Bytes>>>>,
     log: Mutex<LogReader>,
-    /// Good responses so far, for each of which the log must have a line.
+    /// The number of good responses so far. The access log must have a line for each.
     responses: AtomicUsize,
 }
 
 /// The bytes of the bodies of one page view.
 #[derive(Default)]
 pub(in crate::lab::bench) struct Transfer {
-    /// The text as the origin has it.
+    /// The size of the text before compression.
     pub(in crate::lab::bench) text: usize,
-    /// The text as the proxy has sent it.
+    /// The size of the text as the proxy has sent it.
     pub(in crate::lab::bench) compressed: usize,
     pub(in crate::lab::bench) images: usize,
 }
@@ -54,6 +54,7 @@ impl Browsers {
     ) -> Result<Browsers, AnyError> {
         let mut config = connector.config().as_ref().clone();
         config.alpn_protocols = vec![b"h2".to_vec()];
+
         Ok(Browsers {
             at: at.to_string(),
             tls: (Arc::new(config).into(), name.clone()),
@@ -70,6 +71,7 @@ impl Browsers {
             let with_path = |error| format!("{}: {error}", resource.path);
             let body = self.fetch(0, resource).await.map_err(with_path)?.concat();
             checks::body(resource, &body).map_err(with_path)?;
+
             if resource.is_text() {
                 transfer.text += resource.body.len();
                 transfer.compressed += body.len();
@@ -80,8 +82,8 @@ impl Browsers {
         Ok(transfer)
     }
 
-    /// Sends requests and checks the heads of their responses. It returns when the proxy has logged
-    /// them all, so that a proxy which buffers its log has used the CPU time for it.
+    /// Sends requests and checks the response heads. Waits until the proxy has logged all requests,
+    /// so that the CPU time for a buffered log is included.
     pub(in crate::lab::bench) async fn measure(
         self: Arc<Browsers>,
         load: Load,
@@ -92,6 +94,7 @@ impl Browsers {
             let resource = &PAGE_VIEW[number % PAGE_VIEW.len()];
             async move { browsers.fetch(number / PAGE_VIEW.len(), resource).await.is_ok() }
         };
+
         let outcome = load.time(request).await;
         self.wait_for_log().await?;
         Ok(outcome)
@@ -111,26 +114,29 @@ impl Browsers {
         }
     }
 
-    /// The parts of the body of a response whose head is good.
+    /// Requests a resource, checks the response head, and returns the chunks of the body.
     async fn fetch(&self, page_view: usize, resource: &Resource) -> Result<Vec<Bytes>, AnyError> {
         let exchange = async {
             let mut connection = self.connection(page_view).await?;
             let (response, _) = connection.send_request(resource.request()?, true)?;
             let (head, mut body) = response.await?.into_parts();
             checks::head(resource, &head)?;
+
             let mut parts = Vec::new();
             while let Some(part) = body.data().await {
                 let part = part?;
                 body.flow_control().release_capacity(part.len())?;
                 parts.push(part);
             }
+
             self.responses.fetch_add(1, Relaxed);
             Ok::<_, AnyError>(parts)
         };
+
         tokio::time::timeout(PATIENCE, exchange).await.map_err(|_| "no response")?
     }
 
-    /// The connection of a page view. One that the proxy has closed is opened again.
+    /// Returns the connection for a page view, and reconnects if the proxy has closed it.
     async fn connection(&self, page_view: usize) -> Result<SendRequest<Bytes>, AnyError> {
         let mut kept = self.connections[page_view % self.connections.len()].lock().await;
         if let Some(connection) = kept.clone()
@@ -138,6 +144,7 @@ impl Browsers {
         {
             return Ok(connection);
         }
+
         let stream = connect(&self.at, Some(&self.tls)).await?;
         let (connection, driver) = h2::client::Builder::new()
             .initial_window_size(STREAM_WINDOW)
@@ -145,7 +152,8 @@ impl Browsers {
             .enable_push(false)
             .handshake(stream)
             .await?;
-        // The requests of a connection report its failure.
+
+        // A connection error is ignored here, because the requests report it.
         background::spawn(async move { drop(driver.await) });
         *kept = Some(connection.clone());
         Ok(connection.ready().await?)

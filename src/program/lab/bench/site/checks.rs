@@ -20,7 +20,7 @@ use crate::lab::load::AnyError;
 const SECURITY_HEADERS: [HeaderName; 4] =
     [STRICT_TRANSPORT_SECURITY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS, REFERRER_POLICY];
 
-/// Checks the status, the security headers, and that text and nothing else has the coding gzip.
+/// Checks the status and the security headers, and that exactly the text responses are gzipped.
 pub(super) fn head(resource: &Resource, head: &Parts) -> Result<(), AnyError> {
     if head.status != StatusCode::OK {
         return Err(format!("the status is {}", head.status).into());
@@ -28,6 +28,7 @@ pub(super) fn head(resource: &Resource, head: &Parts) -> Result<(), AnyError> {
     if let Some(name) = SECURITY_HEADERS.iter().find(|name| !head.headers.contains_key(*name)) {
         return Err(format!("the header {name} is missing").into());
     }
+
     let coding = head.headers.get(CONTENT_ENCODING).map_or(Ok("identity"), |it| it.to_str())?;
     let expected = if resource.is_text() { "gzip" } else { "identity" };
     if coding != expected {
@@ -44,6 +45,7 @@ pub(super) fn body(resource: &Resource, received: &[u8]) -> Result<(), AnyError>
     } else {
         decoded.extend_from_slice(received);
     }
+
     if decoded != resource.body {
         return Err("the body differs from the origin's".into());
     }
@@ -66,7 +68,7 @@ impl LogReader {
         Ok(LogReader { file: File::open(path)?, rest: Vec::new(), lines: 0 })
     }
 
-    /// How many lines name a path of the site by now.
+    /// Reads new lines, and returns the total number of lines with a path of the site.
     pub(super) fn requests(&mut self) -> io::Result<usize> {
         self.file.read_to_end(&mut self.rest)?;
         let end = memchr::memrchr(b'\n', &self.rest).map_or(0, |last| last + 1);

@@ -1,7 +1,8 @@
 //! The responses of one page view, and the headers with which a browser requests them.
 //!
-//! The style sheet and the script are files of the dashboard, so they compress like real ones.
-//! Pages and JSON list generated products, and images are random bytes. All runs get the same.
+//! The style sheet and the script are files of the dashboard, so they compress realistically. Pages
+//! and JSON list generated products, and images are random bytes. The content is the same in every
+//! run.
 
 use std::sync::LazyLock;
 
@@ -20,7 +21,6 @@ pub(super) const PREFIX: &str = "/shop/";
 /// What a browser requests for one page, in this order.
 pub(in crate::lab::bench) static PAGE_VIEW: LazyLock<Vec<Resource>> = LazyLock::new(page_view);
 
-/// The site uses files of the dashboard, which compress like those of any web application.
 static STYLE: LazyLock<String> = LazyLock::new(|| dashboard_files(&["style.css"]));
 static SCRIPT: LazyLock<String> =
     LazyLock::new(|| dashboard_files(&["app.js", "graphics/chart.js", "pages/rules.js"]));
@@ -64,12 +64,12 @@ enum Kind {
 }
 
 impl Resource {
-    /// Whether a proxy has to compress it.
+    /// Whether the resource is text, which a proxy has to compress.
     pub(super) fn is_text(&self) -> bool {
         self.kind != Kind::Image
     }
 
-    /// The request of a browser.
+    /// Builds the request that a browser would send for this resource.
     pub(super) fn request(&self) -> http::Result<Request<()>> {
         let (accept, mode, destination) = match self.kind {
             Kind::Html => ("text/html,application/xhtml+xml,*/*;q=0.8", "navigate", "document"),
@@ -78,6 +78,7 @@ impl Resource {
             Kind::Json => ("application/json", "cors", "empty"),
             Kind::Image => ("image/avif,image/webp,image/*,*/*;q=0.8", "no-cors", "image"),
         };
+
         let mut request = Request::get(format!("https://{NAME}{}", self.path))
             .header("accept", accept)
             .header("sec-fetch-mode", mode)
@@ -98,6 +99,7 @@ impl Resource {
             Kind::Json => ("application/json", "private, no-cache"),
             Kind::Image => ("image/webp", "max-age=86400"),
         };
+
         let head = format!(
             "HTTP/1.1 200 OK\r\ndate: Mon, 05 Jan 2026 10:00:00 GMT\r\n\
              content-type: {media_type}\r\ncontent-length: {}\r\ncache-control: {caching}\r\n\
@@ -125,11 +127,13 @@ fn page_view() -> Vec<Resource> {
     let mut add = |name: &str, kind, body: Vec<u8>| {
         all.push(Resource { path: format!("{PREFIX}{name}"), kind, body: body.into() });
     };
+
     add("index.html", Kind::Html, html(&mut rng, 16).into());
     add("style.css", Kind::Css, STYLE.as_str().into());
     add("app.js", Kind::JavaScript, SCRIPT.as_str().into());
     add("cart.json", Kind::Json, json(&mut rng, 2).into());
     add("offers.json", Kind::Json, json(&mut rng, 4).into());
+
     for (number, kib) in [2, 8, 16, 32, 48].into_iter().enumerate() {
         let image = (0..kib << 10).map(|_| rng.random::<u8>()).collect();
         add(&format!("{number}.webp"), Kind::Image, image);
@@ -137,7 +141,7 @@ fn page_view() -> Vec<Resource> {
     all
 }
 
-/// A page of at least this size.
+/// Generates an HTML page of at least `kib` KiB.
 fn html(rng: &mut ChaCha8Rng, kib: usize) -> String {
     let mut page = "<!doctype html>\n<title>Products</title>\n<ul>\n".to_string();
     while page.len() < kib << 10 {
@@ -152,7 +156,7 @@ fn html(rng: &mut ChaCha8Rng, kib: usize) -> String {
     page + "</ul>\n"
 }
 
-/// A list of at least this size.
+/// Generates a JSON list of at least `kib` KiB.
 fn json(rng: &mut ChaCha8Rng, kib: usize) -> String {
     let mut products = Vec::new();
     while products.iter().map(String::len).sum::<usize>() < kib << 10 {
@@ -165,7 +169,7 @@ fn json(rng: &mut ChaCha8Rng, kib: usize) -> String {
     format!("[{}]", products.join(","))
 }
 
-/// Words of the script, which are as frequent here as they are there.
+/// Draws `count` random words from the script, so that they have realistic frequencies.
 fn words(rng: &mut ChaCha8Rng, count: usize) -> String {
     static WORDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
         let words = SCRIPT.split(|letter: char| !letter.is_ascii_lowercase());

@@ -1,4 +1,4 @@
-//! The load of a soak: each kind at a pace of its own, until the end.
+//! Generates the load of a soak test. Each kind of load runs at its own rate until the test ends.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,9 @@ use crate::lab::load::{
 };
 
 type Task = JoinHandle<Result<(), AnyError>>;
-/// Starts everything; the target is ended now and then, and started again from `directory`.
+
+/// Starts all kinds of load. The `target` process is stopped periodically, and restarted in
+/// `directory`.
 pub(super) fn start(
     site: &Arc<Site>,
     target: Process,
@@ -31,11 +33,12 @@ pub(super) fn start(
 ) -> Result<Vec<Task>, AnyError> {
     let mut tasks = Vec::new();
     let plain = Requests::get(HOST, "/", Some(SIZE));
-    // Over TLS a request is for the name of the certificate.
+    // A request over TLS must use the host name in the certificate.
     let tls = Some(site.identity.clients()?);
     let secure = Requests { tls, ..Requests::get(NAME, "/", Some(SIZE)) };
     let restarting = Requests::get(RESTARTING, "/", Some(SIZE));
     let fresh = |requests: &Requests| Requests { fresh: true, ..requests.clone() };
+
     for (kind, at, requests, rate) in [
         ("over kept connections", site.plain, plain.clone(), 250.0),
         ("over kept TLS connections", site.secure, secure.clone(), 250.0),
@@ -50,21 +53,25 @@ pub(super) fn start(
         };
         tasks.push(repeat(site, kind, rate, KEPT, ask));
     }
+
     let at = site.plain;
     tasks.push(repeat(site, "clients that leave", 40.0, 400, move |n| leave(at, n)));
     tasks.push(repeat(site, "slow readers", 3.0, 30, move |_| read_slowly(at)));
     tasks.push(repeat(site, "WebSockets", 10.0, 100, move |n| talk(at, n)));
+
     let operator = (Operator::new(site.control), Client::new(at.to_string(), None));
     let (operator, steady) = (Arc::new(Mutex::new(operator)), site.steady);
     let change = move |number| change(operator.clone(), steady, number);
-    // One after the other: two changes of one rule at once have no order.
+    // Changes run one at a time, because concurrent changes of one rule have no defined order.
     tasks.push(repeat(site, "rule changes", 20.0, 1, change));
+
     tasks.push(background::spawn(restart(site.clone(), target, directory.to_path_buf())));
     Ok(tasks)
 }
 
-/// Does something so often a second until the end, by so many at once that one which takes some
-/// seconds does not hold up the rest.
+/// Runs `act` at `rate` times per second until the test ends. Up to `at_once` calls run
+/// concurrently, so that a slow call does not delay the others. Both numbers scale with the
+/// intensity, except for an `at_once` of 1.
 fn repeat<F>(
     site: &Arc<Site>,
     kind: &'static str,
@@ -82,12 +89,14 @@ where
         more => (more as f64 * site.intensity).ceil() as usize,
     };
     let load = Load { arrivals, connections, lasting, ..Load::default() };
+
     let site = site.clone();
     background::spawn(async move {
         load.drive(move |number, _| {
             let (site, acting) = (site.clone(), act(number));
             async move {
                 let result = acting.await;
+
                 let mut tally = site.tally();
                 let lost = tally.interrupted_until.is_some_and(|until| Instant::now() < until);
                 let end = match result {
@@ -108,25 +117,28 @@ where
     })
 }
 
-/// A client that leaves: within its upload, before its answer begins, or within it.
+/// Simulates a client that disconnects during its upload, before the response or during the
+/// response.
 async fn leave(at: SocketAddr, number: usize) -> Result<(), AnyError> {
     let mut stream = connect(&at.to_string(), None).await?;
     if number.is_multiple_of(2) {
         let upload = request("POST", "/", HOST, &"x".repeat(LARGE));
         return Ok(stream.write_all(&upload[..256 + number % 5 * 32_768]).await?);
     }
+
     stream.write_all(&request("GET", &format!("/?bytes={LARGE}"), HOST, "")).await?;
     let mut some = vec![0; number % 3 * 16_384];
     stream.read_exact(&mut some).await?;
     if some.is_empty() || some.starts_with(GOOD) { Ok(()) } else { Err("no good answer".into()) }
 }
 
-/// A client that takes its answer in small parts, with little room for more.
+/// Simulates a client that reads its response slowly, with a small receive buffer.
 async fn read_slowly(at: SocketAddr) -> Result<(), AnyError> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(SLOW_PART as u32)?;
     let mut stream = socket.connect(at).await?;
     stream.write_all(&request("GET", &format!("/?bytes={LARGE}"), HOST, "")).await?;
+
     let mut answer = Vec::new();
     let head = read_head(&mut stream, &mut answer).await?;
     let mut part = vec![0; SLOW_PART];
@@ -138,6 +150,7 @@ async fn read_slowly(at: SocketAddr) -> Result<(), AnyError> {
         answer.extend(&part[..read]);
         tokio::time::sleep(SLOW_PAUSE).await;
     }
+
     if answer.starts_with(GOOD) { Ok(()) } else { Err("no good answer".into()) }
 }
 
@@ -148,12 +161,14 @@ async fn talk(at: SocketAddr, number: usize) -> Result<(), AnyError> {
         0 => Http2Connection::connect(at, HOST).await?.open().await?,
         _ => WebSocket::open(at, HOST).await?,
     };
+
     for word in 0..1 + number % 10 {
         if !socket.echo(&format!("{number} {word}")).await {
             return Err(format!("no echo of word {word}").into());
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+
     if number.is_multiple_of(2) || socket.close().await {
         Ok(())
     } else {
@@ -161,7 +176,7 @@ async fn talk(at: SocketAddr, number: usize) -> Result<(), AnyError> {
     }
 }
 
-/// Changes a rule, or brings one for a while; its next request has to be served by it.
+/// Changes a rule or adds a temporary one, and checks that the change applies to the next request.
 async fn change(
     operator: Arc<Mutex<(Operator, Client)>>,
     target: SocketAddr,
@@ -173,9 +188,11 @@ async fn change(
     } else {
         (format!("passing-{number}"), format!("p{number}.example"), "10s")
     };
+
     let (operator, client) = &mut *operator.lock().await;
     let rule = format!("{{{}}}", changing(&id, &host, number, target));
     operator.push(&rule, ttl).await.map_err(|failure| failure.to_string())?;
+
     let is_in_force = is_at(client, &host, number).await;
     if is_in_force { Ok(()) } else { Err(format!("change {number} is not in force").into()) }
 }
@@ -184,11 +201,13 @@ async fn change(
 async fn restart(site: Arc<Site>, mut target: Process, directory: PathBuf) -> Result<(), AnyError> {
     let length = site.until.saturating_duration_since(Instant::now());
     let every = RESTARTS.min(length / 5);
+
     loop {
         tokio::time::sleep_until((Instant::now() + every).min(site.until).into()).await;
         if Instant::now() >= site.until {
             return Ok(());
         }
+
         let number = site.tally().endings;
         site.tally().endings += 1;
         // After SIGTERM a process runs on for a moment.
@@ -197,34 +216,32 @@ async fn restart(site: Arc<Site>, mut target: Process, directory: PathBuf) -> Re
             if number.is_multiple_of(2) { target.end() } else { target.kill() }
         });
         site.tally().interrupted_until = Some(Instant::now() + INTERRUPTION);
+
         tokio::time::sleep(AWAY.min(every / 4)).await;
         target = origin::spawn(&directory, site.restarting, SIZE).await?;
     }
 }
 
-/// The host of the rule that all but a few kinds ask under, and of that with the unstable target.
+/// The host that most kinds of load request.
 pub(super) const HOST: &str = "soak.example";
+/// The host of the rule whose target restarts.
 pub(super) const RESTARTING: &str = "restarting.example";
 const RESTARTS_TARGET: &str = "to a target that restarts";
-/// Bytes of a usual answer.
 pub(super) const SIZE: usize = 1024;
-/// Rules that change by turns.
+/// The number of rules that are changed in turn.
 pub(super) const CHANGING: usize = 100;
-/// Clients of each kind that keeps its connections.
+/// The number of concurrent clients for each kind of ordinary request.
 const KEPT: usize = 8;
-/// Bytes of an answer, or an upload, that takes a while.
+/// The size of a large response or upload.
 const LARGE: usize = 1 << 20;
-/// How a good answer begins.
 const GOOD: &[u8] = b"HTTP/1.1 200 ";
-/// A slow reader takes 1 MiB in about three seconds.
+/// The bytes that a slow reader takes at a time. It needs about three seconds for 1 MiB.
 const SLOW_PART: usize = 16 << 10;
 const SLOW_PAUSE: Duration = Duration::from_millis(50);
-/// How often the target is ended, and for how long it is away.
 const RESTARTS: Duration = Duration::from_secs(30);
 const AWAY: Duration = Duration::from_secs(2);
-/// How long after a target has ended an answer that it had begun may be lost.
+/// For how long after the target has stopped a failed response is attributed to the stop.
 const INTERRUPTION: Duration = Duration::from_millis(1_500);
-/// More than an end takes.
+/// An upper bound on the time that stopping the target takes.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How many failures are shown.
 const SHOWN: usize = 10;

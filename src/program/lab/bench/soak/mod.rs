@@ -1,8 +1,7 @@
-//! A bounded soak: all that clients, targets and operators do to a node, for as long as it takes to
-//! see whether anything grows.
+//! A soak test, which subjects a node to all kinds of load to find resource leaks.
 //!
-//! Samples of memory, descriptors and threads, a line a minute, and a verdict over the second half:
-//! what the first half needs to come to its size is no growth.
+//! The test samples memory, file descriptors and threads, and prints a line every minute. Only the
+//! second half is judged, because the node still grows to its working size in the first half.
 
 mod load;
 mod verdict;
@@ -38,30 +37,32 @@ pub(crate) struct SoakArguments {
 
 /// The node and its targets.
 struct Site {
-    /// The node's traffic, in clear text and over TLS, and its peer port.
+    /// The node's address for plain HTTP.
     plain: SocketAddr,
     secure: SocketAddr,
+    /// The node's peer port.
     control: SocketAddr,
     identity: Identity,
-    /// The target that stays.
+    /// The target that keeps running.
     steady: SocketAddr,
-    /// The target that is ended and comes back.
+    /// The target that is restarted periodically.
     restarting: SocketAddr,
     intensity: f64,
     until: Instant,
     tally: Mutex<Tally>,
 }
 
-/// What the load came to.
+/// The results of the load.
 #[derive(Default)]
 struct Tally {
-    /// By kind: done, failed, and interrupted by the end of a target, which is not the node's
-    /// doing.
+    /// The counts `[done, failed, interrupted]` for each kind of load. Interrupted requests were
+    /// lost to a restart of the target, which is not the node's fault.
     counts: BTreeMap<&'static str, [usize; 3]>,
-    /// What went wrong first.
+    /// The messages of the first failures.
     wrong: Vec<String>,
-    /// How often the unstable target was ended, and until when it may take answers along.
+    /// How often the restarting target was stopped.
     endings: usize,
+    /// Until when failures are attributed to the last stop of the target.
     interrupted_until: Option<Instant>,
 }
 
@@ -77,16 +78,19 @@ impl Tally {
     }
 }
 
-/// Runs and prints it; growth, a failed request or a panic is a failure.
+/// Runs the soak test and prints the results. Fails on resource growth, a failed request or a
+/// panic.
 pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(), AnyError> {
     let &SoakArguments { minutes, intensity } = arguments;
     if minutes <= 0.0 || intensity <= 0.0 {
         return Err(Failure::usage("--minutes and --intensity must be more than nothing").into());
     }
+
     let length = Duration::from_secs_f64(minutes * 60.0);
     let [steady, restarting, secure] = free_ports()?;
     let _steady = origin::spawn(&directory.join("steady"), steady, load::SIZE).await?;
     let target = origin::spawn(&directory.join("restarting"), restarting, load::SIZE).await?;
+
     let identity = Identity::within(directory)?;
     let (at, certificate) = (secure.to_string(), identity.both.display().to_string());
     let settings = ["--access-log", "off", "--listen-tls", &at, "--certificate", &certificate];
@@ -94,10 +98,12 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     let (mut node, control) = Peer::node(None, &directory.join("node"), &rules, &settings)?;
     let plain = node.at;
     node.process.answers(&Clients::new(plain, &Requests::get(load::HOST, "/", None))).await?;
+
     let (until, tally) = (Instant::now() + length, Mutex::default());
     let site =
         Site { plain, secure, control, identity, steady, restarting, intensity, until, tally };
     let site = Arc::new(site);
+
     say!("\nsoak: {minutes} minutes at intensity {intensity}");
     let before = Sample::of(&node.process, Duration::ZERO);
     let tasks = load::start(&site, target, &directory.join("restarting"))?;
@@ -105,6 +111,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     for task in tasks {
         task.await??;
     }
+
     say!("\n{:28} {:>9} {:>8} {:>12}", "", "done", "failed", "interrupted");
     for (kind, [done, failed, interrupted]) in &site.tally().counts {
         say!("{kind:28} {done:9} {failed:8} {interrupted:12}");
@@ -113,6 +120,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     for wrong in &site.tally().wrong {
         say!("failed     {wrong}");
     }
+
     tokio::time::sleep(SETTLED.min(length)).await;
     let after = Sample::of(&node.process, length);
     say!(
@@ -123,29 +131,34 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
         after.descriptors,
         SETTLED.min(length).as_secs_f64()
     );
+
     let said = node.process.said();
     say!("log        {} lines, load {} at the end", said.lines().count(), machine_load());
     let [_, failed, _] = site.tally().sums();
     verdict::judge(&samples, failed, said.matches(PANIC).count())
 }
 
-/// Samples until the end, with a line a minute.
+/// Samples the node's resources until the test ends, and prints a line every minute.
 async fn watch(node: &mut Peer, site: &Site, length: Duration) -> Result<Vec<Sample>, AnyError> {
     let (begun, mut samples, mut lines) = (Instant::now(), Vec::new(), 0);
     say!(" minute   RSS MiB  descriptors  threads      done  failed  interrupted  panics   load");
+
     while begun.elapsed() < length {
         let every = SAMPLES.min(length / 30);
         tokio::time::sleep(every.min(length.saturating_sub(begun.elapsed()))).await;
+
         let said = node.process.said();
         if !node.process.runs() {
             let last = said.lines().next_back().unwrap_or_default();
             return Err(Failure::failed("the node has ended").evidence(last).into());
         }
+
         let sample = Sample::of(&node.process, begun.elapsed());
-        // At the end all clients disconnect: that decrease does not count.
+        // All clients disconnect at the end, so later samples would show a misleading decrease.
         if Instant::now() < site.until {
             samples.push(sample);
         }
+
         if begun.elapsed() >= LINES.min(length / 5) * (lines + 1) {
             lines += 1;
             let [done, failed, interrupted] = site.tally().sums();
@@ -160,10 +173,11 @@ async fn watch(node: &mut Peer, site: &Site, length: Duration) -> Result<Vec<Sam
             );
         }
     }
+
     Ok(samples)
 }
 
-/// One rule for each kind of load, and those that change.
+/// Builds the rules for the steady and the restarting target, and the rules that will change.
 fn rules(steady: SocketAddr, restarting: SocketAddr) -> String {
     let retry = "retry: { attempts: 2, on: [connect_failure, \"502\"] }, targets";
     let changing = (0..load::CHANGING)
@@ -175,11 +189,9 @@ fn rules(steady: SocketAddr, restarting: SocketAddr) -> String {
     others.into_iter().chain(changing).collect()
 }
 
-/// In the log.
+/// The text that marks a panic in the node's log.
 const PANIC: &str = "panicked at";
-/// How often is looked.
 const SAMPLES: Duration = Duration::from_secs(10);
-/// The interval of progress lines.
 const LINES: Duration = Duration::from_secs(60);
 /// The time in which the node releases the resources of clients that have disconnected.
 const SETTLED: Duration = Duration::from_secs(25);

@@ -1,4 +1,4 @@
-//! Whether anything grew: lines through the samples of the second half, and what they may rise.
+//! Decides whether a resource has leaked, by fitting a line to the second half of the samples.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::lab::bench::process::Process;
 use crate::lab::bench::statistics::Slope;
 use crate::lab::load::AnyError;
 
-/// The node at one moment.
+/// The node's resource usage at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) at: Duration,
@@ -27,10 +27,12 @@ impl Sample {
     }
 }
 
-/// Says how it went; an error when something grew, failed or panicked.
+/// Prints the verdict. Returns an error if a resource has grown, a request has failed or the node
+/// has panicked.
 pub(super) fn judge(samples: &[Sample], failed: usize, panics: usize) -> Result<(), AnyError> {
     let second = &samples[samples.len() / 2..];
     let mut wrong = Vec::new();
+
     for (name, figure, limit) in JUDGED {
         let point = |sample: &Sample| (sample.at.as_secs_f64() / 3600.0, figure(sample));
         let points: Vec<(f64, f64)> = second.iter().map(point).collect();
@@ -38,7 +40,8 @@ pub(super) fn judge(samples: &[Sample], failed: usize, panics: usize) -> Result<
             wrong.push(format!("{name}: too few samples"));
             continue;
         };
-        // Beyond what the scatter of the samples explains.
+
+        // Only growth beyond the scatter of the samples is compared with the limit.
         let grew = rise - SURE * error > limit;
         let word = if grew { "GREW" } else { "has not grown" };
         let what = format!("{name} {word}: {rise:+.1} an hour over the second half");
@@ -47,39 +50,45 @@ pub(super) fn judge(samples: &[Sample], failed: usize, panics: usize) -> Result<
             wrong.push(what);
         }
     }
+
     for (count, what) in [(failed, "failed"), (panics, "panics")] {
         say!("{count} {what}");
         if count > 0 {
             wrong.push(format!("{count} {what}"));
         }
     }
+
     if wrong.is_empty() {
         return Ok(());
     }
     Err(format!("the soak was not passed: {}", wrong.join(", ")).into())
 }
 
-/// One figure of a sample.
 type Figure = fn(&Sample) -> f64;
 
-/// What may not grow, and the growth an hour that is still measurement error.
+/// The resources that must not grow, each with the growth per hour that is tolerated as measurement
+/// error.
 const JUDGED: [(&str, Figure, f64); 3] = [
     ("memory in MiB", |at| at.resident_mib, MEMORY),
     ("descriptors", |at| at.descriptors, DESCRIPTORS),
     ("threads", |at| at.threads, THREADS),
 ];
-/// Standard errors that a rise has to exceed: at three, a level is taken for growth once in 700
-/// soaks. Samples that follow each other are not independent (a target is away for some of them),
-/// so it is somewhat more often than that; run it again.
+/// The number of standard errors by which a rise must exceed its limit.
+///
+/// With three, one soak test in 700 reports growth by chance. It happens somewhat more often in
+/// practice, because consecutive samples are correlated, for example while a target is down. Repeat
+/// the test in that case.
 const SURE: f64 = 3.0;
-/// MiB an hour. At the default intensity there are about two million requests an hour, 180,000
-/// connections and 140,000 clients that break off: 4 MiB are two bytes, 23 and 30 of each. What
-/// leaks at all leaks more than that. What the allocator does not give back at once is less.
+/// The tolerated memory growth, in MiB per hour.
+///
+/// An hour at the default intensity has about two million requests, 180,000 connections and 140,000
+/// aborting clients. 4 MiB is 2 bytes per request, 23 per connection or 30 per abort. Any real leak
+/// is larger, and the memory that the allocator retains is smaller.
 const MEMORY: f64 = 4.0;
-/// Descriptors an hour: the target is ended 120 times in one and 36,000 WebSockets come and go; a
-/// descriptor lost in one of four endings is more.
+/// The tolerated growth in file descriptors per hour. An hour has 120 target restarts and 36,000
+/// WebSockets, so a leak in one of four restarts reaches this limit.
 const DESCRIPTORS: f64 = 30.0;
-/// Threads an hour; there is no reason for any.
+/// The tolerated growth in threads per hour. No growth is expected.
 const THREADS: f64 = 2.0;
 
 #[cfg(test)]
