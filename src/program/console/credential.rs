@@ -89,8 +89,11 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     let known = tokens.iter().filter_map(|token| Some((token, Grant::parse(token)?)));
     let known: Vec<(&String, Grant)> = known.collect();
     let uri = url.parse::<Uri>().unwrap_or_default();
-    let host = uri.host().filter(|_| uri.scheme().is_some() && !known.is_empty());
-    let Some(host) = host else { return Ok(None) };
+    if known.is_empty() || uri.scheme().is_none() {
+        return Ok(None);
+    }
+
+    let Some(host) = uri.host() else { return Ok(None) };
     let port = uri.port_u16().unwrap_or(80);
     let host = without_brackets(host);
     let Ok(tls) = ControlTls::new(known.iter().map(|(_, grant)| grant.key).collect(), None) else {

@@ -83,12 +83,14 @@ impl Http {
         let response = self.client.send(request).await;
         let response = response.map_err(|error| self.unreachable(&error))?;
         if !response.status().is_success() {
-            let (base, status) = (&self.base, response.status());
+            let base = &self.base;
+            let status = response.status();
             let failure = Failure::failed(format!("{base}{path} answered {status}"));
             return Err(self.with_next_step(failure, status));
         }
 
-        let (mut body, mut text) = (response.into_body(), Vec::new());
+        let mut body = response.into_body();
+        let mut text = Vec::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| self.unreachable(&error))?;
             text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
@@ -192,15 +194,12 @@ impl Http {
     ) -> Result<Value, Failure> {
         let answer = self.exchange(method, path, body, headers).await?;
         if answer.status.is_success() {
-            return serde_json::from_slice(&answer.body).or_else(|_| {
-                match answer.body.is_empty() {
-                    true => Ok(Value::Null),
-                    false => {
-                        let cause =
-                            format!("{}{path} answered something else than JSON", self.base);
-                        Err(Failure::failed(cause).next(PEER_PORT))
-                    }
-                }
+            if answer.body.is_empty() {
+                return Ok(Value::Null);
+            }
+            return serde_json::from_slice(&answer.body).map_err(|_| {
+                let cause = format!("{}{path} answered something else than JSON", self.base);
+                Failure::failed(cause).next(PEER_PORT)
             });
         }
 
@@ -218,7 +217,9 @@ impl Http {
         }
 
         let detail = if said.detail_text().is_empty() { said.title() } else { said.detail_text() };
-        let (base, status, code) = (&self.base, answer.status, said.code());
+        let base = &self.base;
+        let status = answer.status;
+        let code = said.code();
         let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
 
         let is_other_port = answer.status == 404 && is_from_orchestrator(&said);

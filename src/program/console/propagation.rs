@@ -36,17 +36,7 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
     }
 
     if !state.unreachable.is_empty() {
-        let nodes: Vec<String> = state
-            .unreachable
-            .iter()
-            .map(|row| {
-                let (node, seen) = (&row.node, row.last_seen_ms_ago);
-                match revision(row) {
-                    Some(at) => format!("{node} (last seen {}, revision {at})", ago(seen)),
-                    None => format!("{node} ({})", span(seen)),
-                }
-            })
-            .collect();
+        let nodes: Vec<String> = state.unreachable.iter().map(unreachable_text).collect();
         let count = nodes.len();
         let known = if count == 1 { "node" } else { "nodes" };
         text.push(format!(
@@ -56,6 +46,15 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
     }
 
     lines(text)
+}
+
+fn unreachable_text(status: &NodeStatus) -> String {
+    let node = &status.node;
+    let seen = status.last_seen_ms_ago;
+    match revision(status) {
+        Some(at) => format!("{node} (last seen {}, revision {at})", ago(seen)),
+        None => format!("{node} ({})", span(seen)),
+    }
 }
 
 pub(crate) fn propagation_json(state: &Propagation) -> Value {

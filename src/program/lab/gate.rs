@@ -77,7 +77,8 @@ async fn relay(
     // A failure to set the option only costs latency.
     let _ = far.set_nodelay(true);
 
-    let (near, far) = (near.into_split(), far.into_split());
+    let near = near.into_split();
+    let far = far.into_split();
     tokio::select! {
         _ = pass(near.0, far.1, silent.clone(), &passed[0]) => {}
         _ = pass(far.0, near.1, silent, &passed[1]) => {}

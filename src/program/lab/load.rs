@@ -96,14 +96,18 @@ impl Load {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (connections, on_time) = (self.connections, self.on_time);
+        let connections = self.connections;
+        let on_time = self.on_time;
         let schedule = Schedule::new(self);
         let running = schedule.running.clone();
-        let (schedule, act) = (Arc::new(tokio::sync::Mutex::new(schedule)), Arc::new(act));
+        let schedule = Arc::new(tokio::sync::Mutex::new(schedule));
+        let act = Arc::new(act);
 
         let mut workers = JoinSet::new();
         for _ in 0..connections {
-            let (schedule, act, running) = (schedule.clone(), act.clone(), running.clone());
+            let schedule = schedule.clone();
+            let act = act.clone();
+            let running = running.clone();
             workers.spawn(async move {
                 loop {
                     // The worker with the lock waits for the next due time, and the other workers
@@ -138,11 +142,13 @@ impl Load {
     where
         F: Future<Output = bool> + Send + 'static,
     {
-        let (begun, samples) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
+        let begun = Instant::now();
+        let samples = Arc::new(Mutex::new(Vec::new()));
         let noted = samples.clone();
 
         self.drive(move |number, since| {
-            let (operation, noted) = (act(number), noted.clone());
+            let operation = act(number);
+            let noted = noted.clone();
             async move {
                 let good = operation.await;
                 let ms = since.elapsed().as_secs_f64() * 1e3;
@@ -197,7 +203,8 @@ impl Schedule {
         let seed = if let Arrivals::Random(_, seed) = load.arrivals { seed } else { 0 };
         let rate = if let Arrivals::AtMost(most) = load.arrivals { most / 4.0 } else { 0.0 };
         let rng = SmallRng::seed_from_u64(seed);
-        let (begun, running) = (Instant::now(), Arc::default());
+        let begun = Instant::now();
+        let running = Arc::default();
         Schedule { load, rng, begun, number: 0, at: 0.0, running, rate, growth: 0.5 }
     }
 
@@ -215,7 +222,8 @@ impl Schedule {
             return None;
         }
 
-        let (number, due) = (self.load.first + self.number, self.begun + due);
+        let number = self.load.first + self.number;
+        let due = self.begun + due;
         self.number += 1;
         self.running.fetch_add(1, Relaxed);
 
@@ -235,7 +243,8 @@ impl Schedule {
             // The gaps in a Poisson process are exponentially distributed.
             Arrivals::Random(rate, _) => self.at - (1.0 - self.rng.random::<f64>()).ln() / rate,
             Arrivals::AtMost(most) => {
-                let (now, next) = (elapsed.as_secs_f64(), self.at + 1.0 / self.rate);
+                let now = elapsed.as_secs_f64();
+                let next = self.at + 1.0 / self.rate;
                 if now > next + MISSED {
                     // The rate backs off, because too many requests were pending or the machine
                     // stalled.
@@ -412,7 +421,7 @@ impl Client {
             }
         }
 
-        self.stream = Some(stream).filter(|_| !closes);
+        self.stream = (!closes).then_some(stream);
         let (head, body) = self.received.split_at(head);
         let head = str::from_utf8(head).map_err(io::Error::other)?;
         let status = head.get(9..12).and_then(|status| status.parse().ok());

@@ -32,7 +32,8 @@ impl Client {
 
     /// Merges the rules of the fleet into a fenced orchestrator.
     pub(crate) async fn recover(&self, request: RecoverRequest) -> Result<Recovery, Failure> {
-        let (mut client, request) = (self.control(), self.request(request));
+        let mut client = self.control();
+        let request = self.request(request);
         let answer = self.ask("nothing was recovered", client.recover(request)).await?;
 
         Ok(Recovery {
@@ -51,7 +52,8 @@ impl Client {
         all_pages(async |page_token| {
             let rule = rule.to_string();
             let request = proto::ListArchivedRequest { rule, page_size: 0, page_token };
-            let (mut client, request) = (self.control(), self.request(request));
+            let mut client = self.control();
+            let request = self.request(request);
             let page = client.list_archived(request);
             let page = self.ask("the archive cannot be listed", page).await?;
 
@@ -66,7 +68,8 @@ impl Client {
     /// version.
     pub(crate) async fn restore(&self, rule: &str, number: u64) -> Result<Applied, Failure> {
         let request = proto::RestoreArchivedRequest { rule: rule.to_string(), number };
-        let (mut client, request) = (self.control(), self.write_request(request));
+        let mut client = self.control();
+        let request = self.write_request(request);
         let answer = self.ask("nothing was restored", client.restore_archived(request)).await?;
 
         let rules = answer.result.into_iter().map(AppliedRule::from).collect();
@@ -77,7 +80,8 @@ impl Client {
     /// how many were deleted.
     pub(crate) async fn discard(&self, rule: &str, number: u64) -> Result<u64, Failure> {
         let request = proto::DiscardArchivedRequest { rule: rule.to_string(), number };
-        let (mut client, request) = (self.control(), self.request(request));
+        let mut client = self.control();
+        let request = self.request(request);
         let answer = self.ask("nothing was discarded", client.discard_archived(request)).await?;
         Ok(answer.discarded)
     }

@@ -89,7 +89,8 @@ impl Client {
     ) -> Result<proto::ListNodesResponse, Failure> {
         let request =
             proto::ListNodesRequest { page_size, page_token, problems_of_rule: rule.to_owned() };
-        let (mut client, request) = (self.fleet(), self.request(request));
+        let mut client = self.fleet();
+        let request = self.request(request);
         self.ask("the nodes cannot be listed", client.list_nodes(request)).await
     }
 
@@ -116,7 +117,8 @@ impl Client {
     /// Removes a node that is gone from the fleet table.
     pub(crate) async fn forget(&self, node: &str) -> Result<(), Failure> {
         let request = proto::ForgetNodeRequest { node: node.to_string() };
-        let (mut client, request) = (self.fleet(), self.request(request));
+        let mut client = self.fleet();
+        let request = self.request(request);
         let answer = client.forget_node(request);
         self.ask(&format!("{node} cannot be forgotten"), answer).await.map(|_| ())
     }
@@ -129,7 +131,8 @@ impl Client {
         keep: bool,
     ) -> Result<bool, Failure> {
         let request = proto::SetDrainingRequest { node: node.to_string(), draining, keep };
-        let (mut client, request) = (self.fleet(), self.request(request));
+        let mut client = self.fleet();
+        let request = self.request(request);
         let verb = if draining { "drained" } else { "put back in service" };
         let answer = client.set_draining(request);
         self.ask(&format!("{node} cannot be {verb}"), answer).await.map(|response| response.kept)
@@ -172,7 +175,8 @@ impl Client {
         rule: &str,
     ) -> Result<Propagation, Failure> {
         let request = proto::GetPropagationRequest { revision, rule: rule.to_string() };
-        let (mut client, request) = (self.fleet(), self.request(request));
+        let mut client = self.fleet();
+        let request = self.request(request);
         let answer = client.get_propagation(request);
         self.ask("the propagation is not known", answer).await
     }

@@ -276,7 +276,8 @@ async fn all_pages<T, F>(page: impl Fn(String) -> F) -> Result<Vec<T>, Failure>
 where
     F: Future<Output = Result<(Vec<T>, String), Failure>>,
 {
-    let (mut all, mut token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut token = String::new();
     loop {
         let (entries, next) = page(token).await?;
         all.extend(entries);

@@ -69,7 +69,8 @@ impl Client {
     /// by rule.
     pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, Failure> {
         let request = proto::ListRolloutsRequest { name: name.to_string() };
-        let (mut client, request) = (self.rollout_service(), self.request(request));
+        let mut client = self.rollout_service();
+        let request = self.request(request);
         let answer = client.list_rollouts(request);
         let answer = self.ask("the rollouts cannot be listed", answer).await?;
         Ok(answer.rollouts)
@@ -81,8 +82,8 @@ impl Client {
         name: &str,
         action: &str,
     ) -> Result<(u64, Vec<String>), Failure> {
-        let (name_text, action_text) = (name.to_string(), action.to_string());
-        let request = proto::ControlRolloutRequest { name: name_text, action: action_text };
+        let request =
+            proto::ControlRolloutRequest { name: name.to_string(), action: action.to_string() };
         let answer = self.rollout_service().control_rollout(self.write_request(request)).await;
         let answer = answer.map_err(|status| {
             let failure = self.failed(&format!("cannot {action} the rollout {name}"), &status);

@@ -149,9 +149,10 @@ impl Client {
     }
 
     pub(super) fn not_applied(&self, failed: &FailedWrite) -> Failure {
-        let what = match failed.may_be_made {
-            true => "it is not known whether the rules were applied",
-            false => "the rules were not applied",
+        let what = if failed.may_be_made {
+            "it is not known whether the rules were applied"
+        } else {
+            "the rules were not applied"
         };
         self.failed(what, &failed.status)
     }
@@ -212,9 +213,13 @@ impl Client {
     /// The remembered versions of a rule, newest first.
     pub(crate) async fn history(&self, id: &str) -> Result<Vec<Stored>, Failure> {
         all_pages(async |page_token| {
-            let (id_text, page_size) = (id.to_string(), HISTORY_PAGE);
-            let request = proto::GetRuleHistoryRequest { id: id_text, page_size, page_token };
-            let (mut client, request) = (self.rules(), self.request(request));
+            let request = proto::GetRuleHistoryRequest {
+                id: id.to_string(),
+                page_size: HISTORY_PAGE,
+                page_token,
+            };
+            let mut client = self.rules();
+            let request = self.request(request);
             let what = format!("the history of rule {id}");
             let page = self.ask(&what, client.get_rule_history(request)).await?;
             Ok((page.versions.into_iter().filter_map(historic).collect(), page.next_page_token))
@@ -234,7 +239,8 @@ impl Client {
             let prefix = prefix.to_string();
             let request =
                 proto::ListRulesChangedSinceRequest { revision, prefix, next_only, page_token };
-            let (mut client, request) = (self.rules(), self.request(request));
+            let mut client = self.rules();
+            let request = self.request(request);
             let answer = client.list_rules_changed_since(request);
             let page = self.ask("earlier versions cannot be listed", answer).await?;
             Ok((page.rules.into_iter().map(Earlier::from).collect(), page.next_page_token))
@@ -244,7 +250,9 @@ impl Client {
 
     /// The commits since a time, or of the last hour, newest first.
     pub(crate) async fn changes(&self, since_ms: Option<u64>) -> Result<Vec<Changed>, Failure> {
-        let (mut client, mut changes, mut page_token) = (self.rules(), Vec::new(), String::new());
+        let mut client = self.rules();
+        let mut changes = Vec::new();
+        let mut page_token = String::new();
 
         loop {
             let request = self.request(proto::ListRecentChangesRequest { since_ms, page_token });
@@ -398,7 +406,7 @@ impl From<proto::RuleResult> for AppliedRule {
 }
 
 pub(super) fn historic(one: proto::HistoricRule) -> Option<Stored> {
-    let (kind, node, author, message) = (one.kind, one.node, one.author, one.message);
+    let proto::HistoricRule { kind, node, author, message, .. } = one;
     one.rule.map(|rule| Stored { kind, node, author, message, ..stored(rule) })
 }
 
@@ -414,7 +422,7 @@ fn stored(rule: proto::StoredRule) -> Stored {
 
     Stored {
         id,
-        data: data.filter(|_| !rule.retired),
+        data: if rule.retired { None } else { data },
         version: rule.version,
         revision: rule.revision,
         created_ms: rule.created_ms,

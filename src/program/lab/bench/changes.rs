@@ -105,16 +105,19 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         node.process.answers(&Clients::new(node.at, &requests)).await?;
     }
 
-    let (count, begun) = (arguments.websockets, Instant::now());
+    let count = arguments.websockets;
+    let begun = Instant::now();
     let (single, shared) = split(count, arguments.connections);
     let mut held =
         HeldWebSockets::open(node.at, SOCKETS, (single, shared), arguments.talking).await?;
-    let (first, took) = (held.echo_all().await, begun.elapsed().as_secs_f64());
+    let first = held.echo_all().await;
+    let took = begun.elapsed().as_secs_f64();
     say!(
         "\n{count} WebSockets, {shared} of them over HTTP/2: {first} have echoed after {took:.1} s"
     );
 
-    let (clients, before) = (Clients::new(node.at, &requests), load());
+    let clients = Clients::new(node.at, &requests);
+    let before = load();
     let mut site = Site { arguments, node: &node, held, clients, steady };
     // This warm-up phase opens the connections and lets buffers grow. Its results are discarded.
     site.phase(None, Duration::from_secs(2)).await?;
@@ -140,7 +143,8 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     say!("load {before} before and {} after", load());
 
     let sum = |figure: fn(&Phase) -> usize| rounds.iter().flatten().map(figure).sum::<usize>();
-    let (failed, stale) = (sum(|phase| phase.errors), sum(|phase| phase.stale));
+    let failed = sum(|phase| phase.errors);
+    let stale = sum(|phase| phase.stale);
     let what = format!(
         "{failed} requests failed, {} of {count} WebSockets ended, {stale} changes were lost",
         count - last.min(first)
@@ -196,11 +200,13 @@ impl Site<'_> {
         lasting: Duration,
     ) -> Result<(f64, usize), AnyError> {
         let &ChangesArguments { batch, rules, changes, .. } = self.arguments;
-        let (begun, steady) = (Instant::now(), self.steady);
+        let begun = Instant::now();
+        let steady = self.steady;
 
         let operate = async |operator: usize| {
             // `last` records the latest value of each rule.
-            let (mut connection, mut last) = (Operator::new(control), BTreeMap::new());
+            let mut connection = Operator::new(control);
+            let mut last = BTreeMap::new();
             for post in (operator..).step_by(OPERATORS) {
                 let due = Duration::from_secs_f64((post * batch) as f64 / changes);
                 if due >= lasting || begun.elapsed() >= lasting {
@@ -210,7 +216,8 @@ impl Site<'_> {
 
                 let change = |number: usize| {
                     let own = (post / OPERATORS * batch + number) % (rules / OPERATORS);
-                    let (which, value) = (operator + own * OPERATORS, post * batch + number + 1);
+                    let which = operator + own * OPERATORS;
+                    let value = post * batch + number + 1;
                     last.insert(which, value);
                     changing(&format!("changing-{which}"), &host(which), value, steady)
                 };
@@ -225,7 +232,8 @@ impl Site<'_> {
         let applied = last.values().max().copied().unwrap_or(0);
         let rate = applied as f64 / begun.elapsed().as_secs_f64();
 
-        let (mut client, mut stale) = (Client::new(traffic.to_string(), None), 0);
+        let mut client = Client::new(traffic.to_string(), None);
+        let mut stale = 0;
         for (which, value) in last {
             stale += usize::from(!is_at(&mut client, &host(which), value).await);
         }

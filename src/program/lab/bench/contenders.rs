@@ -86,7 +86,8 @@ impl Contender {
 
     /// Begins to send requests from the threads of `runtime`.
     pub(super) fn send(&self, load: Load, runtime: &Handle) -> JoinHandle<Result<Outcome, String>> {
-        let (clients, browsers) = (self.clients.clone(), self.browsers.clone());
+        let clients = self.clients.clone();
+        let browsers = self.browsers.clone();
         let name = self.name.clone();
         runtime.spawn(async move {
             match browsers {
@@ -137,7 +138,8 @@ fn with_proxies(
     let mut contenders = Vec::new();
     for proxy in setup.proxies {
         let peer = proxy.start(directory, &[setup.origin])?;
-        match if requests.tls.is_some() { peer.tls } else { Some(peer.at) } {
+        let address = if requests.tls.is_some() { peer.tls } else { Some(peer.at) };
+        match address {
             Some(at) => contenders.push(Contender::new(&proxy.name, peer, at, &requests)),
             None => say!("{:11}its description has no address for TLS: SKIPPED", proxy.name),
         }
@@ -240,7 +242,8 @@ fn with_logs(
     ];
 
     let start = |(number, (name, to)): (usize, (&str, &str))| {
-        let (own, rule) = (directory.join(number.to_string()), rule("bench", "", &[origin]));
+        let own = directory.join(number.to_string());
+        let rule = rule("bench", "", &[origin]);
         let (peer, _) = Peer::node(None, &own, &rule, &["--access-log", to])?;
         let at = peer.at;
         Ok(Contender::new(name, peer, at, requests))

@@ -28,7 +28,8 @@ pub(super) async fn run(
     let client = Client::connect(&url, None).await?;
     apply_all(&client, &(0..rules).map(|number| rule(number, 0)).collect::<Vec<_>>()).await?;
 
-    let (begun, mut followers) = (Instant::now(), Followers::start(&url, count, None));
+    let begun = Instant::now();
+    let mut followers = Followers::start(&url, count, None);
     followers.wait_for(1, begun).await?;
 
     let mut figures = [const { Vec::new() }; 4];
@@ -41,7 +42,9 @@ pub(super) async fn run(
         let revision = position.map_or(0, |at| at.revision.0);
         let [p50, p99, last] = followers.wait_for(revision, begun).await?;
         let round = [p50, p99, last, answered];
-        figures.iter_mut().zip(round).for_each(|(all, figure)| all.push(figure));
+        for (all, figure) in figures.iter_mut().zip(round) {
+            all.push(figure);
+        }
     }
 
     let [p50, p99, last, answered] = figures.each_mut().map(|all| median(all));

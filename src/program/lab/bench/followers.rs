@@ -117,7 +117,8 @@ impl Followers {
             // The nodes spread their connection attempts over this time.
             let spread = Duration::from_millis(count as u64);
             let rng = SmallRng::seed_from_u64(number as u64);
-            let (trust, sender) = (Trust::default(), sender.clone());
+            let trust = Trust::default();
+            let sender = sender.clone();
             let node =
                 Follower { number, traffic, rng, spread, trust, head: None, ledger: None, sender };
             tasks.spawn(node.live(url.to_string()));
@@ -133,7 +134,8 @@ impl Followers {
         revision: u64,
         begun: Instant,
     ) -> Result<[f64; 3], AnyError> {
-        let (all, mut times) = (self.tasks.len(), Vec::new());
+        let all = self.tasks.len();
+        let mut times = Vec::new();
         while times.len() < all {
             match tokio::time::timeout(PATIENCE, self.applied.recv()).await {
                 Ok(Some((applied, at))) if applied >= revision && at >= begun => {
@@ -189,7 +191,8 @@ impl Follower {
         let mut seconds = self.number as u64;
         let mut ticks = interval(Duration::from_secs(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut every, mut last) = (Duration::ZERO, Instant::now());
+        let mut every = Duration::ZERO;
+        let mut last = Instant::now();
 
         loop {
             let mut details = ReportDetails::default();
@@ -244,7 +247,8 @@ impl Follower {
 /// Polls the fleet's outline over a separate connection, like a node whose dashboard has no
 /// readers.
 async fn fetch_outlines(url: String) -> Result<(), AnyError> {
-    let (endpoint, mut held) = (Endpoint::from_shared(url)?, Outline::default());
+    let endpoint = Endpoint::from_shared(url)?;
+    let mut held = Outline::default();
     loop {
         let channel = endpoint.connect_with_connector(Connector::new(None)).await?;
         let mut request = tonic::Request::new(proto::GetFleetRequest::default());
@@ -255,7 +259,8 @@ async fn fetch_outlines(url: String) -> Result<(), AnyError> {
 
         // The contents are dropped, because thousands of copies would take more memory than the
         // orchestrator itself.
-        (held.changes, held.nodes) = (None, None);
+        held.changes = None;
+        held.nodes = None;
         tokio::time::sleep(outline::INTERVAL).await;
     }
 }
@@ -302,7 +307,8 @@ fn links() -> Arc<NodeLinks> {
 fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) -> TrafficSummary {
     let mut all = TrafficSummary { window, ..TrafficSummary::default() };
     for _ in 0..BUSY {
-        let (rule, answered) = (rng.random_range(0..sizes.rules), rng.random_range(5..15));
+        let rule = rng.random_range(0..sizes.rules);
+        let answered = rng.random_range(5..15);
         let mut latencies = Latencies::default();
         latencies.add(Latencies::bucket(Duration::from_millis(5)), answered);
         let attempts = Attempts { succeeded: answered, ..Attempts::default() };
@@ -310,7 +316,8 @@ fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) ->
 
         all.total.add(requests);
         all.latencies += &latencies;
-        let (place, state) = ((region % TARGETS) as u32, TargetCondition::Used);
+        let place = (region % TARGETS) as u32;
+        let state = TargetCondition::Used;
         all.rules.push(RuleTraffic {
             rule: RuleId::parse(&format!("service-{rule}")).expect("digits and letters are an id"),
             version: Version::new(1),

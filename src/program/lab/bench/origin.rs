@@ -81,7 +81,8 @@ async fn serve(listener: TcpListener, size: usize, leaving: watch::Sender<bool>)
     let usual: Arc<[u8]> = answer(size).into();
     loop {
         let stream = accept(&listener).await;
-        let (usual, leaving) = (usual.clone(), leaving.subscribe());
+        let usual = usual.clone();
+        let leaving = leaving.subscribe();
         // Connection errors are ignored, because the client may close at any time.
         background::spawn(async move { converse(stream, usual, leaving).await });
     }

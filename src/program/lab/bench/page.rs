@@ -58,7 +58,8 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     };
 
     let mut orchestrator = start()?;
-    let (page, url) = (Http::new(&format!("http://{http}"), None), format!("http://{grpc}"));
+    let page = Http::new(&format!("http://{http}"), None);
+    let url = format!("http://{grpc}");
     let is_up = Requests::get("127.0.0.1", "/v1/fleet", None);
     orchestrator.answers(&Clients::new(http, &is_up)).await?;
 
@@ -133,7 +134,8 @@ async fn time_writes(client: &Client) -> Result<Vec<f64>, AnyError> {
 /// Measures the orchestrator's CPU usage, in percent of one core. Also records its peak memory in
 /// `most_kib`.
 async fn share(orchestrator: &Process, page: &Http, is_read: bool, most_kib: &mut f64) -> f64 {
-    let (begun, used) = (Instant::now(), orchestrator.cpu_seconds());
+    let begun = Instant::now();
+    let used = orchestrator.cpu_seconds();
     let mut ticks = interval(Duration::from_secs(1));
     while begun.elapsed() < MEASURED {
         ticks.tick().await;
@@ -155,8 +157,8 @@ fn rule(number: usize, regions: usize) -> String {
         format!("{{ url: \"http://{at}\", region: {} }}", name(region))
     });
 
-    let (host, targets) =
-        (format!("s{number}.example.com"), targets.collect::<Vec<_>>().join(", "));
+    let host = format!("s{number}.example.com");
+    let targets = targets.collect::<Vec<_>>().join(", ");
     let data = format!("{{ match: {{ hosts: [{host}] }}, targets: [{targets}] }}");
     format!("---\nid: service-{number}\ndata: {data}\n")
 }

@@ -88,7 +88,9 @@ async fn measure(
         load: Load { connections, requests: requests.max(1), ..Load::default() },
     };
 
-    let (before, mut all, mut transfers) = (load(), Vec::new(), Vec::new());
+    let before = load();
+    let mut all = Vec::new();
+    let mut transfers = Vec::new();
     for start in 1..=arguments.starts.get() {
         let own = directory.join(start.to_string());
         std::fs::create_dir_all(&own)?;
@@ -119,7 +121,9 @@ async fn measure(
     }
 
     let Load { arrivals, connections, requests, .. } = plan.load;
-    let (word, starts, after) = (format!("{work:?}").to_lowercase(), arguments.starts, load());
+    let word = format!("{work:?}").to_lowercase();
+    let starts = arguments.starts;
+    let after = load();
     let each = match work {
         Work::Site => String::new(),
         Work::Upload => format!("{} bytes each, ", contenders::UPLOAD),

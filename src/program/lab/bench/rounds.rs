@@ -78,9 +78,10 @@ pub(super) async fn run(
         // The order is reversed in every other round, so each proxy follows both of its neighbours
         // equally often.
         let turn = |turn| (number + if number % 2 == 0 { turn } else { count - 1 - turn }) % count;
-        let groups: Vec<Vec<usize>> = match plan.together {
-            true => vec![(0..count).collect()],
-            false => (0..count).map(|at| vec![turn(at)]).collect(),
+        let groups: Vec<Vec<usize>> = if plan.together {
+            vec![(0..count).collect()]
+        } else {
+            (0..count).map(|at| vec![turn(at)]).collect()
         };
 
         for group in groups {

@@ -27,7 +27,8 @@ pub(super) fn mean(values: &[f64]) -> f64 {
 
 /// The standard error of the mean. Infinite for fewer than two values.
 pub(super) fn standard_error(values: &[f64]) -> f64 {
-    let (count, mean) = (values.len() as f64, mean(values));
+    let count = values.len() as f64;
+    let mean = mean(values);
     let squares: f64 = values.iter().map(|one| (one - mean).powi(2)).sum();
     if values.len() > 1 { (squares / (count - 1.0) / count).sqrt() } else { f64::INFINITY }
 }

@@ -137,14 +137,16 @@ impl Fleet {
     /// Measures updates at `rate`, and returns a row of the table. A rate of 0 measures the idle
     /// fleet.
     async fn measure(&mut self, rate: u32, seconds: u32) -> Result<String, AnyError> {
-        let (before, begun) = (self.used().await?, Instant::now());
+        let before = self.used().await?;
+        let begun = Instant::now();
         let updates = self.update(rate, Duration::from_secs(seconds.into())).await?;
         let written = Instant::now();
         self.converge().await?;
         let converged = written.elapsed().as_secs_f64() * 1e3;
 
         tokio::time::sleep_until((begun + Duration::from_secs(seconds.into())).into()).await;
-        let (after, lasted) = (self.used().await?, begun.elapsed().as_secs_f64());
+        let after = self.used().await?;
+        let lasted = begun.elapsed().as_secs_f64();
         let count = if rate == 0 { lasted } else { updates as f64 };
         let [received, sent, cpu, to_peers, node_cpu] =
             std::array::from_fn(|at| (after[at] - before[at]) / count);
@@ -160,7 +162,9 @@ impl Fleet {
     /// Returns the cumulative usage in kB and ms, in the order of the table's columns.
     async fn used(&self) -> Result<[f64; 5], AnyError> {
         let passed = |way: usize| self.gates.iter().map(|it| it.passed()[way] as f64).sum::<f64>();
-        let (mut bytes, mut cpu, nodes) = (0.0, 0.0, self.nodes.len() as f64);
+        let mut bytes = 0.0;
+        let mut cpu = 0.0;
+        let nodes = self.nodes.len() as f64;
         for (node, port) in &self.nodes {
             cpu += node.process.cpu_seconds();
             let metrics = exchange(*port, "GET", "/metrics", "").await?;
@@ -178,7 +182,9 @@ impl Fleet {
     /// Returns the number of updates.
     async fn update(&mut self, rate: u32, lasting: Duration) -> Result<usize, AnyError> {
         let node = (!self.orchestrator.runs()).then_some(self.nodes[0].1);
-        let (mut writes, begun, before) = (JoinSet::new(), Instant::now(), self.updates);
+        let mut writes = JoinSet::new();
+        let begun = Instant::now();
+        let before = self.updates;
 
         for number in 0..u64::from(rate) * lasting.as_secs() {
             let due = Duration::from_secs_f64(number as f64 / f64::from(rate));
@@ -191,8 +197,8 @@ impl Fleet {
             }
 
             self.updates += 1;
-            let (client, rule) =
-                (self.client.clone(), rule(self.updates % self.rules, self.updates));
+            let client = self.client.clone();
+            let rule = rule(self.updates % self.rules, self.updates);
             writes.spawn(async move {
                 match node {
                     Some(node) => drop(exchange(node, "POST", "/v1/configuration", &rule).await?),
@@ -242,7 +248,8 @@ async fn exchange(
 
 /// A rule that responds with the number of its last update.
 fn rule(number: usize, update: usize) -> String {
-    let (hosts, body) = ([format!("h{number}.example")], update.to_string());
+    let hosts = [format!("h{number}.example")];
+    let body = update.to_string();
     let data = json!({ "match": { "hosts": hosts }, "respond": { "body": body } });
     json!({ format!("rule-{number}"): { "data": data } }).to_string()
 }

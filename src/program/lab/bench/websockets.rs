@@ -125,7 +125,9 @@ impl HeldWebSockets {
         (single, shared): (usize, usize),
         talking: usize,
     ) -> Result<HeldWebSockets, AnyError> {
-        let (mut silent, mut tasks, mut connection) = (Vec::new(), JoinSet::new(), None);
+        let mut silent = Vec::new();
+        let mut tasks = JoinSet::new();
+        let mut connection = None;
         let times = Arc::<Mutex<Vec<f64>>>::default();
 
         for number in 0..single + shared {

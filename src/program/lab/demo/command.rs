@@ -173,7 +173,8 @@ fn status_text(status: &Value) -> String {
         text.push_str(&format!("\n{shortfall}"));
     }
     for target in list("slowed") {
-        let (name, ms) = (target["target"].as_str().unwrap_or("-"), &target["ms"]);
+        let name = target["target"].as_str().unwrap_or("-");
+        let ms = &target["ms"];
         text.push_str(&format!("\ntarget {name} is slowed by {ms} ms"));
     }
     text

@@ -277,7 +277,8 @@ impl Fleet {
 
     /// The share of recent requests that were answered by a target in the node's own region.
     pub(super) fn local_share(&self) -> f64 {
-        let (mut local, mut all) = (0, 0);
+        let mut local = 0;
+        let mut all = 0;
         for node in &self.0.nodes {
             let recent = node.tally.recent();
             let is_near = |name: &str| {
@@ -328,7 +329,9 @@ impl Fleet {
                 format!("the stream of {what} stays open and carries no data")
             }
             DemoCommand::Silence { .. } => {
-                self.0.nodes.iter().for_each(|node| node.gate.silence(true));
+                for node in &self.0.nodes {
+                    node.gate.silence(true);
+                }
                 "streams from the orchestrator stay open and carry no data".to_string()
             }
             DemoCommand::Kill { node } => {
@@ -388,7 +391,9 @@ impl Fleet {
             target.slow(0);
             target.cut(false);
         }
-        self.0.nodes.iter().for_each(|node| node.gate.silence(false));
+        for node in &self.0.nodes {
+            node.gate.silence(false);
+        }
 
         let mut orchestrator = self.0.orchestrator.lock().await;
         if orchestrator.is_none() {

@@ -26,7 +26,9 @@ impl Links {
         relays: impl Iterator<Item = (SocketAddr, &'static str)>,
     ) -> Arc<Links> {
         let relays = Vec::from_iter(relays.map(|(at, region)| (at.to_string(), region)));
-        relays.iter().for_each(|(at, region)| distances.set_region(at, region));
+        for (at, region) in &relays {
+            distances.set_region(at, region);
+        }
         Arc::new(Links { distances, relays, cut: Mutex::default() })
     }
 

@@ -109,7 +109,8 @@ where
 fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>) {
     let clients = Clients::new(at, requests);
     drive(rate, move |number| {
-        let (clients, tally) = (clients.clone(), tally.clone());
+        let clients = clients.clone();
+        let tally = tally.clone();
         async move {
             let answer = clients.ask(number, |it| it.header(TARGET_HEADER).map(str::to_string));
             (tally, answer.await.and_then(|it| it.ok_or("no target answered".into())))

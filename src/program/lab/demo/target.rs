@@ -51,7 +51,8 @@ impl Target {
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
         let address = listener.local_addr().map_err(fail)?;
 
-        let (slowness, is_cut) = (Arc::new(AtomicU64::new(0)), Arc::new(watch::Sender::new(false)));
+        let slowness = Arc::new(AtomicU64::new(0));
+        let is_cut = Arc::new(watch::Sender::new(false));
         let name = name.unwrap_or_else(|| address.to_string());
         let target = Target { address, region: region.to_string(), name, slowness, is_cut };
         background::spawn(serve(listener, target.clone()));
@@ -84,7 +85,8 @@ async fn serve(mut listener: TcpListener, target: Target) {
             continue;
         };
 
-        let (target, mut is_cut) = (target.clone(), is_cut.clone());
+        let target = target.clone();
+        let mut is_cut = is_cut.clone();
         background::spawn(async move {
             let service = service_fn(move |request| answer(target.clone(), request));
             let mut builder = http1::Builder::new();

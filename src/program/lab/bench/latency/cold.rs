@@ -61,7 +61,8 @@ pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyE
     let starting: Vec<_> = worlds.into_iter().enumerate().map(start).collect();
 
     // The nodes are kept running until all measurements have finished.
-    let (mut starts, mut ended) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut ended = Vec::new();
     for start in starting {
         let (cold, nodes) = start.await??;
         ended.push(nodes);
@@ -78,8 +79,10 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
     // Once the second node has joined, each node gets half of the traffic, so the load on the
     // targets stays the same.
     let rate = plan.rate * SHARE;
-    let (joined, after) = (WARM_UP + JOINING, SETTLING + plan.lasting);
-    let (begun, clients) = (Instant::now(), Clients::new(first.at, &requests()));
+    let joined = WARM_UP + JOINING;
+    let after = SETTLING + plan.lasting;
+    let begun = Instant::now();
+    let clients = Clients::new(first.at, &requests());
 
     let known = async {
         load(rate, joined, plan.seed).measure(clients.clone()).await;

@@ -105,13 +105,16 @@ async fn with_pods(
         (plan.lasting * workload::DURATION_FACTOR).as_secs()
     );
 
-    let (before, mut results) = (load(), Vec::new());
+    let before = load();
+    let mut results = Vec::new();
     let mut all = vec![Vec::new(); workloads.len() * contenders.len()];
     for number in 0..runs {
         let own = directory.join(format!("pods-{number}"));
         let plan = Plan { seed: plan.seed + number as u64, ..plan.clone() };
         let ended = workload::run(workloads, contenders, &plan, &own).await?;
-        all.iter_mut().zip(ended).for_each(|(runs, run)| runs.push(run));
+        for (runs, run) in all.iter_mut().zip(ended) {
+            runs.push(run);
+        }
     }
 
     for (Workload { scenario, .. }, all) in workloads.iter().zip(all.chunks(contenders.len())) {
@@ -148,7 +151,8 @@ async fn at_distances(
 
     let mut results = Vec::new();
     for scenario in scenarios {
-        let (before, mut starts) = (load(), Vec::new());
+        let before = load();
+        let mut starts = Vec::new();
         let mut all: Vec<Vec<Run>> = contenders.iter().map(|_| Vec::new()).collect();
         for number in 0..runs {
             let own = directory.join(format!("{scenario:?}-{number}"));
@@ -159,7 +163,9 @@ async fn at_distances(
             }
 
             let ended = scenario::run(*scenario, contenders, &plan, &own).await?;
-            all.iter_mut().zip(ended).for_each(|(runs, run)| runs.push(run));
+            for (runs, run) in all.iter_mut().zip(ended) {
+                runs.push(run);
+            }
         }
 
         heading(*scenario, runs, &before);

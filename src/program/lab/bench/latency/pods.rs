@@ -98,7 +98,8 @@ impl Application {
 impl Pod {
     async fn listen(self: Arc<Self>, listener: TcpListener) {
         loop {
-            let (stream, pod) = (TokioIo::new(accept(&listener).await), self.clone());
+            let stream = TokioIo::new(accept(&listener).await);
+            let pod = self.clone();
             let service = service_fn(move |request| pod.clone().respond(request));
             background::spawn(http1::Builder::new().serve_connection(stream, service));
         }

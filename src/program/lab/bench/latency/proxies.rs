@@ -104,7 +104,8 @@ impl Contender {
     ) -> Result<Peer, AnyError> {
         match self {
             Contender::OwnNode(node) => {
-                let (own, rule) = (directory.join(node.name), node.rule(pods, PER_TRY_OF_PODS));
+                let own = directory.join(node.name);
+                let rule = node.rule(pods, PER_TRY_OF_PODS);
                 Ok(Peer::node(ours.program.as_deref(), &own, &rule, &NODE_FLAGS)?.0)
             }
             Contender::Other { text, .. } => {
@@ -159,7 +160,8 @@ impl NodeSetup {
         let file = directory.join("distances.toml");
         std::fs::write(&file, distances(&addresses))?;
 
-        let (file, seed) = (file.display().to_string(), seed.map(|seed| format!("http://{seed}")));
+        let file = file.display().to_string();
+        let seed = seed.map(|seed| format!("http://{seed}"));
         let mut settings = NODE_FLAGS.to_vec();
         if at_node {
             settings.extend(["--simulate", &file]);
@@ -177,7 +179,8 @@ fn describe(text: &str, per_try: &str) -> Result<Description, AnyError> {
 /// Builds the `--simulate` file, which gives a node the same distances to its targets as the other
 /// proxies have.
 fn distances(targets: &[SocketAddr]) -> String {
-    let (mut rtt, mut regions) = ("[rtt]\n".to_string(), "[regions]\n".to_string());
+    let mut rtt = "[rtt]\n".to_string();
+    let mut regions = "[regions]\n".to_string();
     for (number, (at, ms)) in targets.iter().zip(ROUND_TRIPS_MS).enumerate() {
         rtt += &format!("\"here-t{number}\" = \"{ms}ms\"\n");
         regions += &format!("\"{at}\" = \"t{number}\"\n");

@@ -192,9 +192,14 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
     let troubled = &targets[..if scenario == Scenario::Stalling { NEAR } else { 1 }];
     let troubles = async {
         tokio::time::sleep_until((begun + from).into()).await;
-        troubled.iter().for_each(|target| target.set(scenario.fault()));
+        for target in troubled {
+            target.set(scenario.fault());
+        }
+
         tokio::time::sleep_until((begun + to).into()).await;
-        troubled.iter().for_each(|target| target.set(Fault::None));
+        for target in troubled {
+            target.set(Fault::None);
+        }
     };
 
     let near_capacity = targets::capacity() * NEAR as f64 / targets.len() as f64;

@@ -122,7 +122,8 @@ async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
             continue;
         }
 
-        let (state, mut fault) = (state.clone(), state.fault.subscribe());
+        let state = state.clone();
+        let mut fault = state.fault.subscribe();
         background::spawn(async move {
             let service = service_fn(move |request| answer(state.clone(), request));
             let stream: Box<dyn Stream> = match one_way {

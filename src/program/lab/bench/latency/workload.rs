@@ -87,7 +87,8 @@ pub(super) async fn run(
     plan: &Plan,
     directory: &Path,
 ) -> Result<Vec<Run>, AnyError> {
-    let (mut running, mut measurements) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut measurements = Vec::new();
     for workload in workloads {
         for contender in contenders {
             let (application, pods) =

@@ -101,7 +101,8 @@ impl Browsers {
     }
 
     async fn wait_for_log(&self) -> Result<(), AnyError> {
-        let (begun, responses) = (Instant::now(), self.responses.load(Relaxed));
+        let begun = Instant::now();
+        let responses = self.responses.load(Relaxed);
         loop {
             let lines = self.log.lock().await.requests()?;
             if lines >= responses {

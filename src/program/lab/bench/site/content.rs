@@ -145,8 +145,10 @@ fn page_view() -> Vec<Resource> {
 fn html(rng: &mut ChaCha8Rng, kib: usize) -> String {
     let mut page = "<!doctype html>\n<title>Products</title>\n<ul>\n".to_string();
     while page.len() < kib << 10 {
-        let (id, price) = (rng.random::<u32>(), rng.random_range(1..500));
-        let (name, text) = (words(rng, 3), words(rng, 12));
+        let id = rng.random::<u32>();
+        let price = rng.random_range(1..500);
+        let name = words(rng, 3);
+        let text = words(rng, 12);
         page += &format!(
             "<li class=\"product\"><a href=\"/products/{id:x}\"><img src=\"/images/{id:x}.webp\" \
              alt=\"{name}\" loading=\"lazy\"><h2>{name}</h2></a><p>{text}</p>\
@@ -160,8 +162,10 @@ fn html(rng: &mut ChaCha8Rng, kib: usize) -> String {
 fn json(rng: &mut ChaCha8Rng, kib: usize) -> String {
     let mut products = Vec::new();
     while products.iter().map(String::len).sum::<usize>() < kib << 10 {
-        let (id, cents) = (rng.random::<u32>(), rng.random_range(100..50_000));
-        let (name, in_stock) = (words(rng, 3), rng.random::<bool>());
+        let id = rng.random::<u32>();
+        let cents = rng.random_range(100..50_000);
+        let name = words(rng, 3);
+        let in_stock = rng.random::<bool>();
         products.push(format!(
             r#"{{"id":"{id:x}","name":"{name}","priceCents":{cents},"inStock":{in_stock}}}"#
         ));

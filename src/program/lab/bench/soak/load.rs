@@ -60,7 +60,8 @@ pub(super) fn start(
     tasks.push(repeat(site, "WebSockets", 10.0, 100, move |n| talk(at, n)));
 
     let operator = (Operator::new(site.control), Client::new(at.to_string(), None));
-    let (operator, steady) = (Arc::new(Mutex::new(operator)), site.steady);
+    let operator = Arc::new(Mutex::new(operator));
+    let steady = site.steady;
     let change = move |number| change(operator.clone(), steady, number);
     // Changes run one at a time, because concurrent changes of one rule have no defined order.
     tasks.push(repeat(site, "rule changes", 20.0, 1, change));
@@ -93,7 +94,8 @@ where
     let site = site.clone();
     background::spawn(async move {
         load.drive(move |number, _| {
-            let (site, acting) = (site.clone(), act(number));
+            let site = site.clone();
+            let acting = act(number);
             async move {
                 let result = acting.await;
 

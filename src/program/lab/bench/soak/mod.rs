@@ -92,14 +92,16 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     let target = origin::spawn(&directory.join("restarting"), restarting, load::SIZE).await?;
 
     let identity = Identity::within(directory)?;
-    let (at, certificate) = (secure.to_string(), identity.both.display().to_string());
+    let at = secure.to_string();
+    let certificate = identity.both.display().to_string();
     let settings = ["--access-log", "off", "--listen-tls", &at, "--certificate", &certificate];
     let rules = rules(steady, restarting);
     let (mut node, control) = Peer::node(None, &directory.join("node"), &rules, &settings)?;
     let plain = node.at;
     node.process.answers(&Clients::new(plain, &Requests::get(load::HOST, "/", None))).await?;
 
-    let (until, tally) = (Instant::now() + length, Mutex::default());
+    let until = Instant::now() + length;
+    let tally = Mutex::default();
     let site =
         Site { plain, secure, control, identity, steady, restarting, intensity, until, tally };
     let site = Arc::new(site);
@@ -140,7 +142,9 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
 
 /// Samples the node's resources until the test ends, and prints a line every minute.
 async fn watch(node: &mut Peer, site: &Site, length: Duration) -> Result<Vec<Sample>, AnyError> {
-    let (begun, mut samples, mut lines) = (Instant::now(), Vec::new(), 0);
+    let begun = Instant::now();
+    let mut samples = Vec::new();
+    let mut lines = 0;
     say!(" minute   RSS MiB  descriptors  threads      done  failed  interrupted  panics   load");
 
     while begun.elapsed() < length {
