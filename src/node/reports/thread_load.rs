@@ -46,12 +46,12 @@ impl ThreadLoad {
 }
 
 fn traffic_threads() -> impl Iterator<Item = PathBuf> {
-    let tasks = os::proc_path("self/task").and_then(|path| fs::read_dir(path).ok());
-    let all = tasks.into_iter().flatten().flatten().map(|entry| entry.path());
-    all.filter(|task| {
-        fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim() == "traffic")
-    })
-    .map(|task| task.join("schedstat"))
+    os::list_proc("self/task")
+        .into_iter()
+        .filter(|task| {
+            fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim() == "traffic")
+        })
+        .map(|task| task.join("schedstat"))
 }
 
 /// Adds up the first two fields of `schedstat`: the nanoseconds on a core and in the run queue.

@@ -1,6 +1,7 @@
 //! Replacements for the items of `linux.rs` on other systems. Each comment says which feature is
 //! lost.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -18,9 +19,14 @@ pub const BALANCES_SHARED_PORTS: bool = false;
 /// sockets of a hand-over.
 pub const CLOSE_RECEIVED_ON_EXEC: RecvFlags = RecvFlags::empty();
 
-/// There is no `/proc`, so a node does not notice saturated threads.
+/// There is no `/proc`, so the benchmarks do not run.
 pub fn proc_path(_: &str) -> Option<PathBuf> {
     None
+}
+
+/// There is no `/proc`, so a node does not notice saturated threads.
+pub fn list_proc(_: &str) -> Vec<PathBuf> {
+    Vec::new()
 }
 
 /// There is no `/proc`, so a node does not know its memory use, and sheds no load to stay within a
@@ -87,7 +93,7 @@ pub fn splice(_: BorrowedFd, _: BorrowedFd, _: usize) -> io::Result<usize> {
 }
 
 /// inotify(7) is unsupported, so only polling finds a changed file.
-pub(crate) fn watch_directories(_: &[&PathBuf]) -> Option<OwnedFd> {
+pub(crate) fn watch_directories(_: &BTreeSet<PathBuf>) -> Option<OwnedFd> {
     None
 }
 

@@ -1,5 +1,6 @@
 //! The system calls and files that only Linux has.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
@@ -24,6 +25,12 @@ pub const CLOSE_RECEIVED_ON_EXEC: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 /// The path of a file below `/proc`.
 pub fn proc_path(relative: &str) -> Option<PathBuf> {
     Some(Path::new("/proc").join(relative))
+}
+
+/// The paths of the entries of a folder below `/proc`.
+pub fn list_proc(relative: &str) -> Vec<PathBuf> {
+    let Ok(entries) = Path::new("/proc").join(relative).read_dir() else { return Vec::new() };
+    entries.flatten().map(|entry| entry.path()).collect()
 }
 
 /// The text of a file below `/proc`.
@@ -84,7 +91,7 @@ pub fn splice(from: BorrowedFd, to: BorrowedFd, limit: usize) -> io::Result<usiz
 }
 
 /// A non-blocking descriptor that becomes readable when a file in these directories changes (inotify(7)).
-pub(crate) fn watch_directories(directories: &[&PathBuf]) -> Option<OwnedFd> {
+pub(crate) fn watch_directories(directories: &BTreeSet<PathBuf>) -> Option<OwnedFd> {
     let instance = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok()?;
     let events = WatchFlags::CREATE
         | WatchFlags::DELETE
@@ -93,7 +100,7 @@ pub(crate) fn watch_directories(directories: &[&PathBuf]) -> Option<OwnedFd> {
         | WatchFlags::ATTRIB;
 
     for directory in directories {
-        if let Err(error) = inotify::add_watch(&instance, *directory, events) {
+        if let Err(error) = inotify::add_watch(&instance, directory, events) {
             tracing::debug!(directory = %directory.display(), %error, "inotify is not used");
         }
     }

@@ -141,7 +141,7 @@ struct Notifications(std::os::fd::OwnedFd);
 
 impl Notifications {
     fn new(directories: &BTreeSet<PathBuf>) -> Option<Notifications> {
-        os::watch_directories(&Vec::from_iter(directories)).map(Notifications)
+        os::watch_directories(directories).map(Notifications)
     }
 
     /// Whether there were events. They are discarded, because the metadata shows what has changed.

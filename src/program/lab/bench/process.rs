@@ -98,7 +98,7 @@ impl Process {
 
     /// The number of open files and sockets.
     pub(super) fn descriptors(&self) -> f64 {
-        self.each(|pid| entries(pid, "fd").len() as f64)
+        self.each(|pid| os::list_proc(&format!("{pid}/fd")).len() as f64)
     }
 
     pub(super) fn kill(&mut self) {
@@ -149,17 +149,11 @@ impl Drop for Process {
 /// The CPU time of a process's current threads, from the nanoseconds in the first field of
 /// `schedstat`. Returns 0 if the kernel does not report it.
 fn cpu_seconds(pid: u32) -> f64 {
-    let nanos = entries(pid, "task").into_iter().filter_map(|thread| {
+    let nanos = os::list_proc(&format!("{pid}/task")).into_iter().filter_map(|thread| {
         let text = std::fs::read_to_string(thread.join("schedstat")).ok()?;
         text.split(' ').next()?.parse::<f64>().ok()
     });
     nanos.sum::<f64>() / 1e9
-}
-
-/// The entries of one of a process's folders (proc(5)).
-fn entries(pid: u32, folder: &str) -> Vec<PathBuf> {
-    let listing = os::proc_path(&format!("{pid}/{folder}")).and_then(|path| path.read_dir().ok());
-    listing.into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
 /// A number in a process's status (proc(5)).
