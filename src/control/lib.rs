@@ -1,4 +1,5 @@
-//! What nodes, orchestrators and commands share to talk to each other. It has nothing of the traffic path.
+//! The code that nodes, orchestrators and commands share to talk to each other. The request path is
+//! not part of this crate.
 //!
 //! Begin with [`wire`], which encodes and validates the messages between them. [`port`] has the
 //! authentication, the limits and the dashboard of their control ports.

@@ -23,32 +23,33 @@ use super::signature::{ACCEPT_SIGNATURE, ContentDigest, PeerAuth, SIGNATURE, nam
 use super::token::Token;
 use crate::wire::problem_document::ProblemDocument;
 
-/// The requests that a port accepts.
+/// Decides which requests a control port accepts.
 #[derive(Clone)]
 pub struct Access {
     token: Token,
-    /// Accepted in Host besides address literals and localhost; none means any.
+    /// The names that are accepted in `Host`, besides IP addresses and `localhost`. `None` accepts
+    /// any name.
     names: Option<Vec<String>>,
     /// How other nodes prove that they have the token.
     peer_auth: PeerAuth,
-    /// The address under which other nodes reach this port, where it was configured.
+    /// The address at which other nodes reach this port, if one is configured.
     advertised: Option<SocketAddr>,
 }
 
 impl Access {
-    /// Of a port that listens at this address and has these names.
+    /// Creates the checks for a port that listens on `listen` and has the host names `names`.
     pub fn new(token: Token, listen: IpAddr, names: Vec<String>) -> Access {
         let names = listen.is_loopback().then_some(names);
         Access { token, names, peer_auth: PeerAuth::default(), advertised: None }
     }
 
-    /// The same for other nodes that reach it there.
+    /// Sets how other nodes authenticate, and the address at which they reach this port.
     pub fn for_peers(self, peer_auth: PeerAuth, advertised: Option<PeerAddr>) -> Access {
         Access { peer_auth, advertised: advertised.map(|peer| peer.0), ..self }
     }
 
-    /// Refuses a request for a host that is not this port's, one that was forwarded by a node, and one
-    /// to change something that another web page made a browser send.
+    /// Refuses requests for an unknown host, requests that a node forwarded, and cross-origin
+    /// requests with an unsafe method.
     pub fn check_host<B>(&self, request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
         if is_proxied(request.headers()) {
             let detail = "control ports refuse requests that a node forwarded";
@@ -57,9 +58,10 @@ impl Access {
         if !request.method().is_safe() {
             Access::check_origin(request)?;
         }
+
         let bad = |detail| problem::refusal(StatusCode::BAD_REQUEST, "bad_host", detail);
         let mut hosts = request.headers().get_all(HOST).iter();
-        // Over HTTP/2 it is the authority of the URI.
+        // HTTP/2 carries the host in the authority of the URI.
         let in_uri = request.uri().authority().map(|authority| authority.as_str());
         let host = match (hosts.next(), hosts.next(), in_uri) {
             (Some(_), Some(_), _) => return bad("there is more than one Host"),
@@ -68,12 +70,14 @@ impl Access {
                 return bad("the Host and the URL name different hosts");
             }
             (_, _, Some(in_uri)) => in_uri,
-            // HTTP/1.0 needs none (RFC 9112, section 3.2), and HAProxy and gdnsd check health so.
+            // HTTP/1.0 needs no `Host` (RFC 9112, section 3.2), and the health checks of HAProxy
+            // and gdnsd send none.
             (None, _, None) if request.version() == Version::HTTP_10 && is_health(request) => {
                 return Ok(());
             }
             (None, _, None) => return bad("there is no Host"),
         };
+
         // DNS rebinding fails over TLS, because the certificate lacks the name of the other site.
         let is_tls = request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_tls);
         match &self.names {
@@ -86,20 +90,22 @@ impl Access {
         }
     }
 
-    /// Refuses a POST that is not JSON: a web page can make a browser send that to any address
-    /// without a preflight request (Fetch, section 4.9). One without content and without an origin
-    /// comes from a program.
+    /// Refuses a POST that is neither JSON nor protobuf, because a web page can make a browser send
+    /// such a request to any address without a preflight (Fetch, section 4.9).
+    ///
+    /// A POST without content and without `Origin` comes from a program, and is accepted.
     pub fn check_post<B: Body>(request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
         let headers = request.headers();
         let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_data = kind.is_some_and(|kind| {
             let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
             let kind = kind.trim_ascii().to_ascii_lowercase();
-            // Neither can be sent by a form of another site.
+            // A form on another site cannot send these two content types.
             kind.ends_with(b"json") || kind == b"application/x-protobuf"
         });
         let is_bare =
             kind.is_none() && !headers.contains_key(ORIGIN) && request.body().is_end_stream();
+
         if request.method() != Method::POST || is_data || is_bare {
             return Ok(());
         }
@@ -107,9 +113,11 @@ impl Access {
         problem::refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", detail)
     }
 
-    /// Refuses a request that proves knowledge of the cluster's token neither by a signature nor by
-    /// the token itself. The body of a signed one must have the digest that is returned. Only nodes
-    /// send a `digest`: the token itself may be refused there.
+    /// Authenticates a request by its signature or by its token. For a signed request, also returns
+    /// the content digest that the body must match.
+    ///
+    /// `digest` is true if the request announces a digest of rules. Only nodes send such requests,
+    /// so `--peer-auth signed` refuses the plain token for them.
     pub fn check_signature_or_token<B>(
         &self,
         request: &Request<B>,
@@ -117,6 +125,7 @@ impl Access {
     ) -> Result<(Caller, Option<ContentDigest>), Box<ProblemDocument>> {
         let caller = || self.check_token(request).map(|caller| (caller, None));
         let Some(verifier) = self.token.verifier() else { return caller() };
+
         let unauthorized =
             |detail| Err(Box::new(problem::of(StatusCode::UNAUTHORIZED, "unauthorized", detail)));
         if request.headers().contains_key(SIGNATURE) {
@@ -128,18 +137,23 @@ impl Access {
                 ),
             };
         }
+
         let is_known = request.extensions().get::<Peer>().is_some();
         if digest && !is_known && self.peer_auth == PeerAuth::Signed {
             return unauthorized("nodes have to sign this request (--peer-auth signed)");
         }
+
         caller()
     }
 
-    /// What a response tells the sender about signatures: after a refusal, and after a signature
-    /// for an old challenge. Nothing where the request was sent to an address that is not known to
-    /// be this port's: a signature for that would not count.
+    /// Prepares the response's `Accept-Signature` header, which is sent after a refusal and after a
+    /// signature for an old challenge.
+    ///
+    /// A refusal has no such header if the request was sent to an address that is not known to be
+    /// this port's, because a signature for that address would be invalid.
     pub fn accept_signature<B>(&self, request: &Request<B>) -> AcceptSignature {
         let Some(verifier) = self.token.verifier() else { return AcceptSignature::default() };
+
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let is_own = host.is_some_and(|host| names_own(host, &self.own_addresses(request)));
         AcceptSignature {
@@ -153,7 +167,8 @@ impl Access {
         local.into_iter().chain(self.advertised).collect()
     }
 
-    /// The same for a port that nodes send no signed requests to; logs the refusal.
+    /// Checks the credentials of a request and logs a refusal. Used by ports that receive no signed
+    /// requests from nodes.
     pub fn require_token<B>(&self, request: &Request<B>) -> Result<Caller, Box<ProblemDocument>> {
         self.check_token(request).inspect_err(|_| self.log_refusal(request))
     }
@@ -162,17 +177,19 @@ impl Access {
         self.token.log_refusal(request.extensions().get().map(|ends: &Addresses| ends.remote));
     }
 
-    /// Refuses a request without the cluster's token, where there is one. On the endpoints of the
-    /// page a login counts, too.
+    /// Authenticates the caller, and checks that it has the right that the endpoint requires. The
+    /// dashboard's endpoints also accept a login cookie.
     fn check_token<B>(&self, request: &Request<B>) -> Result<Caller, Box<ProblemDocument>> {
         let (method, path) = (request.method(), request.uri().path());
         // A browser sends the cookie with requests of other pages of the same host, too.
         let is_trusted = method.is_safe() || has_own_origin(request) == Some(true);
         let counts = is_trusted && is_of_page(method, path);
         let logged_in = || counts.then(|| self.token.logged_in(request.headers())).flatten();
+
         let caller = self.caller(request).or_else(|why| logged_in().ok_or(why));
         let caller = caller
             .map_err(|why| Box::new(problem::of(StatusCode::UNAUTHORIZED, "unauthorized", why)))?;
+
         let right = required(method, path);
         if caller.has(right) {
             return Ok(caller);
@@ -180,7 +197,7 @@ impl Access {
         Err(Box::new(problem::of(StatusCode::FORBIDDEN, "forbidden", &caller.refusal(right))))
     }
 
-    /// Whether a node with a certificate that counts has sent this, whatever token it has besides.
+    /// Whether the request comes from a node with a valid certificate, regardless of any token.
     pub fn is_certified_node<B>(&self, request: &Request<B>) -> bool {
         self.token.is_certified_node(request.extensions().get())
     }
@@ -191,8 +208,8 @@ impl Access {
         self.token.caller(authorization, peer, is_exposed(request)).map_err(|why| why.as_str())
     }
 
-    /// Where the page is served with TLS, for somebody who asked for it without and would send a
-    /// token so that others can read it.
+    /// Returns the dashboard's HTTPS URL if the port has TLS and the request came over a connection
+    /// on which others could read a token.
     pub(super) fn page_with_tls<B>(&self, request: &Request<B>) -> Option<String> {
         let host = request.headers().get(HOST)?.to_str().ok()?;
         let ends = request.extensions().get::<Addresses>()?;
@@ -200,18 +217,19 @@ impl Access {
         (has_tls && ends.is_exposed).then(|| format!("https://{host}/"))
     }
 
-    /// Ends a response that lasts once its reader's credential does not count any more. `request` is the
-    /// head of the one that it answers.
+    /// Makes a streaming response end once the caller's credential is no longer valid. `request` is
+    /// the head of the original request.
     pub fn end_with_credential(
         &self,
         request: Request<()>,
         response: axum::response::Response,
     ) -> axum::response::Response {
-        // What was proved otherwise, by a signature, counts until the response ends.
+        // A request that was authenticated by a signature stays valid until the response ends.
         let is_short = response.body().size_hint().exact().is_some();
         if is_short || self.check_token(&request).is_err() {
             return response;
         }
+
         let access = self.clone();
         response.map(|body| {
             let may_read = Box::new(move || access.check_token(&request).is_ok());
@@ -219,14 +237,14 @@ impl Access {
         })
     }
 
-    /// To whom the page shows the fleet; nobody gets the form that asks for a token.
+    /// Returns the caller if it may see the fleet in the dashboard. `None` leads to the login form.
     pub(super) fn reader<B>(&self, request: &Request<B>) -> Option<Caller> {
         let caller = self.caller(request).ok();
         let caller = caller.or_else(|| self.token.logged_in(request.headers()));
         caller.filter(|caller| caller.has(Right::Read))
     }
 
-    /// The cookie for somebody who offers this token, or why it does not count.
+    /// Returns the login cookie for `token`, or the reason why the token is refused.
     pub(super) fn log_in<B>(
         &self,
         request: &Request<B>,
@@ -234,7 +252,7 @@ impl Access {
     ) -> Result<String, &'static str> {
         let is_tls = request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_tls);
         let origin = request.headers().get(ORIGIN).map(HeaderValue::as_bytes);
-        // The port itself may have no TLS, and what is in front of it may.
+        // A reverse proxy in front of the port may terminate TLS.
         let is_secure = is_tls || origin.is_some_and(|origin| origin.starts_with(b"https://"));
         self.token.log_in(token, is_secure).inspect_err(|_| self.log_refusal(request))
     }
@@ -246,19 +264,20 @@ impl Access {
 
     /// Refuses a request that another web page made a browser send.
     pub(crate) fn check_origin<B>(request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
-        // Browsers say so themselves (Fetch Metadata), also where there is no Origin.
+        // Browsers mark cross-site requests (Fetch Metadata), even if they send no `Origin`.
         let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
         let is_foreign = matches!(site, Some(b"cross-site" | b"same-site"));
         if has_own_origin(request) != Some(false) && !is_foreign {
             return Ok(());
         }
+
         let detail = "the Origin is not this port's: a reverse proxy in front of it has to keep Host, \
              with its port (in nginx: $http_host)";
         problem::refusal(StatusCode::FORBIDDEN, "other_origin", detail)
     }
 }
 
-/// The head of a request, for `Access::end_with_credential`.
+/// Copies the head of a request, for `Access::end_with_credential`.
 pub fn head_of<B>(request: &Request<B>) -> Request<()> {
     let mut head = Request::new(());
     *head.method_mut() = request.method().clone();
@@ -268,7 +287,7 @@ pub fn head_of<B>(request: &Request<B>) -> Request<()> {
     head
 }
 
-/// The value of `Accept-Signature`, by the outcome of the request.
+/// The values of `Accept-Signature` for a refused and for an accepted request.
 #[derive(Default)]
 pub struct AcceptSignature {
     refused: Option<HeaderValue>,
@@ -276,7 +295,7 @@ pub struct AcceptSignature {
 }
 
 impl AcceptSignature {
-    /// Adds it to the response.
+    /// Adds the `Accept-Signature` header that fits the status of `response`.
     pub fn apply(self, response: &mut axum::response::Response) {
         let refused = response.status() == StatusCode::UNAUTHORIZED;
         if let Some(value) = if refused { self.refused } else { self.accepted } {
@@ -285,7 +304,8 @@ impl AcceptSignature {
     }
 }
 
-/// Whether the Origin names the host that the request was sent to; none where there is no Origin.
+/// Whether `Origin` names the host that the request was sent to. Returns `None` without an
+/// `Origin`.
 fn has_own_origin<B>(request: &Request<B>) -> Option<bool> {
     let origin = request.headers().get(ORIGIN)?.as_bytes();
     let origin = [b"http://".as_slice(), b"https://"]
@@ -304,7 +324,7 @@ fn is_exposed<B>(request: &Request<B>) -> bool {
     request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_exposed)
 }
 
-/// The endpoints that a login opens.
+/// Whether the endpoint belongs to the dashboard, and therefore accepts a login cookie.
 fn is_of_page(method: &Method, path: &str) -> bool {
     let patterns = match *method {
         Method::GET => PAGE_READS,
@@ -335,8 +355,8 @@ const PAGE_WRITES: &[&str] = &[
     "/v1/silences",
 ];
 
-/// Whether a node forwarded this request, as its Via says: a rule must not lead clients to a control
-/// port.
+/// Whether the `Via` header shows that a node forwarded the request. A rule must not lead clients
+/// to a control port.
 pub fn is_proxied(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(VIA).iter().map(HeaderValue::as_bytes);
     let mut words = lines.flat_map(|line| line.split(|byte| matches!(byte, b',' | b' ' | b'\t')));
@@ -352,14 +372,17 @@ pub fn refused(problem: &ProblemDocument) -> axum::response::Response {
     response
 }
 
+/// Whether `host` is an IP address, `localhost` or one of `names`, with or without a port.
 fn is_own(host: &str, names: &[String]) -> bool {
     if host.parse::<SocketAddr>().is_ok() || host.parse::<IpAddr>().is_ok() {
         return true;
     }
+
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
+
     let literal = without_brackets(name);
     literal.parse::<IpAddr>().is_ok()
         || name.eq_ignore_ascii_case("localhost")

@@ -1,7 +1,8 @@
-//! Bodies of requests in memory: bounded in total, and one large document processed at a time.
+//! Reads request bodies into a bounded amount of memory, and admits one large document at a time.
 //!
-//! Reading a document takes several times the memory of its text. Small ones never wait for a
-//! large one. Invariant: memory is taken as a body arrives, so a slow sender holds what it sent.
+//! Parsing a document takes several times the memory of its text. Small documents never wait for a
+//! large one. Invariant: memory is reserved as a body arrives, so a slow sender holds only as much
+//! as it has sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use tokio::time::timeout;
 /// The memory that the bodies of a port's requests may take.
 #[derive(Clone)]
 pub struct BodyMemory {
-    /// Permits are KiB.
+    /// The free memory, with one permit for each KiB.
     free: Arc<Semaphore>,
-    /// One permit: for the large document that is being processed.
+    /// A single permit, which is held while a large document is processed.
     large: Arc<Semaphore>,
 }
 
-/// A body's share of the memory, until the last copy is dropped.
+/// Reserves a body's share of the memory until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct HeldBody {
     _memory: Arc<[Option<OwnedSemaphorePermit>; 2]>,
@@ -30,13 +31,12 @@ pub struct HeldBody {
 /// Why a body was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// Longer than the limit in bytes.
+    /// The body exceeds this limit, in bytes.
     #[error("a request has at most {0} bytes")]
     TooLarge(usize),
-    /// The connection ended before the body did.
     #[error("the connection ended before the request did")]
     Incomplete,
-    /// The memory for bodies is taken.
+    /// The memory for bodies is used up.
     #[error("too many requests are being read; try again")]
     Full,
     /// Another large document was processed for too long.
@@ -45,14 +45,14 @@ pub enum BodyError {
 }
 
 impl BodyMemory {
-    /// Room for so many bodies of this length.
+    /// Creates a budget for `bodies` bodies of `bytes` bytes each.
     pub fn new(bodies: usize, bytes: usize) -> BodyMemory {
         let kib = (bodies * bytes).div_ceil(1 << 10);
         BodyMemory { free: Arc::new(Semaphore::new(kib)), large: Arc::new(Semaphore::new(1)) }
     }
 
-    /// Reads a body of at most `most` bytes. Returns a large one when it is its turn: it is to be
-    /// processed while `HeldBody` lives.
+    /// Reads a body of at most `most` bytes. A large body is returned only when no other large body
+    /// is being processed. Keep the `HeldBody` until the body is processed.
     pub async fn read<B>(&self, mut body: B, most: usize) -> Result<(Bytes, HeldBody), BodyError>
     where
         B: Body<Data = Bytes> + Unpin,
@@ -61,6 +61,7 @@ impl BodyMemory {
         // Pages that nothing was written to take no memory.
         let mut bytes = BytesMut::with_capacity(declared.unwrap_or_default().min(most));
         let mut held: Option<OwnedSemaphorePermit> = None;
+
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| BodyError::Incomplete)?;
             let Ok(data) = frame.into_data() else { continue };
@@ -68,6 +69,8 @@ impl BodyMemory {
                 return Err(BodyError::TooLarge(most));
             }
             bytes.extend_from_slice(&data);
+
+            // Reserve memory for the bytes that have just arrived.
             let has = held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
             let wanted = u32::try_from(bytes.len().div_ceil(1 << 10) - has).unwrap_or(u32::MAX);
             if wanted == 0 {
@@ -80,6 +83,7 @@ impl BodyMemory {
                 None => held = Some(more),
             }
         }
+
         let turn = if bytes.len() > SMALL { Some(self.turn().await?) } else { None };
         Ok((bytes.freeze(), HeldBody { _memory: Arc::new([held, turn]) }))
     }
@@ -92,7 +96,7 @@ impl BodyMemory {
 
 /// Documents up to this length are read within milliseconds and a few MiB.
 const SMALL: usize = 256 << 10;
-/// How long a large document waits for those before it.
+/// How long a large document waits for the large documents ahead of it.
 const TURN: Duration = Duration::from_secs(30);
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Who sent a request to a control port, and what that allows.
+//! The callers of a control port, and their rights.
 //!
-//! One table lists what each endpoint and each RPC requires; what is not in it requires an operator
-//! without limits. docs/reference/permissions.md shows it, and a test compares it with what is served.
+//! One table lists the right that each endpoint and RPC requires. An unlisted endpoint requires an
+//! operator without limits. docs/reference/permissions.md shows the table, and a test compares the
+//! table with the endpoints that are served.
 
 use bytes::Bytes;
 use http::Method;
@@ -12,44 +13,49 @@ use tradewind_platform::identity::name::{Identity, Role};
 
 use super::host_rights::has_hosts_of;
 
-/// Who sent a request.
+/// The sender of a request, as identified by its credentials.
 #[derive(Clone, Debug)]
 pub enum Caller {
-    /// Somebody with the cluster's token, or at a port that requires none: may do everything.
+    /// A caller with the cluster token, or any caller if the port requires no token. Has all
+    /// rights.
     Trusted,
-    /// Somebody with a certificate or a token of their own.
+    /// A caller with its own certificate or token.
     Known(Identity),
-    /// A node whose certificate has expired: may renew it.
+    /// A node with an expired certificate, which may only renew that certificate.
     Expired(Identity),
-    /// Somebody without credentials.
+    /// A caller without credentials.
     Nobody,
 }
 
-/// What an endpoint requires.
+/// The permission that an endpoint requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// Nothing.
+    /// Requires no credentials.
     Open,
-    /// To read the definitions of the gRPC services, which every role needs for a generic client.
+    /// Allows reading the definitions of the gRPC services. Every role needs them for a generic
+    /// client.
     Describe,
-    /// To read the state of the fleet.
+    /// Allows reading the state of the fleet.
     Read,
-    /// To purge the cache. The endpoint adds the prefixes and hosts of the token to each purge.
+    /// Allows purging the cache. The endpoint adds the token's prefixes and hosts to each purge.
     Purge,
-    /// To write rules.
+    /// Allows writing rules.
     Write,
-    /// To be an operator. The endpoint compares what is asked for with the prefixes and hosts of the
-    /// token.
+    /// Requires an operator. The endpoint checks the request against the token's prefixes and
+    /// hosts.
     OperateOwn,
-    /// To change what all hosts depend on: for operators that are not limited to prefixes or hosts.
+    /// Allows changes that affect all hosts. Requires an operator who is not limited to prefixes or
+    /// hosts.
     Operate,
-    /// To be a node.
+    /// Requires a node.
     Node,
-    /// To send a digest: a node, or an operator, who gets only the comparison.
+    /// Allows sending a digest. Nodes and operators have this right, but an operator only receives
+    /// the comparison.
     Compare,
-    /// To be a node, also with an expired certificate.
+    /// Requires a node, whose certificate may have expired.
     Renew,
-    /// To have the token of a group, which is no credential elsewhere. The endpoint checks it.
+    /// Requires a group token, which the endpoint checks itself. No other endpoint accepts such a
+    /// token.
     GroupToken,
 }
 
@@ -63,7 +69,7 @@ pub enum Port {
 }
 
 impl Caller {
-    /// Whether this caller has a right. Whether a writer may write a certain rule is for `may_write`.
+    /// Whether this caller has `right`. Use `may_write` to check the access to a specific rule.
     pub fn has(&self, right: Right) -> bool {
         match self {
             _ if right == Right::Open => true,
@@ -74,7 +80,7 @@ impl Caller {
                 Right::Open | Right::Describe => true,
                 Right::Read => *role != Role::Purger,
                 Right::Purge => *role != Role::Reader,
-                // Nodes pass on what is written at their peer ports.
+                // Nodes may write, because they forward the writes that their peer ports receive.
                 Right::Write => !matches!(role, Role::Purger | Role::Reader),
                 Right::OperateOwn => matches!(role, Role::Operator | Role::Orchestrator),
                 Right::Operate => self.has(Right::OperateOwn) && !identity.is_limited(),
@@ -85,7 +91,7 @@ impl Caller {
         }
     }
 
-    /// Why this caller is refused something that requires a right which it lacks.
+    /// Returns the error message for a caller that lacks `right`.
     pub fn refusal(&self, right: Right) -> String {
         if right == Right::Operate && self.has(Right::OperateOwn) {
             return format!(
@@ -101,7 +107,7 @@ impl Caller {
         match self {
             _ if RecordKind::of(id) != RecordKind::Rule => false,
             Caller::Trusted => true,
-            // A node passes on the drains of operators, whose right it has checked.
+            // A node forwards an operator's drain after it has checked the operator's right.
             _ if is_drain_rule_id(id) && !self.has(Right::Operate) && !self.has(Right::Node) => {
                 false
             }
@@ -110,8 +116,8 @@ impl Caller {
         }
     }
 
-    /// What its token says, if that limits its hosts or its pools. Prefixes limit the pools of all but
-    /// nodes, which serve all hosts and pools anyway.
+    /// Returns the caller's identity if its token limits its hosts or pools. Prefixes also limit
+    /// pools, except for nodes, which serve all hosts and pools anyway.
     pub fn limited_to_hosts(&self) -> Option<&Identity> {
         match self {
             Caller::Known(identity) if !identity.hosts.is_empty() => Some(identity),
@@ -122,8 +128,8 @@ impl Caller {
         }
     }
 
-    /// Whether this caller sees the password hashes in this data of a rule. Nodes need them to check
-    /// passwords, and those who may write the rule need them to edit it.
+    /// Whether this caller may see the password hashes in a rule's `data`. Nodes need the hashes to
+    /// check passwords, and the rule's writers need them to edit the rule.
     pub fn sees(&self, id: &str, data: &Bytes) -> bool {
         let has_hosts = || self.limited_to_hosts().is_none_or(|own| has_hosts_of(own, data));
         self.certificate().is_some() || self.may_write(id) && has_hosts()
@@ -137,7 +143,8 @@ impl Caller {
         }
     }
 
-    /// The note of a write by this caller: the name in a credential replaces the one that it says.
+    /// Replaces the author of a commit note with the name in the caller's credential, if the caller
+    /// is a person or a program.
     pub fn sign(&self, said: CommitNote) -> CommitNote {
         match self.author() {
             Some(author) => CommitNote::new(author, said.message()).forced(said.is_forced()),
@@ -145,7 +152,8 @@ impl Caller {
         }
     }
 
-    /// The same at the port of a node: another node writes in its own name there, and in nobody else's.
+    /// Replaces the author of a commit note at a node's peer port. Unlike `sign`, this also applies
+    /// to nodes, so that a node can only write in its own name there.
     pub fn sign_at_node(&self, said: CommitNote) -> CommitNote {
         match self {
             Caller::Known(identity) => {
@@ -155,7 +163,7 @@ impl Caller {
         }
     }
 
-    /// What the certificate of a node says.
+    /// Returns the identity in the caller's certificate if the caller is a node.
     pub fn certificate(&self) -> Option<&Identity> {
         match self {
             Caller::Known(identity) if identity.role == Role::Node => Some(identity),
@@ -176,12 +184,12 @@ impl std::fmt::Display for Caller {
 }
 
 impl Port {
-    /// Its endpoints, such as `GET /v1/configuration/{}`.
+    /// Lists the port's endpoints, such as `GET /v1/configuration/{}`.
     pub(crate) fn endpoints(self) -> Vec<String> {
         self.table().map(|(method, path, _)| format!("{method} {path}")).collect()
     }
 
-    /// Whether it has this endpoint.
+    /// Whether the port has this endpoint.
     pub fn serves(self, method: &Method, path: &str) -> bool {
         find(self.table(), method, path).is_some()
     }
@@ -195,7 +203,7 @@ impl Port {
     }
 }
 
-/// What a request requires.
+/// Returns the right that an endpoint requires.
 pub fn required(method: &Method, path: &str) -> Right {
     find(rights(), method, path).unwrap_or(Right::Operate)
 }
@@ -211,7 +219,7 @@ fn find(
     entry.map(|(_, _, right)| *right)
 }
 
-/// Whether a path is the one of this pattern, in which `{}` stands for one segment.
+/// Whether `path` matches `pattern`, in which `{}` matches one segment.
 pub(super) fn matches_pattern(pattern: &str, path: &str) -> bool {
     let (mut parts, mut found) = (pattern.split('/'), path.split('/'));
     loop {
@@ -224,7 +232,7 @@ pub(super) fn matches_pattern(pattern: &str, path: &str) -> bool {
     }
 }
 
-/// The whole table.
+/// Iterates over the endpoints of all ports.
 fn rights() -> impl Iterator<Item = &'static Endpoint> {
     [BOTH, ORCHESTRATOR, PEER, GRPC].into_iter().flatten()
 }

@@ -25,15 +25,16 @@ use super::tls_files::watch_certificates;
 /// Limits on the connections of a port.
 #[derive(Clone, Copy, Debug)]
 pub struct PortBounds {
-    /// Connections at once; beyond them a new one is closed at once.
+    /// The maximum number of open connections. Further connections are closed immediately.
     pub connections: usize,
-    /// The same from one IPv4 address or one /64 of IPv6.
+    /// The maximum number of connections from one IPv4 address or one IPv6 /64.
     pub per_source: usize,
-    /// From the accept, or the end of a request, to the next complete request head.
+    /// The timeout for a complete request head, measured from the accept or from the end of the
+    /// previous request.
     pub head: Duration,
-    /// How long a peer may read nothing of what is sent to it.
+    /// How long a write may stall because the peer does not read.
     pub stalled: Duration,
-    /// Descriptors of the process that this port leaves to others.
+    /// The number of file descriptors that this port leaves for the rest of the process.
     pub spare: u64,
 }
 
@@ -43,7 +44,7 @@ impl Default for PortBounds {
             connections: 2_048,
             // Several nodes may share an address, behind NAT or on one machine.
             per_source: 256,
-            // Longer than between two comparisons of neighbours.
+            // This exceeds the interval at which neighbours compare their digests.
             head: Duration::from_secs(60),
             stalled: Duration::from_secs(30),
             spare: 0,
@@ -51,7 +52,7 @@ impl Default for PortBounds {
     }
 }
 
-/// The two ends of a request's connection; an extension of each request.
+/// A request extension with the addresses and the TLS state of the connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses {
     pub(crate) local: SocketAddr,
@@ -63,7 +64,7 @@ pub struct Addresses {
     pub(crate) has_certificate_files: bool,
 }
 
-/// Serves `router` until `ended` says so.
+/// Serves `router` until `ended` becomes true.
 pub async fn serve(
     listener: TcpListener,
     router: Router,
@@ -74,6 +75,7 @@ pub async fn serve(
     if let Some(files) = tls.files.clone() {
         watch_certificates("--control-certificate", files, &ended);
     }
+
     let mut accepted = accept(listener, bounds);
     let mut over = ended.clone();
     loop {
@@ -82,6 +84,7 @@ pub async fn serve(
             _ = over.wait_for(|over| *over) => return,
         };
         let Some((stream, permit)) = next else { return };
+
         let (router, tls, mut over) = (router.clone(), tls.clone(), ended.clone());
         tokio::spawn(async move {
             tokio::select! {
@@ -93,8 +96,8 @@ pub async fn serve(
     }
 }
 
-/// Accepts connections until the receiver is dropped. Those beyond the bounds are closed at once;
-/// running out of descriptors delays new ones and ends none.
+/// Accepts connections until the receiver is dropped. Connections beyond `bounds` are closed
+/// immediately. Running out of file descriptors delays new connections, and does not end open ones.
 pub fn accept(
     listener: TcpListener,
     bounds: PortBounds,
@@ -104,6 +107,7 @@ pub fn accept(
         let limiter = ConnectionLimiter::new(bounds);
         let at = listener.local_addr().map_or_else(|_| String::new(), |at| at.to_string());
         let mut reached = Reached { at, logged: None };
+
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -117,6 +121,7 @@ pub fn accept(
                     continue;
                 }
             };
+
             let permit = match limiter.admit(stream.as_raw_fd(), peer) {
                 Ok(permit) => permit,
                 Err(limit) => {
@@ -124,7 +129,8 @@ pub fn accept(
                     continue;
                 }
             };
-            // A lost option costs latency, not correctness.
+
+            // A failure to set the option only costs latency.
             let _ = stream.set_nodelay(true);
             if sender.send((stream, permit)).await.is_err() {
                 return;
@@ -191,7 +197,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
     let _ = serving.await;
 }
 
-/// Logs which limit keeps connections out; at most once a minute.
+/// Logs the limit that causes connections to be refused, at most once a minute.
 struct Reached {
     at: String,
     logged: Option<Instant>,
@@ -206,19 +212,20 @@ impl Reached {
     }
 }
 
-/// Counts connections, in all and by source.
+/// Limits the number of connections, in total and per source.
 struct ConnectionLimiter {
     room: Arc<Semaphore>,
     per_source: usize,
-    /// Descriptors from here on are for others.
+    /// The lowest file descriptor that is reserved for the rest of the process.
     descriptors: u64,
-    /// Invariant: no entry is zero; as many at most as there are connections.
+    /// The number of connections per source. Invariant: no entry is zero, so there are no more
+    /// entries than connections.
     sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
-/// Counts one connection for as long as it lives.
+/// Counts one connection towards the port's limits until the permit is dropped.
 pub struct ConnectionPermit {
-    /// None once it is known who is there.
+    /// The source that the connection is counted for. `None` once the peer has authenticated.
     source: Mutex<Option<IpAddr>>,
     sources: Arc<Mutex<HashMap<IpAddr, usize>>>,
     _permit: OwnedSemaphorePermit,
@@ -235,31 +242,35 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Fails with the limit that is reached.
+    /// Returns a permit for a new connection, or the name of the limit that is reached.
     fn admit(&self, descriptor: i32, peer: SocketAddr) -> Result<ConnectionPermit, &'static str> {
         let source = source_of(peer.ip());
         if u64::try_from(descriptor).is_ok_and(|it| it >= self.descriptors) {
             return Err("open files of the process (ulimit -n)");
         }
+
         let permit = self.room.clone().try_acquire_owned();
         let permit = permit.map_err(|_| "connections to this port")?;
+
         let mut sources = self.sources.locked();
         if sources.get(&source).is_some_and(|held| *held >= self.per_source) {
             return Err("connections from one address without credentials");
         }
         *sources.entry(source).or_default() += 1;
         drop(sources);
+
         let source = Mutex::new(Some(source));
         Ok(ConnectionPermit { source, sources: self.sources.clone(), _permit: permit })
     }
 }
 
 impl ConnectionPermit {
-    /// Somebody with credentials is there, who no longer counts towards the limit of its address:
-    /// thousands of nodes may share one behind NAT.
+    /// Exempts an authenticated connection from the limit per source, because thousands of nodes
+    /// may share one address behind NAT.
     pub fn proved(&self) {
         let source = self.source.locked().take();
         let Some(source) = source else { return };
+
         let mut sources = self.sources.locked();
         if let Some(held) = sources.get_mut(&source) {
             *held -= 1;
@@ -276,7 +287,8 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// What counts as one source: a host with one address of IPv6 has all of its /64 (RFC 6177).
+/// Returns the key for the limit per source. An IPv6 address is cut to its /64, because a host owns
+/// that whole prefix (RFC 6177).
 fn source_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
@@ -287,15 +299,15 @@ fn source_of(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Accepted and not yet served.
+/// The maximum number of accepted connections that wait to be served.
 const WAITING: usize = 64;
-/// Between two log messages about a limit.
+/// The minimum time between two log messages about a limit.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// After an accept that failed.
+/// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The largest request head; peers send small ones.
 const HEAD_BYTES: usize = 32 << 10;
-/// Requests at a time on one HTTP/2 connection.
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS: u32 = 64;
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ impl<T: Send + Sync + 'static> ErasedArc<T> {
         ErasedArc(Arc::new(state))
     }
 
-    /// A weak reference: the function returns the state for as long as something else keeps it.
+    /// Returns a weak reference in the form of a function, which returns the state while a strong
+    /// reference exists.
     pub fn downgrade(this: &Self) -> impl Fn() -> Option<ErasedArc<T>> + use<T> {
         let weak = Arc::downgrade(&this.0);
         move || weak.upgrade().map(ErasedArc)

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 
-/// A response whose events no cache keeps and no proxy holds back.
+/// Builds an event stream response, with headers that disable caching and proxy buffering.
 pub fn response(events: Body) -> Response {
     let headers = [
         ("content-type", "text/event-stream"),

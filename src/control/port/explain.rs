@@ -1,4 +1,5 @@
-//! How an orchestrator has a request explained by the code of a node, without depending on it.
+//! The interface through which an orchestrator calls the node's `explain`, without depending on the
+//! node's code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,9 +18,9 @@ pub type Explain = fn(query: &str, &Ledger, &Pools) -> Result<Explained, String>
 pub struct Explained {
     /// The part of the response that nodes and orchestrators have in common.
     pub document: ExplanationDocument,
-    /// The rule that takes the request.
+    /// The rule that handles the request.
     pub rule: Option<RuleId>,
-    /// That rule, its sites and the rules that protect the request.
+    /// The matched rule, its sites, and the rules that protect the request.
     pub involved: BTreeSet<RuleId>,
     /// The activated rules of the request's host, with the targets of their pools.
     pub active: ActiveRules,

@@ -1,22 +1,22 @@
-//! Metrics in the format that a scraper asks for: as they are, in Prometheus text, or as OpenMetrics.
+//! Serves metrics as Prometheus text or as OpenMetrics, whichever the scraper prefers.
 //!
-//! The two differ in the names of counters in comments and in the last line; samples are the same.
+//! The formats differ only in how comments name counters, and in the last line.
 
 use std::collections::BTreeSet;
 
 use axum::response::{IntoResponse, Response};
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, VARY};
 
-/// What a port answers where the scraper has no preference.
+/// The format that a port uses if the scraper has no preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usual {
-    /// Prometheus text, at nodes.
+    /// Prometheus text, the default of nodes.
     Text,
-    /// OpenMetrics, at orchestrators.
+    /// OpenMetrics, the default of orchestrators.
     OpenMetrics,
 }
 
-/// The response to a scrape, from `metrics` as Prometheus text.
+/// Builds the response to a scrape. `metrics` must be Prometheus text.
 pub fn response(request: &HeaderMap, usual: Usual, metrics: String) -> Response {
     let (kind, body) = match prefers_openmetrics(request, usual) {
         true => ("application/openmetrics-text; version=1.0.0", to_openmetrics(&metrics)),
@@ -37,23 +37,26 @@ fn prefers_openmetrics(request: &HeaderMap, usual: Usual) -> bool {
             "text/plain" | "*/*" => &mut text,
             _ => continue,
         };
+
         let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse::<f32>().ok());
-        // In thousandths, which is as fine as it gets (RFC 9110, section 12.4.2).
+        // A quality value has at most three decimals (RFC 9110, section 12.4.2).
         *best = (*best).max((quality.unwrap_or(1.0).clamp(0.0, 1.0) * 1e3) as u32);
     }
+
     openmetrics > text || (openmetrics == text && usual == Usual::OpenMetrics)
 }
 
-/// Prometheus text as OpenMetrics: counters are declared without `_total`.
+/// Converts Prometheus text to OpenMetrics, which declares counters without `_total`.
 fn to_openmetrics(metrics: &str) -> String {
     let counters = counters(metrics);
     let mut text = String::with_capacity(metrics.len() + 1_024);
+
     for line in metrics.lines() {
         match comment(line) {
             Some((kind, name, rest)) if counters.contains(name) => {
                 match (name.strip_suffix("_total"), kind) {
                     (Some(family), _) => text.push_str(&format!("# {kind} {family} {rest}\n")),
-                    // A counter has to end in _total there.
+                    // OpenMetrics requires the samples of a counter to end in `_total`.
                     (None, "TYPE") => text.push_str(&format!("# TYPE {name} unknown\n")),
                     (None, _) => text.extend([line, "\n"]),
                 }
@@ -61,6 +64,7 @@ fn to_openmetrics(metrics: &str) -> String {
             _ => text.extend([line, "\n"]),
         }
     }
+
     text.push_str("# EOF\n");
     text
 }
@@ -74,7 +78,7 @@ fn counters(metrics: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// `# KIND NAME REST`.
+/// Splits a line of the form `# KIND NAME REST`.
 fn comment(line: &str) -> Option<(&str, &str, &str)> {
     let mut words = line.strip_prefix("# ")?.splitn(3, ' ');
     Some((words.next()?, words.next().unwrap_or_default(), words.next().unwrap_or_default()))

@@ -1,13 +1,16 @@
 //! What a token that is limited to hosts may do to rules and certificates.
 //!
-//! A prefix of rule ids alone protects nobody: a rule with another id can take the traffic of any host.
-//! So a token either lists its hosts, or has those that no rule beyond its prefixes names. Orchestrators
-//! and nodes decide with the same functions, each from the rules that it has. These functions may read
-//! all rules that they get: call them where blocking is allowed.
+//! A prefix of rule ids alone protects nothing, because a rule with any id can take the traffic of
+//! any host. A token therefore either lists its hosts, or may use all hosts that no rule outside
+//! its prefixes names.
 //!
-//! A rule that adds to a pool gets its traffic, and one that uses a pool reaches its targets. So a token
-//! with any limit needs the pool for both. It also needs each named port of its rules. Mirrored requests
-//! bypass the protection of the rule that gets them, so the token must be allowed to change that rule.
+//! Orchestrators and nodes run the same checks, each on its own rules. The checks may parse every
+//! rule that they receive, so call them only where blocking is allowed.
+//!
+//! A rule that adds to a pool receives the pool's traffic, and a rule that uses a pool reaches the
+//! pool's targets. A limited token needs the right to the pool in both cases, and the right to each
+//! port that its rules name. Mirrored requests bypass the protection of the receiving rule, so the
+//! token must be allowed to change that rule.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +26,12 @@ use tradewind_rules::wire::pools::{is_pool, named_pools};
 use tradewind_rules::wire::protection::newest;
 use tradewind_rules::wire::rollout_proto::versions;
 
-/// The id of a rule and its new data; without data the rule is deleted, or its rollout is controlled.
+/// The id of a rule and its new data. `None` means that the change deletes the rule or controls its
+/// rollout.
 pub type RuleChange = (RuleId, Option<Bytes>);
 
-/// Why a token may not make these changes to these rules, if it may not.
+/// Checks whether a token may make `changes` to the existing `rules`. Returns the reason for a
+/// refusal.
 pub fn refuse_changes(
     identity: &Identity,
     changes: &[RuleChange],
@@ -69,7 +74,8 @@ pub fn refuse_changes(
                 scope(identity)
             ));
         }
-        // The old version of a rollout is in force already.
+
+        // Only the newest version is checked, because a rollout's old version is already in force.
         let newest = NamedHosts::of_newest(data);
         if newest.patterns.is_empty() && !newest.takes_whole_ports || newest.takes_precedence {
             return Some(format!(
@@ -80,6 +86,7 @@ pub fn refuse_changes(
         hosts.extend(newest.patterns);
     }
 
+    // A token that lists its hosts must also have the hosts of the rules that it changes.
     if !identity.has_unclaimed_hosts() {
         let mut changed: BTreeSet<&str> = changes.iter().map(|(id, _)| id.as_str()).collect();
         changed.extend(mirrors.iter().map(String::as_str));
@@ -93,11 +100,12 @@ pub fn refuse_changes(
             ));
         }
     }
+
     refuse_hosts(identity, &hosts, "write rules", rules)
 }
 
-/// Why a token may not use all of these hosts, if it may not. `action` is what it wants to do for them,
-/// such as "write rules".
+/// Checks whether a token may use all `hosts`, and returns the reason for a refusal. `action` names
+/// the attempted operation in that message, such as "write rules".
 pub fn refuse_hosts(
     identity: &Identity,
     hosts: &[HostPattern],
@@ -143,6 +151,7 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
     if versions(data).iter().all(|version| is_pool(version)) {
         return named_pools(&newest(data)).iter().all(|pool| identity.has_pool(pool));
     }
+
     NamedHosts::of_versions(data).iter().all(
         |NamedHosts { patterns, ports, takes_whole_ports, .. }| {
             (!patterns.is_empty() || *takes_whole_ports)
@@ -152,8 +161,9 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
     )
 }
 
-/// Whether a rule names one of these hosts in `hosts`, or one of the `new` ones by `hostRegex`. An
-/// expression such as `www[.].+` is often for the whole fleet, and takes no host from those who have it.
+/// Whether the rule in `data` claims one of `hosts` through its host patterns, or one of the `new`
+/// hosts through `hostRegex`. An expression such as `www[.].+` often covers the whole fleet, so it
+/// does not claim hosts that the token's own rules already have.
 fn names_any(
     data: &Bytes,
     hosts: &HostIndex<&HostPattern>,
@@ -173,8 +183,8 @@ fn names_any(
     })
 }
 
-/// Whether a token that has a rule for `own` keeps `host`, although a rule of others has `named`. A wider
-/// wildcard takes no host from those who have it, and neither does a site or a maintenance page.
+/// Whether a token with a rule for `own` keeps `host`, although a foreign rule has the pattern
+/// `named`. A wider wildcard, a site or a maintenance page does not take a host from its owner.
 fn keeps(own: &HostPattern, host: &HostPattern, named: &HostPattern, is_route: bool) -> bool {
     if !covers(own, host) {
         return false;
@@ -182,7 +192,7 @@ fn keeps(own: &HostPattern, host: &HostPattern, named: &HostPattern, is_route: b
     if is_route { covers(named, own) && named != own } else { covers(named, own) || own == host }
 }
 
-/// The hosts that a token lists, or its pools if it has nothing else; for messages.
+/// Lists a token's hosts for an error message, or its pools if it has only pools.
 fn scope(identity: &Identity) -> String {
     if identity.has_only_pools() {
         return format!("the pools {}", identity.pools().collect::<Vec<_>>().join(", "));

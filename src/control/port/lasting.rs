@@ -1,5 +1,5 @@
-//! Ends responses that last, such as streams of events, once their reader has lost the right to them:
-//! the credential was revoked or has expired.
+//! Ends long-lived responses, such as event streams, once the reader's credential is revoked or has
+//! expired.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,22 +17,22 @@ pub type MayRead = Box<dyn Fn() -> bool + Send>;
 pub struct Lasting<B> {
     inner: B,
     may_read: MayRead,
-    /// What the body ends with then.
+    /// The trailers that end the body when the reader loses access.
     trailers: Option<HeaderMap>,
-    /// Only a response that takes longer needs it.
+    /// Wakes the task for the next check. Created when the body first has to wait.
     timer: Option<Pin<Box<Sleep>>>,
     checked: Instant,
     ended: bool,
 }
 
 impl<B> Lasting<B> {
-    /// The reader has just been checked.
+    /// Wraps a body. The caller must have just checked the reader's access.
     pub fn new(inner: B, may_read: MayRead, trailers: Option<HeaderMap>) -> Lasting<B> {
         let (timer, checked, ended) = (None, Instant::now(), false);
         Lasting { inner, may_read, trailers, timer, checked, ended }
     }
 
-    /// Whether the reader has lost the right, as far as that is due to be checked.
+    /// Whether the reader has lost access. Checks again only if a check is due.
     fn is_over(&mut self) -> bool {
         if !self.ended && self.checked.elapsed() >= INTERVAL {
             self.checked = Instant::now();
@@ -57,6 +57,7 @@ impl<B: Body + Unpin> Body for Lasting<B> {
             if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) {
                 return Poll::Ready(frame);
             }
+
             let next = self.checked + INTERVAL;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(next)));
             if timer.deadline() < next {
@@ -75,7 +76,7 @@ impl<B: Body + Unpin> Body for Lasting<B> {
     }
 }
 
-/// From one check to the next.
+/// The time between two checks of the reader's access.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -1,12 +1,16 @@
-//! What all control ports share: a node's peer port, an orchestrator's gRPC port and its HTTP port.
+//! The code shared by all control ports: a node's peer port, and an orchestrator's gRPC and HTTP
+//! ports. Each port defines its own endpoints.
 //!
-//! `connections` accepts and bounds connections, `access` checks a request's head before its body
-//! is read, `bodies` bounds the memory of bodies, `token` compares the cluster's token,
-//! `tokens_in_use` knows those that somebody should replace, `signature` proves that a node has one, `session` that a
-//! person had it, `problem` makes the error documents, `exposition` serves metrics, `own_address` says
-//! where others reach a port, `page` is the dashboard, `tls_files` reloads certificates, and
-//! `background` starts tasks.
-//! Each port has its own endpoints.
+//! - `connections` accepts and limits connections, and `tls_files` reloads certificates.
+//! - `access` checks a request's head before the body is read.
+//! - `bodies` limits the memory of request bodies.
+//! - `token` verifies tokens, and `tokens_in_use` tracks the tokens that should be replaced.
+//! - `signature` lets a node prove that it has the cluster token.
+//! - `session` holds a person's login.
+//! - `problem` builds error responses, and `exposition` serves metrics.
+//! - `own_address` finds the address at which other machines reach a port.
+//! - `page` is the dashboard.
+//! - `background` spawns tasks.
 
 pub mod access;
 pub mod background;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::caller::Port;
 
-/// The description of this port.
+/// Responds with the OpenAPI description of `port`.
 pub fn response(port: Port) -> Response {
     static TEXTS: [OnceLock<String>; 2] = [const { OnceLock::new() }; 2];
     let text = TEXTS[port as usize].get_or_init(|| text(port));
@@ -22,12 +22,14 @@ fn text(port: Port) -> String {
         Port::Orchestrator => "orchestrator",
         Port::Peer => "node",
     });
+
     let is_served =
         |operation: &Value| operation["tags"].as_array().is_some_and(|all| all.contains(&tag));
     if let Some(paths) = description["paths"].as_object_mut() {
         paths.retain(|_, item| item.as_object().is_some_and(|item| item.values().any(is_served)));
     }
-    // Relative to the description, so that it also holds behind a reverse proxy.
+
+    // A relative URL also works behind a reverse proxy.
     description["servers"] = json!([{ "url": "." }]);
     description.to_string()
 }

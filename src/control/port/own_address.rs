@@ -1,7 +1,8 @@
-//! Under which address other machines reach a control port.
+//! Finds the address at which other machines reach a control port.
 //!
-//! A port on all interfaces has an address in each network of its machine. Which of them counts
-//! depends on who is told: the one that a connection to them comes from. Sends nothing.
+//! A port that listens on all interfaces has an address in each network of its machine. The right
+//! address for a peer is the source address of a connection to that peer. This module sends no
+//! packets.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -10,15 +11,14 @@ use tradewind_platform::os;
 /// The addresses of one port.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnAddress {
-    /// What the operator says, for a port behind NAT.
+    /// The address that the operator configured, for a port behind NAT.
     configured: Option<SocketAddr>,
     bound: SocketAddr,
-    /// Whether a port on all interfaces takes no IPv4.
+    /// Whether a port that listens on all interfaces accepts only IPv6.
     only_v6: bool,
 }
 
 impl OwnAddress {
-    /// Of a port that is bound there.
     pub fn new(configured: Option<SocketAddr>, bound: SocketAddr, only_v6: bool) -> Self {
         OwnAddress { configured, bound, only_v6 }
     }
@@ -28,12 +28,13 @@ impl OwnAddress {
         self.configured.is_none() && self.bound.ip().is_unspecified()
     }
 
-    /// As the machine at `other` reaches it; none where the port has no address in that network.
+    /// Returns the address at which the machine `other` reaches the port, or `None` if the port has
+    /// no address in that network.
     pub fn towards(&self, other: SocketAddr) -> Option<SocketAddr> {
         if self.varies() { self.at(source_towards(other.ip())?) } else { Some(self.fixed()) }
     }
 
-    /// As the other end of a connection reaches it that has this local address.
+    /// Returns the port's address for the peer of a connection whose local address is `local`.
     pub fn at(&self, local: IpAddr) -> Option<SocketAddr> {
         let local = local.to_canonical();
         let is_served = if local.is_ipv4() { !self.only_v6 } else { self.bound.is_ipv6() };
@@ -43,15 +44,17 @@ impl OwnAddress {
         }
     }
 
-    /// The best guess where no other machine is known: the address on the default route, else that
-    /// of any network, else the loopback.
+    /// Guesses the port's address when no peer is known. Prefers the address on the default route,
+    /// then an address in any network, then loopback.
     pub fn somewhere(&self) -> SocketAddr {
         if !self.varies() {
             return self.fixed();
         }
+
         let networks = [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::from(DOCUMENTATION).into()];
         let known = networks.into_iter().chain(neighbouring_addresses());
         let mut own = known.filter_map(|ip| self.towards(SocketAddr::new(ip, 9)));
+
         let loopback = if self.only_v6 { Ipv6Addr::LOCALHOST.into() } else { LOCALHOST };
         let is_elsewhere = |at: &SocketAddr| !at.ip().is_loopback() && !is_link_local(at.ip());
         own.find(is_elsewhere).or_else(|| self.at(loopback)).unwrap_or(self.bound)
@@ -66,7 +69,7 @@ impl OwnAddress {
         is_bound || Some(address) == self.configured
     }
 
-    /// Whether some machine may be told this address.
+    /// Whether `ip` may be advertised to some machine as the port's address.
     pub fn is_advertised(&self, ip: IpAddr) -> bool {
         self.towards(SocketAddr::new(ip, 9)).is_some_and(|own| own.ip() == ip)
     }
@@ -86,8 +89,7 @@ pub fn source_towards(other: IpAddr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|at| at.ip()).filter(|ip| !ip.is_unspecified())
 }
 
-/// An address in each network that this machine has an interface in, where the system tells them
-/// (Linux).
+/// Returns an address in each network in which this machine has an interface. Works only on Linux.
 fn neighbouring_addresses() -> Vec<IpAddr> {
     let routes = os::read_proc("net/route").unwrap_or_default();
     let networks = routes.lines().skip(1).filter_map(|line| {
@@ -95,11 +97,13 @@ fn neighbouring_addresses() -> Vec<IpAddr> {
         let [a, b, c, d] = number.to_ne_bytes();
         (number != 0).then(|| IpAddr::from([a, b, c, d | 1]))
     });
+
     let own = os::read_proc("net/if_inet6").unwrap_or_default();
     let addresses = own.lines().filter_map(|line| {
         let number = u128::from_str_radix(line.split_whitespace().next()?, 16).ok()?;
         Some(IpAddr::from(Ipv6Addr::from_bits(number)))
     });
+
     networks.chain(addresses).collect()
 }
 
@@ -111,7 +115,8 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// An address for documentation (RFC 3849), as that of RFC 5737: only to select the default route.
+/// An IPv6 documentation address (RFC 3849; RFC 5737 has those of IPv4), used only to select the
+/// default route.
 const DOCUMENTATION: [u16; 8] = [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1];
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use http::{Method, StatusCode};
 use super::caller::Port;
 use crate::wire::problem_document::{PROBLEM_JSON, ProblemDocument};
 
-/// A problem with a status, a stable word and what happened.
+/// Builds a problem document from a status, a stable error code and a description.
 pub fn of(status: StatusCode, code: &str, detail: &str) -> ProblemDocument {
     let title = status.canonical_reason().unwrap_or("Error");
     ProblemDocument::new(status.as_u16(), code, title).detail(detail)
 }
 
-/// The same as why a request is refused.
+/// Builds a problem document and returns it as an error.
 pub(crate) fn refusal(
     status: StatusCode,
     code: &str,
@@ -22,7 +22,7 @@ pub(crate) fn refusal(
     Err(Box::new(of(status, code, detail)))
 }
 
-/// The same as a response.
+/// Builds a problem document and returns it as a response.
 pub fn response(status: StatusCode, code: &str, detail: &str) -> Response {
     answer(&of(status, code, detail))
 }
@@ -32,7 +32,6 @@ pub fn bad_query(detail: &str) -> Response {
     response(StatusCode::BAD_REQUEST, "bad_query", detail)
 }
 
-/// A problem document as a response.
 pub fn answer(problem: &ProblemDocument) -> Response {
     let status =
         StatusCode::from_u16(problem.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -41,7 +40,6 @@ pub fn answer(problem: &ProblemDocument) -> Response {
     response
 }
 
-/// JSON as a response.
 pub fn json(status: StatusCode, value: &serde_json::Value) -> Response {
     let mut response = (status, value.to_string()).into_response();
     let kind = HeaderValue::from_static("application/json");

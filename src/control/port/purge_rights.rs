@@ -13,7 +13,7 @@ use super::caller::Caller;
 /// # Errors
 /// The reason, if a purge names a host that the caller does not have.
 pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String> {
-    // A node forwards the purges of others, whose limits it has written into them.
+    // A node only forwards purges, into which it has already written the original caller's limits.
     let Caller::Known(identity) = caller else { return Ok(()) };
     if identity.role >= Role::Node {
         return Ok(());
@@ -21,7 +21,8 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
     if identity.has_only_pools() {
         return Err(format!("{identity} has only pools, and no host to purge; nothing was purged"));
     }
-    // A token with unclaimed hosts has prefixes, and those limit its purges.
+
+    // A token that may use unclaimed hosts is limited by its prefixes instead.
     let lists_hosts = !identity.has_all_hosts() && !identity.has_unclaimed_hosts();
     for purge in purges {
         purge.author.clone_from(&identity.name);
@@ -29,6 +30,7 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
         if !lists_hosts {
             continue;
         }
+
         if purge.hosts.is_empty() {
             purge.hosts = identity.host_patterns();
         } else if !purge.hosts.iter().all(|host| identity.lists_host(host)) {
@@ -38,6 +40,7 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
             ));
         }
     }
+
     Ok(())
 }
 

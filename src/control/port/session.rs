@@ -1,18 +1,21 @@
-//! Logins at the page of a control port: a cookie that stands for a token.
+//! Dashboard sessions: after a login, a cookie takes the place of the token.
 //!
-//! Invariant: the cookie is not the token, and the token can't be derived from it. It proves that its
-//! owner had the token within `LIFETIME`. Cookies are not bound to a port: other programs of the
-//! same host may see it, so it opens only what the page uses (`access`). Browsers send it when somebody
-//! follows a link from elsewhere, too; `access` refuses changes that another page asks for.
+//! Invariant: the token cannot be derived from the cookie. The cookie only proves that its owner
+//! had the token within `LIFETIME`.
+//!
+//! Cookies are not bound to a port, so other programs on the same host may see this cookie.
+//! `access` therefore accepts it only for the dashboard's endpoints. Browsers also send it when a
+//! user follows a link from another site, so `access` refuses cross-origin changes.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http::header::{COOKIE, HeaderMap};
 
-/// Makes and checks the cookies of one port, or of all with the same secret.
+/// Issues and verifies session cookies. Ports with the same secret accept each other's cookies.
 pub(super) struct Sessions {
     key: [u8; 32],
-    /// Differs between clusters whose ports have the same host name.
+    /// The cookie's name. It depends on the secret, so that clusters on one host name do not
+    /// collide.
     name: String,
 }
 
@@ -23,20 +26,21 @@ impl Sessions {
         Sessions { key, name: format!("tradewind-{}", &id[..8]) }
     }
 
-    /// The value of `Set-Cookie` for a login at this time, with a token that expires then; both in
-    /// seconds. The holder is empty for the cluster's token.
+    /// Returns the `Set-Cookie` value for a login. `now` and the token's expiry `expires` are Unix
+    /// times in seconds. `holder` is empty for the cluster token.
     pub(super) fn cookie(&self, holder: &str, now: u64, expires: u64, is_secure: bool) -> String {
         let end = expires.min(now + LIFETIME);
         let (name, proof) = (&self.name, self.proof(end, holder).to_hex());
         let (age, holder) = (end.saturating_sub(now), BASE64_URL_SAFE_NO_PAD.encode(holder));
         let secure = if is_secure { "; Secure" } else { "" };
+
         format!(
             "{name}={end}.{proof}.{holder}; Path=/; Max-Age={age}; HttpOnly; \
              SameSite=Lax{secure}"
         )
     }
 
-    /// The holder whose cookie a request has, if it is valid at this time.
+    /// Returns the holder of the request's session cookie, if the cookie is valid at `now`.
     pub(super) fn holder(&self, headers: &HeaderMap, now: u64) -> Option<String> {
         let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
         lines.flat_map(|line| line.split(';')).find_map(|cookie| {
@@ -51,6 +55,7 @@ impl Sessions {
         let proof = blake3::Hash::from_hex(parts.next()?).ok()?;
         let holder = BASE64_URL_SAFE_NO_PAD.decode(parts.next()?).ok()?;
         let holder = String::from_utf8(holder).ok()?;
+
         // Hashes compare in constant time.
         let is_valid = (now..=now + LIFETIME).contains(&end) && proof == self.proof(end, &holder);
         is_valid.then_some(holder)
@@ -61,7 +66,7 @@ impl Sessions {
     }
 }
 
-/// Seconds until people log in again: a working day.
+/// The lifetime of a session in seconds, long enough for a working day.
 const LIFETIME: u64 = 12 * 60 * 60;
 
 #[cfg(test)]

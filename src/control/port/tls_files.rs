@@ -13,10 +13,11 @@ use super::background;
 
 /// Interval between checks of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between looks for certificates that have expired meanwhile.
+/// Interval between checks for expired certificates.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// Keeps the certificates of this flag up to date, until `ended` says so.
+/// Reloads the certificates of the command-line flag `flag` when they change, until `ended` becomes
+/// true.
 pub fn watch_certificates(
     flag: &'static str,
     certificates: Arc<Certificates>,
@@ -40,6 +41,7 @@ async fn log_warnings(
             tracing::warn!("{flag}: {warning}");
         }
         logged = warnings;
+
         tokio::select! {
             () = tokio::time::sleep(WARN_EVERY) => {}
             _ = ended.wait_for(|ended| *ended) => return,
@@ -59,6 +61,7 @@ pub async fn reload_on_change<E: Display + Send + 'static>(
             () = ticks::sleep(POLL_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
+
         let Ok(read) = tokio::task::spawn_blocking(reload.clone()).await else { return };
         let failed = read.as_ref().err().map(ToString::to_string);
         match (&failed, read) {

@@ -1,6 +1,7 @@
-//! The cluster's token: compares what a request offers with it; without a token all are admitted.
+//! Authenticates callers by the cluster token, their own token, or their certificate. Without a
+//! cluster token and a CA, every caller is admitted.
 //!
-//! Invariant: comparing takes the same time whatever is offered, and no message shows a token.
+//! Invariant: the cluster token is compared in constant time, and no message shows a token.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -22,28 +23,27 @@ use super::session::Sessions;
 use super::signature::Verifier;
 use super::tokens_in_use::TokensInUse;
 
-/// What a control port requires: the cluster's token, a certificate or token that the cluster key has
-/// certified, or nothing.
+/// Checks the credentials that a control port requires: the cluster token, a certificate or token
+/// certified by the cluster key, or none.
 #[derive(Clone)]
 pub struct Token {
     secret: Option<Secret>,
     cluster: Option<Arc<dyn ClusterState>>,
-    /// None where nothing is required.
+    /// The dashboard's sessions. `None` if the port requires no credentials.
     sessions: Option<Arc<Sessions>>,
     refused: Arc<Mutex<Refused>>,
     in_use: TokensInUse,
 }
 
-/// What a cluster with an authority knows of certificates and tokens.
+/// The state that is needed to verify certificates and tokens in a cluster with a CA.
 pub trait ClusterState: Send + Sync {
-    /// The cluster.
     fn cluster(&self) -> ClusterId;
-    /// Its keys whose signatures count, the newest last.
+    /// Returns the trusted cluster keys, the newest last.
     fn keys(&self) -> Vec<PublicKey>;
-    /// When a record of the ledger was written first; none where there is none.
+    /// Returns when a ledger record was first written, or `None` if it does not exist.
     fn written(&self, id: &RuleId) -> Option<WallTime>;
-    /// When an orchestrator was last heard of: a certificate that expired later could not be renewed,
-    /// and still counts.
+    /// Returns the time of the last sign of life from an orchestrator. A certificate that expired
+    /// later is still accepted, because it could not be renewed.
     fn heard(&self) -> WallTime;
 }
 
@@ -54,7 +54,7 @@ struct Secret {
     verifier: Arc<Verifier>,
 }
 
-/// Calls without credentials that count.
+/// Tracks the last call that was refused for lack of valid credentials.
 #[derive(Default)]
 struct Refused {
     last: Option<(Instant, Option<SocketAddr>)>,
@@ -70,7 +70,6 @@ pub enum BadCredential {
 }
 
 impl BadCredential {
-    /// The sentence for the caller.
     pub fn as_str(self) -> &'static str {
         match self {
             BadCredential::Missing => REQUIRED,
@@ -87,6 +86,7 @@ impl Token {
             verifier: Arc::new(Verifier::new(token)),
         });
         let sessions = token.map(|token| Arc::new(Sessions::new(token.as_bytes())));
+
         Token {
             secret,
             cluster: None,
@@ -96,16 +96,16 @@ impl Token {
         }
     }
 
-    /// The same in a cluster with an authority: a certificate or a token of one's own counts, too, and
-    /// without any of them nobody is admitted.
+    /// Adds support for the certificates and tokens of a cluster with a CA. Callers without
+    /// credentials are then always refused.
     pub fn with_cluster(self, state: impl ClusterState + 'static) -> Token {
-        // Without a token of the cluster, people log in again after a restart.
+        // Without a cluster token the session key is random, so a restart ends all logins.
         let sessions = || Arc::new(Sessions::new(&rand::random::<[u8; 32]>()));
         let sessions = Some(self.sessions.unwrap_or_else(sessions));
         Token { cluster: Some(Arc::new(state)), sessions, ..self }
     }
 
-    /// Whether what was issued to this holder counts no more.
+    /// Whether the credential of `identity` has been revoked.
     pub(crate) fn is_revoked(&self, identity: &Identity) -> bool {
         identity.is_revoked(|id| self.cluster.as_ref()?.written(id))
     }
@@ -123,8 +123,8 @@ impl Token {
             || retirement.is_some_and(|(state, id)| state.written(&id).is_some())
     }
 
-    /// Who sends a request with these credentials, or why they do not count. `is_exposed` says that
-    /// others may have read them on the way.
+    /// Identifies the caller from its `Authorization` header or its certificate. `is_exposed` is
+    /// true if others may have read the credentials in transit.
     pub fn caller(
         &self,
         authorization: Option<&[u8]>,
@@ -134,41 +134,46 @@ impl Token {
         if self.admits(authorization) {
             return Ok(Caller::Trusted);
         }
+
         let Some(state) = &self.cluster else { return Err(BadCredential::Missing) };
         if let Some(token) = bearer(authorization) {
             let grant = self.grant(token, is_exposed).map_err(BadCredential::Token)?;
             return Ok(Caller::Known(grant.identity));
         }
+
         let Some(Peer { identity, expired, key, .. }) = peer else {
             return Err(BadCredential::Missing);
         };
         if self.is_certificate_revoked(identity, key) {
             return Err(BadCredential::RevokedCertificate);
         }
+
         let identity = identity.clone();
         let counts = expired.is_none_or(|expired| state.heard() < expired);
         Ok(if counts { Caller::Known(identity) } else { Caller::Expired(identity) })
     }
 
-    /// Whether a connection is that of a node with a certificate that counts. What is only for nodes, and
-    /// never in clear text, needs that.
+    /// Whether the peer is a node with a valid certificate. This guards data that is only for nodes
+    /// and must never travel in clear text.
     pub fn is_certified_node(&self, peer: Option<&Peer>) -> bool {
         let caller = peer.and_then(|peer| self.caller(None, Some(peer), false).ok());
         caller.is_some_and(|caller| caller.certificate().is_some())
     }
 
-    /// Checks signatures that were made with it.
+    /// Returns the verifier for signatures that were made with the cluster token.
     pub(crate) fn verifier(&self) -> Option<&Verifier> {
         self.secret.as_ref().map(|secret| &*secret.verifier)
     }
 
-    /// What a token of one's own grants, or why it does not count.
+    /// Verifies a token that a cluster key has signed, and returns its grant.
     fn grant(&self, token: &[u8], is_exposed: bool) -> Result<Grant, BadToken> {
         let state = self.cluster.as_ref().ok_or(BadToken::OtherCluster)?;
         let keys = state.keys();
         let token = std::str::from_utf8(token).map_err(|_| BadToken::Malformed)?;
         let now = WallTime(u64::try_from(now().as_millis()).unwrap_or(u64::MAX));
         let checked = Grant::check(token, (state.cluster(), &keys), now);
+
+        // Expired tokens are recorded too, so that their holders can be reported.
         let known = match &checked {
             Ok(grant) => Some(grant.clone()),
             Err(BadToken::Expired) => Grant::parse(token),
@@ -177,6 +182,7 @@ impl Token {
         if let Some(known) = known.filter(|known| !known.is_for_joining()) {
             self.in_use.note_token(&known, keys.last() != Some(&known.key), now);
         }
+
         let grant = checked?;
         match grant {
             _ if grant.is_for_joining() => Err(BadToken::ForJoining),
@@ -191,18 +197,19 @@ impl Token {
         self.in_use.ending()
     }
 
-    /// Whose tokens a former cluster key has signed.
+    /// Lists the holders of tokens that a former cluster key has signed.
     pub fn users_of_former_keys(&self) -> Vec<String> {
         let Some(state) = &self.cluster else { return Vec::new() };
         self.in_use.of_former_key(&state.keys())
     }
 
-    /// Whose tokens are of releases that did not sign rules at nodes.
+    /// Lists the holders of tokens from earlier releases, which cannot sign rules at nodes.
     pub fn users_of_old_tokens(&self) -> Vec<String> {
         self.in_use.old()
     }
 
-    /// What the ports require: `nothing`, `token`, or `certificate` where there is an authority.
+    /// Names the credential that the ports require: `nothing`, `token`, or `certificate` if the
+    /// cluster has a CA.
     pub fn required(&self) -> &'static str {
         match (&self.cluster, &self.secret) {
             (Some(_), _) => "certificate",
@@ -211,13 +218,13 @@ impl Token {
         }
     }
 
-    /// Whether people have to use TLS where others can read what they send.
+    /// Whether users must use TLS on connections that others could read.
     pub(super) fn has_tls(&self) -> bool {
         self.cluster.is_some()
     }
 
-    /// The cookie for somebody who offers this token, empty where nothing is required; or why the
-    /// token does not count.
+    /// Returns the session cookie for `token`, or the reason why the token is refused. The cookie
+    /// is empty if the port requires no credentials.
     pub(super) fn log_in(&self, token: &str, is_secure: bool) -> Result<String, &'static str> {
         let Some(sessions) = &self.sessions else { return Ok(String::new()) };
         if self.admits(Some(format!("Bearer {token}").as_bytes())) {
@@ -226,10 +233,12 @@ impl Token {
         if self.cluster.is_none() {
             return Err("this is not the token of this fleet: compare it with the token file");
         }
+
         let grant = self.grant(token.as_bytes(), false).map_err(BadToken::as_str)?;
         if !Caller::Known(grant.identity.clone()).has(Right::Read) {
             return Err("this token can only purge; the dashboard needs at least that of a reader");
         }
+
         let (holder, expires) = (grant.identity.uri(), grant.expires.0 / 1_000);
         Ok(sessions.cookie(&holder, now().as_secs(), expires, is_secure))
     }
@@ -239,7 +248,7 @@ impl Token {
         self.sessions.as_ref().map(|sessions| sessions.cookie("", 0, 0, false)).unwrap_or_default()
     }
 
-    /// Who logged in, by the cookies of a request.
+    /// Identifies the caller from the request's session cookie.
     pub(super) fn logged_in(&self, headers: &HeaderMap) -> Option<Caller> {
         let holder = self.sessions.as_ref()?.holder(headers, now().as_secs())?;
         if holder.is_empty() {
@@ -249,7 +258,8 @@ impl Token {
         Some(Caller::Known(identity))
     }
 
-    /// Whether the value of an `authorization` header has the cluster's token, or nothing is required.
+    /// Whether the `Authorization` value carries the cluster token. Always true if the port
+    /// requires no credentials.
     fn admits(&self, authorization: Option<&[u8]>) -> bool {
         let Some(secret) = &self.secret else { return self.cluster.is_none() };
         bearer(authorization).is_some_and(|offered| blake3::hash(offered) == secret.hash)
@@ -272,10 +282,12 @@ impl Token {
         let now = Instant::now();
         let mut refused = self.refused.locked();
         refused.last = Some((now, from));
+
         if refused.logged.is_some_and(|last| now - last < LOG_INTERVAL) {
             return;
         }
         refused.logged = Some(now);
+
         let from = from
             .map_or_else(|| String::from("unknown"), |from| from.ip().to_canonical().to_string());
         tracing::warn!(
@@ -287,7 +299,8 @@ impl Token {
 }
 
 impl Token {
-    /// Where the last call without the token came from, if there was one within a minute.
+    /// Returns the source of the last refused call, if there was one within a minute. The inner
+    /// `None` means that its address is unknown.
     pub fn refused_lately(&self) -> Option<Option<IpAddr>> {
         let refused = self.refused.locked();
         let (at, from) = refused.last?;
@@ -298,7 +311,7 @@ impl Token {
 /// Why a request without credentials is refused.
 const REQUIRED: &str = "this port requires `authorization: Bearer TOKEN` (--token-file)";
 const SCHEME: &[u8] = b"Bearer ";
-/// Between two log messages about refused calls.
+/// The minimum time between two log messages about refused calls.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Tokens that are in use and that somebody should replace: they end soon or have expired, are of an earlier
-//! release, or were signed by a former cluster key.
+//! Tracks tokens that are in use and should be replaced, because they expire soon, have expired,
+//! come from an earlier release, or were signed by a former cluster key.
 //!
-//! Only the tokens that somebody has sent since the start are known here.
+//! Only tokens that this process has received since its start are known.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,24 +14,24 @@ use tradewind_model::reports::expiry::{Expiry, is_ending};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::Role;
 
-/// The tokens, by who uses them.
+/// The tokens that should be replaced, keyed by their holder.
 #[derive(Clone, Default)]
 pub(super) struct TokensInUse(Arc<Mutex<BTreeMap<String, InUse>>>);
 
 /// A token that somebody should replace.
 #[derive(Clone, Copy)]
 struct InUse {
-    /// When it expires, if that is soon.
+    /// The token's expiry, if it is near or has passed.
     ends: Option<WallTime>,
-    /// The former cluster key that has signed it, if it was not the current one.
+    /// The cluster key that signed the token, unless that is the current key.
     former_key: Option<PublicKey>,
-    /// It cannot sign what its holder writes at nodes.
+    /// Whether the token comes from an earlier release, and cannot sign writes at nodes.
     is_old: bool,
     at: Instant,
 }
 
 impl TokensInUse {
-    /// Somebody has sent this token.
+    /// Records that a request has carried this token.
     pub(super) fn note_token(&self, grant: &Grant, is_of_former_key: bool, now: WallTime) {
         let valid = if grant.valid.is_zero() { USUAL } else { grant.valid };
         let begins = WallTime(grant.expires.0.saturating_sub(millis(valid)));
@@ -39,6 +39,7 @@ impl TokensInUse {
         let is_old = grant.signing.is_none() && grant.identity.role > Role::Reader;
         let former_key = is_of_former_key.then_some(grant.key);
         let in_use = InUse { ends, former_key, is_old, at: Instant::now() };
+
         let holder = grant.identity.to_string();
         let mut held = self.lock();
         if in_use.ends.is_none() && !is_of_former_key && !in_use.is_old {
@@ -48,18 +49,19 @@ impl TokensInUse {
         }
     }
 
-    /// Tokens that end soon, or have expired, and when.
+    /// Lists the tokens that expire soon or have expired, with their expiry times.
     pub(super) fn ending(&self) -> Vec<Expiry> {
         let of = |(holder, in_use): (&String, &InUse)| Some((holder.clone(), in_use.ends?));
         self.recent().iter().filter_map(of).collect()
     }
 
-    /// Whose tokens a former cluster key has signed that is still among the `trusted` ones.
+    /// Lists the holders of tokens that were signed by a former cluster key that is still
+    /// `trusted`.
     pub(super) fn of_former_key(&self, trusted: &[PublicKey]) -> Vec<String> {
         self.holders(|in_use| in_use.former_key.is_some_and(|key| trusted.contains(&key)))
     }
 
-    /// Whose tokens are of releases that did not sign rules at nodes.
+    /// Lists the holders of tokens from earlier releases, which cannot sign rules at nodes.
     pub(super) fn old(&self) -> Vec<String> {
         self.holders(|in_use| in_use.is_old)
     }
@@ -70,7 +72,7 @@ impl TokensInUse {
         meant.map(|(holder, _)| holder.clone()).collect()
     }
 
-    /// Those that came within a day.
+    /// Locks the map, and drops the tokens that have not been used for a day.
     fn recent(&self) -> MutexGuard<'_, BTreeMap<String, InUse>> {
         let mut held = self.lock();
         held.retain(|_, in_use| in_use.at.elapsed() < DAY);
@@ -82,8 +84,7 @@ impl TokensInUse {
     }
 }
 
-/// For how long tokens are valid that do not say it: those of earlier releases.
+/// The assumed lifetime of tokens from earlier releases, which do not state theirs.
 const USUAL: Duration = Duration::from_secs(90 * 86_400);
-/// People and programs that are remembered.
 const MAX_HOLDERS: usize = 100;
 const DAY: Duration = Duration::from_secs(86_400);

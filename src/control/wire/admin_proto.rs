@@ -1,7 +1,7 @@
-//! The messages of the rule service: writes in, answers and stored rules out.
+//! Parses the requests of the rule service, and builds its responses.
 //!
-//! Parses, and judges only what the messages alone can show; what stands in the ledger is not
-//! known here. All problems of a request are reported at once, by JSON pointers into it.
+//! Validation uses only the message itself, because this module does not know the ledger. All
+//! problems of a request are reported at once, each with a JSON pointer into the request.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use tradewind_rules::wire::document::{ParsedRule, next_rule_from_proto, read_id,
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::warnings::warnings;
 
-/// A write of one rule, and the rule.
+/// Parses a `PutRule` request into a write of one rule.
 pub fn write_from_put(
     request: proto::PutRuleRequest,
     mut state: ReadState,
@@ -36,6 +36,7 @@ pub fn write_from_put(
         version: request.version,
         renamed_from: String::new(),
     };
+
     let intent = read_intent(write, "", "/rule", &mut state, &mut findings);
     let write_id = read_write_id(&request.write_id, &mut findings);
     let dry_run = request.dry_run;
@@ -47,7 +48,7 @@ pub fn write_from_put(
     }))
 }
 
-/// A write of several rules.
+/// Parses an `ApplyRules` request into a write of several rules.
 pub fn write_from_apply(
     request: proto::ApplyRulesRequest,
     mut state: ReadState,
@@ -61,6 +62,7 @@ pub fn write_from_apply(
     if request.writes.is_empty() {
         findings.note("/writes", ProblemCode::Missing, "there is nothing to write");
     }
+
     let mut intents = Vec::with_capacity(request.writes.len());
     let mut ids = std::collections::BTreeSet::new();
     let mut renamed = BTreeMap::new();
@@ -72,6 +74,7 @@ pub fn write_from_apply(
         else {
             continue;
         };
+
         if !ids.insert(intent.id.clone()) {
             let detail = format!("rule {} stands in this request already", intent.id);
             findings.note(&at, ProblemCode::Duplicate, detail);
@@ -79,12 +82,13 @@ pub fn write_from_apply(
         renamed.extend(former.map(|former| (intent.id.clone(), former)));
         intents.push(intent);
     }
+
     let write_id = read_write_id(&request.write_id, &mut findings);
     let dry_run = request.dry_run;
     findings.finish(Some(Write { write_id, intents, renamed, dry_run, ..Write::default() }))
 }
 
-/// A write that retires one rule.
+/// Parses a `DeleteRule` request into a write that retires one rule.
 pub fn write_from_delete(request: proto::DeleteRuleRequest) -> Result<Write, Problems> {
     let mut findings = Findings::default();
     let id = findings.take("/id", read_id(&request.id));
@@ -97,7 +101,7 @@ pub fn write_from_delete(request: proto::DeleteRuleRequest) -> Result<Write, Pro
     }))
 }
 
-/// Reads rules without writing; every problem, and every warning, with the id of its rule.
+/// Validates rules without writing them. Reports each problem and warning with the id of its rule.
 pub fn validate(
     request: proto::ValidateRulesRequest,
     mut state: ReadState,
@@ -111,6 +115,7 @@ pub fn validate(
             code: problem.code.as_str().to_owned(),
             detail: problem.detail.clone(),
         };
+
         let (list, found) = match next_rule_from_proto(rule, &mut state) {
             Ok(valid) => {
                 let located =
@@ -123,20 +128,20 @@ pub fn validate(
             }
             Err(found) => (&mut response.problems, found.under(&at).list().to_vec()),
         };
+
         let room = limits::PROBLEM_ERRORS.saturating_sub(list.len());
         list.extend(found.iter().take(room).map(message));
     }
+
     response
 }
 
-/// A rule id of a request.
 pub fn read_rule_id(text: &str) -> Result<RuleId, Problems> {
     let mut findings = Findings::default();
     let id = findings.take("/id", read_id(text));
     findings.finish(id)
 }
 
-/// The answer to an apply.
 pub fn apply_response(answer: &Answer) -> proto::ApplyRulesResponse {
     proto::ApplyRulesResponse {
         results: answer.results.iter().map(result_message).collect(),
@@ -155,13 +160,13 @@ pub fn add_warnings(results: &mut [proto::RuleResult], warnings: Vec<Warning>) {
     }
 }
 
-/// The answer to a put.
 pub fn put_response(answer: &Answer) -> proto::PutRuleResponse {
     let (result, position) = (answer.results.first().map(result_message), answer.position);
     proto::PutRuleResponse { result, position: Some((&position).into()) }
 }
 
-/// A remembered write as bytes, for the store: its answer, and beside it what it changed.
+/// Encodes a remembered write for the store: its answer, followed by the fingerprint of its
+/// changes.
 pub fn encode_remembered(remembered: &Remembered) -> Vec<u8> {
     let print = remembered.print.map_or_else(Vec::new, |print| print.0.to_vec());
     let mut bytes = apply_response(&remembered.answer).encode_to_vec();
@@ -169,25 +174,25 @@ pub fn encode_remembered(remembered: &Remembered) -> Vec<u8> {
     bytes
 }
 
-/// A remembered write from its bytes.
 pub fn decode_remembered(bytes: &[u8]) -> Result<Remembered, WireError> {
     let undecodable = |_| WireError::Undecodable("answer");
     let message = proto::ApplyRulesResponse::decode(bytes).map_err(undecodable)?;
     let beside = PrintField::decode(bytes).map_err(undecodable)?;
+
     let position = field::required(message.position.as_ref(), "position")?;
     let results = message.results.iter().map(read_result).collect::<Result<_, _>>()?;
     let answer = Answer { results, position: position.try_into()? };
     Ok(Remembered { answer, print: beside.print.try_into().ok().map(WritePrint) })
 }
 
-/// A field that only the store knows, behind those of an answer.
+/// The fingerprint of a write, which the store appends to the encoded answer.
 #[derive(Clone, PartialEq, Message)]
 struct PrintField {
     #[prost(bytes = "vec", tag = "15")]
     print: Vec<u8>,
 }
 
-/// A record as people see it. Bytes that this release cannot read are left out.
+/// Converts a record to its API form. Data that this release cannot decode is left out.
 pub fn stored_rule(record: &Record) -> proto::StoredRule {
     let shown = record.body.data().and_then(|data| rule_to_proto(&record.id, data).ok());
     let bare = || proto::Rule { id: record.id.to_string(), data: None };
@@ -218,7 +223,7 @@ pub fn position_in(cluster: ClusterId, position: Position) -> proto::Position {
     proto::Position { fleet: fleet_number(cluster), ..(&position).into() }
 }
 
-/// The number for a fleet in positions.
+/// Derives the number that identifies a fleet in API positions.
 pub fn fleet_number(cluster: ClusterId) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| cluster.0[at]))
 }
@@ -231,6 +236,7 @@ pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesR
         if rest.is_empty() && !first {
             return None;
         }
+
         let mut bytes = 0;
         let fits = rest.iter().take_while(|record| {
             bytes += record.size();
@@ -238,6 +244,7 @@ pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesR
         });
         let (some, after) = rest.split_at(fits.count().max(1).min(rest.len()));
         rest = after;
+
         let replace = delta.is_replace() && first;
         first = false;
         Some(proto::WatchRulesResponse {
@@ -246,7 +253,8 @@ pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesR
                 .filter(|record| record.id.kind() != RecordKind::Certificate)
                 .map(|record| stored_rule(record))
                 .collect(),
-            // Only what is complete has a position to go on from.
+            // A client can only resume after a complete delta, so only the last message has a
+            // position.
             position: rest
                 .is_empty()
                 .then(|| position_in(delta.to.head.cluster, delta.to.position())),
@@ -272,6 +280,7 @@ fn read_intent(
         }
         version => version.flatten(),
     };
+
     let (id, body) = match write.kind {
         Some(Kind::Put(rule)) => match next_rule_from_proto(rule, state) {
             Ok(ParsedRule { id, data, .. }) => (id, Body::Live(data)),
@@ -288,6 +297,7 @@ fn read_intent(
             return None;
         }
     };
+
     Some(Intent { id, body, expected: write.expected_version, version })
 }
 

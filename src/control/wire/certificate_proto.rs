@@ -1,7 +1,7 @@
-//! Records about certificates as the data of ledger records, and back.
+//! Encodes and decodes the ledger records that concern certificates.
 //!
-//! The data begins with a byte 0, which begins no protobuf message: earlier releases reject such a record
-//! as a rule, and their commands leave it out where they list rules.
+//! The data begins with a zero byte, which is never valid protobuf. Earlier releases therefore
+//! reject such a record as a rule, and their commands leave it out of rule lists.
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,7 +11,6 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_record::Kind;
 
-/// The data of a record.
 pub fn encode(record: &CertificateRecord) -> Bytes {
     let kind = match record {
         CertificateRecord::Account(account) => Kind::Account(account.to_wire()),
@@ -25,7 +24,8 @@ pub fn encode(record: &CertificateRecord) -> Bytes {
     encode_kind(kind)
 }
 
-/// The data of the record of an upload. `team` is empty unless a limited token has made it.
+/// Encodes the record of an uploaded certificate. `team` is empty unless a limited token made the
+/// upload.
 pub fn encode_upload(upload: &Upload, team: &str) -> Bytes {
     encode_kind(Kind::Upload(proto::UploadedCertificate {
         team: team.to_owned(),
@@ -33,12 +33,11 @@ pub fn encode_upload(upload: &Upload, team: &str) -> Bytes {
     }))
 }
 
-/// Whether this is the data of an upload that this team has made.
+/// Whether `data` is the record of an upload by `team`.
 pub fn is_upload_of(team: &str, data: &[u8]) -> bool {
     matches!(decode_kind(data), Ok(Some(Kind::Upload(upload))) if upload.team == team)
 }
 
-/// The data of a record with this content.
 pub(super) fn encode_kind(kind: Kind) -> Bytes {
     let message = proto::CertificateRecord { kind: Some(kind) };
     let mut data = vec![NO_RULE];
@@ -46,7 +45,7 @@ pub(super) fn encode_kind(kind: Kind) -> Bytes {
     Bytes::from(data)
 }
 
-/// The content of a record; none for a kind of a later release.
+/// Decodes the content of a record. Returns `None` for a kind from a later release.
 pub(super) fn decode_kind(data: &[u8]) -> Result<Option<Kind>, WireError> {
     let undecodable = WireError::Undecodable("certificate record");
     let data = data.strip_prefix(&[NO_RULE]).ok_or(undecodable)?;
@@ -54,7 +53,8 @@ pub(super) fn decode_kind(data: &[u8]) -> Result<Option<Kind>, WireError> {
     Ok(message.kind)
 }
 
-/// What the data of a record says; none for a token, and for a kind of a later release.
+/// Decodes a certificate record. Returns `None` for a token record, and for a kind from a later
+/// release.
 pub fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError> {
     Ok(Some(match decode_kind(data)? {
         None | Some(Kind::Token(_)) => return Ok(None),
@@ -68,7 +68,7 @@ pub fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError> {
     }))
 }
 
-/// The bytes that the file of the cluster key appends to an encoded key link.
+/// Encodes a former account key, which the cluster key file appends to an encoded key link.
 pub fn encode_former_account_key(key: &[u8]) -> Vec<u8> {
     proto::FormerAccountKey { key: Bytes::copy_from_slice(key) }.encode_to_vec()
 }
@@ -78,7 +78,8 @@ pub fn decode_former_account_key(link: &[u8]) -> Bytes {
     proto::FormerAccountKey::decode(link).unwrap_or_default().key
 }
 
-/// No protobuf message begins so: it would be the field with the number 0.
+/// The first byte of each record. No protobuf message starts with it, because field number 0 is
+/// invalid.
 const NO_RULE: u8 = 0;
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! Who made a commit and why: as headers of a write, and behind a record in the store.
+//! Encodes the author and message of a commit, as request headers and as stored fields after a
+//! record.
 //!
-//! Headers, also over gRPC: orchestrators of the first release refuse writes that have fields which
-//! they do not know, and ignore headers. Texts may be percent-encoded, as in `grpc-message`.
+//! The note travels in headers even over gRPC, because orchestrators of the first release refuse
+//! writes with unknown fields but ignore unknown headers. Values may be percent-encoded, as in
+//! `grpc-message`.
 
 use http::HeaderMap;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
@@ -15,7 +17,6 @@ use tradewind_proto::v1 as proto;
 
 use super::ledger_proto::{decode_record, encode_record};
 
-/// The note of a write, from its headers.
 pub fn note_from_headers(headers: &HeaderMap) -> CommitNote {
     let text = |name: &str| {
         let value = headers.get(name).map_or(&b""[..], |value| value.as_bytes());
@@ -24,7 +25,7 @@ pub fn note_from_headers(headers: &HeaderMap) -> CommitNote {
     CommitNote::new(&text(AUTHOR), &text(MESSAGE)).forced(text(FORCE) == "true")
 }
 
-/// The headers that stand for a note; none for an empty text.
+/// Encodes a note as headers, leaving out empty values.
 pub fn note_headers(note: &CommitNote) -> Vec<(&'static str, String)> {
     let force = if note.is_forced() { "true" } else { "" };
     let texts = [(AUTHOR, note.author()), (MESSAGE, note.message()), (FORCE, force)];
@@ -42,7 +43,7 @@ pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
     }
 }
 
-/// A version with its note, for a rule's history.
+/// Encodes a version of a rule together with its note, for the rule's history.
 pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     let mut bytes = encode_record(record);
     let (author, message) = (note.author().to_owned(), note.message().to_owned());
@@ -50,7 +51,8 @@ pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     bytes
 }
 
-/// A version from its bytes; those of earlier releases have no note.
+/// Decodes a version of a rule and its note. The note is empty for versions that earlier releases
+/// stored.
 pub fn decode_noted(bytes: &[u8]) -> Result<(Record, CommitNote), WireError> {
     let record = decode_record(bytes)?;
     let fields = NoteFields::decode(bytes).map_err(|_| WireError::Undecodable("commit note"))?;
@@ -58,7 +60,7 @@ pub fn decode_noted(bytes: &[u8]) -> Result<(Record, CommitNote), WireError> {
     Ok((record, CommitNote::new(&fields.author, &fields.message).with_origin(origin)))
 }
 
-/// Fields that only the store knows, behind those of a record.
+/// The fields of a note, which the store appends to an encoded record.
 #[derive(Clone, PartialEq, Message)]
 struct NoteFields {
     #[prost(string, tag = "101")]
@@ -72,7 +74,7 @@ struct NoteFields {
 const AUTHOR: &str = "x-tradewind-author";
 const MESSAGE: &str = "x-tradewind-message";
 const FORCE: &str = "x-tradewind-force";
-/// Whatever is not printable ASCII, and what stands for it.
+/// The ASCII characters to percent-encode: control characters, and `%` itself.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Deltas cut into frames and put together again.
+//! Splits deltas into frames, and reassembles them.
 //!
-//! Cuts by bytes, never by meaning: the parts of one delta apply as one. Does not judge what a
-//! delta says. Invariant: an assembly holds at most `limits::ASSEMBLY_BYTES`, and whatever does
-//! not follow the part before it resets the assembly.
+//! A delta is split by size only, so its parts must be applied together. This module does not
+//! validate the delta's meaning. Invariant: an assembly holds at most `limits::ASSEMBLY_BYTES`, and
+//! a part that arrives out of order resets it.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(crate) fn delta_to_parts(delta: &Delta) -> impl Iterator<Item = proto::Delta
     Cutter { delta, branches: 0, records: 0, index: 0, done: false }
 }
 
-/// Parts of one delta, so far.
+/// Collects the parts of one delta until it is complete.
 #[derive(Debug, Default)]
 pub(crate) struct DeltaAssembly {
     unfinished: Option<Unfinished>,
@@ -47,15 +47,18 @@ impl Iterator for Cutter<'_> {
         if self.done {
             return None;
         }
+
         let mut left = limits::FRAME_BYTES - PART_BYTES;
         let branches =
             take_within(&self.delta.branches[self.branches..], &mut left, |_| BRANCH_BYTES);
         self.branches += branches.len();
+
         let records = match self.branches == self.delta.branches.len() {
             true => take_within(&self.delta.records[self.records..], &mut left, |r| r.size()),
             false => &[],
         };
         self.records += records.len();
+
         self.done =
             self.branches == self.delta.branches.len() && self.records == self.delta.records.len();
         let part = proto::DeltaPart {
@@ -71,7 +74,8 @@ impl Iterator for Cutter<'_> {
     }
 }
 
-/// The longest head of `items` that fits, but at least one: a part must bring something.
+/// Takes the longest prefix of `items` that fits into `left` bytes. An empty part takes its first
+/// item whatever the size, so that splitting makes progress.
 fn take_within<'a, T>(items: &'a [T], left: &mut usize, size: impl Fn(&T) -> usize) -> &'a [T] {
     let untouched = *left == limits::FRAME_BYTES - PART_BYTES;
     let mut taken = 0;
@@ -83,17 +87,19 @@ fn take_within<'a, T>(items: &'a [T], left: &mut usize, size: impl Fn(&T) -> usi
         *left = left.saturating_sub(bytes);
         taken += 1;
     }
+
     &items[..taken]
 }
 
 impl DeltaAssembly {
-    /// Takes the next part; gives the delta with its last one.
+    /// Adds the next part. Returns the complete delta after its last part.
     ///
     /// # Errors
-    /// Whatever is wrong, nothing of the parts so far is kept.
+    /// Any error discards the parts received so far.
     pub(crate) fn push(&mut self, part: &proto::DeltaPart) -> Result<Option<Delta>, WireError> {
         let held = self.unfinished.take();
         let (basis, to) = (basis(part)?, field::required(part.to.as_ref(), "to")?.try_into()?);
+
         let mut unfinished = match held {
             None if part.index == 0 => {
                 let delta = Delta { basis, to, branches: Vec::new(), records: Vec::new() };
@@ -107,6 +113,7 @@ impl DeltaAssembly {
             }
             _ => return Err(WireError::OutOfOrder),
         };
+
         unfinished.take(part)?;
         if part.last {
             return Ok(Some(unfinished.delta));
@@ -127,11 +134,13 @@ impl Unfinished {
         if !part.branches.is_empty() && !self.delta.records.is_empty() {
             return Err(WireError::OutOfOrder);
         }
+
         let branches = self.delta.branches.len() + part.branches.len();
         field::at_most(branches, limits::BRANCHES, "branches")?;
         let records = self.delta.records.len() + part.records.len();
         field::at_most(records, limits::RULES + limits::RETIRED, "records")?;
-        // Counted per part too, so that empty parts cannot go on for ever.
+
+        // Each part adds a fixed size, so that a peer cannot send empty parts for ever.
         self.bytes += PART_BYTES + part.branches.len() * BRANCH_BYTES;
         for branch in &part.branches {
             self.delta.branches.push(Branch::try_from(branch)?);
@@ -142,6 +151,7 @@ impl Unfinished {
             field::at_most(self.bytes, limits::ASSEMBLY_BYTES, "delta")?;
             self.delta.records.push(Arc::new(record));
         }
+
         field::at_most(self.bytes, limits::ASSEMBLY_BYTES, "delta")?;
         self.next_index = part.index.checked_add(1).ok_or(WireError::OutOfOrder)?;
         Ok(())
@@ -162,9 +172,10 @@ fn basis(part: &proto::DeltaPart) -> Result<Basis, WireError> {
     }
 }
 
-/// Position, signed head, index and end mark, with room: the encoding takes 250 at most.
+/// The space reserved for a part's position, signed head, index and end mark. Their encoding takes
+/// at most 250 bytes.
 const PART_BYTES: usize = 512;
-/// A branch point: three hashes or keys, a signature and three numbers.
+/// The size of a branch point, which has three hashes or keys, a signature and three numbers.
 const BRANCH_BYTES: usize = 224;
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! What arbitrary bytes must not do to the readers of this layer: the bodies of the fuzz targets
-//! `rule` and `peer`.
+//! The bodies of the fuzz targets `rule` and `peer`, which feed arbitrary bytes to the decoders.
 //!
-//! Compiled for fuzzing and for tests only; `fuzz/` calls it, and a test runs it over the seeds.
-//! Every claim is an assertion here, so that a target is one line.
+//! This module is compiled only for fuzzing and tests. `fuzz/` calls it, and a test runs it over
+//! the seeds. All assertions are here, so that each fuzz target is one line.
 
 use std::sync::Arc;
 
@@ -35,10 +34,10 @@ use super::peer::json::{
 };
 use super::peer::pull::{PullDecoder, pull_frame_chunks};
 
-/// Reads bytes as rules, in each form that they could be in; whether there was one.
+/// Parses bytes as rules in every supported format. Returns whether any rule was found.
 ///
 /// # Panics
-/// When a rule that was read does not come back as it was from every form, or does not compile.
+/// Panics if a parsed rule changes in a round trip through any format, or does not compile.
 pub fn rule(bytes: &[u8]) -> bool {
     let mut found = false;
     if let Ok(text) = std::str::from_utf8(bytes) {
@@ -50,53 +49,64 @@ pub fn rule(bytes: &[u8]) -> bool {
             Err(problems) => assert!(!problems.to_string().is_empty()),
         }
     }
+
     if let Ok(message) = proto::Rule::decode(bytes)
         && let Ok(parsed) = rule_from_proto(message)
     {
         found = true;
         comes_back(&parsed);
     }
+
     if let Ok(rule) = decode_rule_data(bytes) {
         found = true;
-        // Not canonical bytes, but the same rule as the document that shows them.
+        // The bytes may not be canonical, but their JSON form must give the same rule.
         let shown = rule_data_to_json(bytes).expect("what can be read can be shown");
         let parsed =
             rule_data_from_json("a", &shown).unwrap_or_else(|why| panic!("{why}: {shown}"));
         assert_eq!(parsed.rule, rule);
         stays(&parsed);
     }
+
     found
 }
 
-/// A new rule: in every form the same with the same bytes.
+/// Asserts that a newly written rule keeps its value and its bytes in a round trip through every
+/// format.
 fn comes_back(parsed: &ParsedRule) {
     stays(parsed);
     let ParsedRule { id, rule, data, .. } = parsed;
+
     let yaml = rule_to_yaml(id, data).expect("a rule can be shown");
     let again = rules_from_yaml_or_json(&yaml).unwrap_or_else(|why| panic!("{why}: {yaml}"));
     assert_eq!(again, [ParsedRule { version: None, ..parsed.clone() }], "{yaml}");
+
     let message = rule_to_proto(id, data).expect("a rule can be shown");
     let again = rule_from_proto(message).unwrap_or_else(|why| panic!("{why}"));
     assert_eq!((&again.rule, &again.data), (rule, data));
 }
 
-/// A rule that was accepted, now or by an earlier release: the same wherever it goes, and it works.
+/// Asserts that a rule that this or an earlier release has accepted survives the ledger and JSON
+/// unchanged, and can be routed.
 fn stays(parsed: &ParsedRule) {
     let ParsedRule { id, rule, data, .. } = parsed;
     assert!(data.len() <= limits::RULE_BYTES);
     assert_eq!(decode_rule_data(data).as_ref(), Ok(rule), "the ledger's bytes");
+
     let json = rule_data_to_json(data).expect("a rule can be shown");
     let again = rule_data_from_json(id.as_str(), &json).unwrap_or_else(|why| panic!("{why}"));
     assert_eq!((&again.rule, &again.data), (rule, data), "{json}");
     serves(id, rule);
 }
 
-/// It compiles, can be asked, and leaves nothing behind.
+/// Asserts that a rule compiles, can be matched, and leaves no trace when it is removed from the
+/// table.
 fn serves(id: &RuleId, rule: &Rule) {
     let route = Route::compile(id.clone(), Arc::new(rule.clone()), WallTime(1), |_| ())
         .unwrap_or_else(|refused| panic!("{refused:?}"));
+
     let mut table = Table::new(7);
     table.insert(Arc::new(route));
+
     for (host, path) in [("shop.example.com", "/api/items"), ("", "/"), ("[::1]", "/v1/items")] {
         for scheme in ["http", "https"] {
             let asked = MatchInput {
@@ -110,6 +120,7 @@ fn serves(id: &RuleId, rule: &Rule) {
             let _ = table.first_match(&asked);
         }
     }
+
     assert!(table.remove(id).is_some());
     let (scheme, host, path) = ("http", "shop.example.com", "/api/items");
     let asked =
@@ -117,11 +128,11 @@ fn serves(id: &RuleId, rule: &Rule) {
     assert!(table.first_match(&asked).is_none());
 }
 
-/// Reads bytes as what peers send: JSON where it looks like it; otherwise the first byte says
-/// which message the rest may be. Whether it was one.
+/// Parses bytes as a message from a peer, and returns whether they were valid. Input that looks
+/// like JSON is parsed as JSON. Otherwise the first byte selects the message type.
 ///
 /// # Panics
-/// When something that was read does not come back as it was, or is beyond its limit.
+/// Panics if a parsed message changes in a round trip, or exceeds its limits.
 pub fn peer(bytes: &[u8]) -> bool {
     let Some((first, rest)) = bytes.split_first() else { return false };
     match first % 9 {
@@ -140,6 +151,7 @@ pub fn peer(bytes: &[u8]) -> bool {
 fn json(bytes: &[u8]) -> bool {
     const PLAIN_DIGEST: &[u8] = br#"{"from": "http://10.0.0.9:1", "versions": {}}"#;
     let mut found = false;
+
     if let Ok((digest, details)) = digest_from_json(bytes) {
         found = true;
         assert!(digest.versions.len() <= limits::DIGEST_VERSIONS);
@@ -147,6 +159,7 @@ fn json(bytes: &[u8]) -> bool {
         assert!(digest.from.region.len() <= limits::WORD_BYTES);
         assert_eq!(digest_from_json(&digest_to_json(&digest, &details)), Ok((digest, details)));
     }
+
     let (asked, _) = digest_from_json(PLAIN_DIGEST).expect("a digest");
     if let Ok((reply, details)) = reply_from_json(bytes, &asked) {
         found = true;
@@ -156,6 +169,7 @@ fn json(bytes: &[u8]) -> bool {
         let written = reply_to_json(reply.clone(), &details, &asked);
         assert_eq!(reply_from_json(&written, &asked), Ok((reply, details)));
     }
+
     if let Ok(list) = neighbour_list_from_json(bytes) {
         found = true;
         assert!(list.len() <= limits::NEIGHBOUR_LIST);
@@ -167,6 +181,7 @@ fn json(bytes: &[u8]) -> bool {
             assert!(near(again.rtt_ms.unwrap_or(f64::NAN), one.rtt_ms.unwrap_or(f64::NAN)));
         }
     }
+
     if let Ok(rows) = latency_info_from_json(bytes) {
         found = true;
         assert!(rows.len() <= limits::LATENCY_ROWS);
@@ -176,6 +191,7 @@ fn json(bytes: &[u8]) -> bool {
         assert_eq!(again.len(), rows.len());
         again.iter().zip(&rows).for_each(|(again, row)| same_row(again, row));
     }
+
     found
 }
 
@@ -189,12 +205,13 @@ fn same_row(again: &LatencyInfoRow, row: &LatencyInfoRow) {
     }
 }
 
-/// Whether two numbers are equal but for the last digit: reading decimals is quick, not exact.
+/// Whether two numbers are equal apart from the last digit. The parser for decimals trades
+/// exactness for speed.
 fn near(one: f64, other: f64) -> bool {
     one == other || (one.is_nan() && other.is_nan()) || ((one - other) / other).abs() < 1e-12
 }
 
-/// One message by itself.
+/// Checks the round trip of a single protobuf message.
 fn message<M, T>(bytes: &[u8]) -> bool
 where
     M: Message + Default + for<'t> From<&'t T>,
@@ -207,7 +224,8 @@ where
     true
 }
 
-/// Parts behind their lengths: what they give together is cut and put together again.
+/// Assembles length-delimited delta parts, and checks that each delta can be split and assembled
+/// again.
 fn delta_parts(mut bytes: &[u8]) -> bool {
     let mut assembly = DeltaAssembly::default();
     let mut found = false;
@@ -238,23 +256,26 @@ fn arrives(delta: &Delta) {
     assert_eq!(whole.as_ref(), Some(delta));
 }
 
-/// The body of an answer to a pull: the same frames whatever chunks it comes in, and the same
-/// again when they are sent on.
+/// Checks that the body of a pull response decodes to the same frames for any chunk size, and that
+/// these frames survive a round trip.
 fn pull_body(bytes: &[u8]) -> bool {
     let (frames, outcome) = frames_of(bytes, bytes.len().max(1));
     assert_eq!(frames_of(bytes, 7), (frames.clone(), outcome));
+
     let mut body = BytesMut::new();
     for chunk in frames.iter().flat_map(pull_frame_chunks) {
         assert!(chunk.len() <= limits::FRAME_BYTES + limits::FRAME_SLACK);
         body.extend_from_slice(&chunk);
     }
+
     let again = frames_of(&body, body.len().max(1));
     let found = outcome.is_ok() && !frames.is_empty();
     assert_eq!(again, (frames, Ok(())));
     found
 }
 
-/// The whole frames of a body, and how it ended.
+/// Decodes a body in chunks of `chunk` bytes. Returns the complete frames and the decoder's final
+/// result.
 fn frames_of(bytes: &[u8], chunk: usize) -> (Vec<PullFrame>, Result<(), WireError>) {
     let mut decoder = PullDecoder::new();
     let mut frames = Vec::new();

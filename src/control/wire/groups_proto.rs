@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use tradewind_engine::problems::groups::Group;
 use tradewind_proto::v1 as proto;
 
-/// Groups that a message or a document lists.
 const MAX_GROUPS: usize = 1_000;
 
 /// One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.

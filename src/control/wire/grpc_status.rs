@@ -1,4 +1,4 @@
-//! What the end of a gRPC call says about its request.
+//! Interprets the status of a failed gRPC call.
 
 use std::error::Error;
 
@@ -6,7 +6,8 @@ use tonic::{ConnectError, Status};
 
 /// The reason in the `ErrorInfo` of a status that refuses a revoked certificate.
 pub const REASON_REVOKED: &str = "CERTIFICATE_REVOKED";
-/// A key in the metadata of that reason: `true` if the node is to report that it is not ready.
+/// A metadata key of `REASON_REVOKED`. Its value is `true` if the node must report that it is not
+/// ready.
 pub const METADATA_DRAIN: &str = "drain";
 
 /// Whether the request was not sent, because there was no connection.

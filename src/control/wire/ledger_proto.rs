@@ -1,6 +1,6 @@
-//! What ledgers are made of as protobuf messages, and single messages as bytes for the stores.
+//! Encodes the parts of a ledger as single protobuf messages, for the stores.
 //!
-//! Not a file format: framing, checksums and order on disk belong to the stores.
+//! This is not a file format. The stores handle framing, checksums and the order on disk.
 
 use tradewind_model::ledger::head::{Beacon, Branch, SignedHead};
 use tradewind_model::ledger::key::KeyLink;

@@ -1,6 +1,7 @@
-//! The log that orchestrators share: entries, and the values that hold them, as bytes.
+//! Encodes the log that orchestrators share: its entries, and the stored values that hold them.
 //!
-//! Checks form and limits. Whether an entry continues a ledger is decided where it is applied.
+//! Decoding checks only the form and the limits. The code that applies an entry checks whether it
+//! continues the ledger.
 
 use std::collections::BTreeMap;
 
@@ -24,10 +25,10 @@ use super::admin_proto::{decode_remembered, encode_remembered};
 use super::commit_note::{decode_noted, encode_noted};
 use super::delta_parts::{DeltaAssembly, delta_to_parts};
 
-/// Names a log, or the writer's attempt to add a value to it.
+/// Identifies a log, or a writer's attempt to add a value to the log.
 pub type LogId = [u8; 16];
 
-/// Names an entry by its content and by the entry before it: equal names mean equal histories.
+/// A hash of an entry and of the previous entry's hash, so equal hashes imply equal histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHash(pub [u8; 32]);
 
@@ -46,34 +47,36 @@ pub struct LogHead {
 pub struct LogValue {
     pub id: LogId,
     pub content: Content,
-    /// Of an entry: the one before it; none where the first release wrote it.
+    /// The hash of the previous entry, if this value is an entry. The first release did not write
+    /// it.
     pub previous: Option<EntryHash>,
 }
 
 /// Where the bytes of a value are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Here.
+    /// The bytes are stored in the value itself.
     Inline(Bytes),
-    /// In this many parts.
+    /// The bytes are stored separately, in this many parts.
     Parts(u32),
 }
 
-/// Everything up to an entry.
+/// A snapshot of the log up to the entry `number`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBase {
     pub number: u64,
     pub entries: LogValue,
-    /// Of the last entry that is contained.
+    /// The hash of the last entry in the snapshot.
     pub hash: Option<EntryHash>,
 }
 
 /// A running orchestrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogMember {
-    /// Where its gRPC port is.
+    /// The URL of the orchestrator's gRPC port.
     pub url: String,
-    /// The first release writes entries that do not name the one before.
+    /// Whether the orchestrator's entries include the previous entry's hash. False for the first
+    /// release.
     pub names_previous: bool,
 }
 
@@ -101,7 +104,7 @@ fields! {
 }
 
 impl EntryHash {
-    /// Of an encoded entry, after this one.
+    /// Hashes an encoded entry that follows `previous`.
     pub fn of(previous: Option<EntryHash>, id: &LogId, entry: &[u8]) -> EntryHash {
         let mut hasher = blake3::Hasher::new();
         if let Some(previous) = previous {
@@ -117,7 +120,7 @@ impl LogHead {
     }
 
     /// # Errors
-    /// `TooLarge("format")`: a newer release wrote it.
+    /// Returns `TooLarge("format")` if a newer release wrote the head.
     pub fn decode(bytes: &[u8]) -> Result<LogHead, WireError> {
         let head = proto::LogHead::decode(bytes).map_err(|_| WireError::Undecodable("log head"))?;
         if head.format > FORMAT {
@@ -166,11 +169,11 @@ pub fn decode_entry(bytes: Bytes) -> Result<LogEntry, WireError> {
     entry_from_proto(entry)
 }
 
-/// Several entries, each as bytes; they follow each other.
+/// Joins consecutive encoded entries into one `LogEntries` message.
 pub fn join_entries(entries: &[Vec<u8>]) -> Vec<u8> {
     let mut joined = Vec::new();
     for entry in entries {
-        // The field `entries` of `LogEntries`: its number and type, its length, the message.
+        // This writes the field `entries` by hand, because the entry is already encoded.
         prost::encoding::encode_varint(ENTRIES_TAG, &mut joined);
         prost::encoding::encode_varint(entry.len() as u64, &mut joined);
         joined.extend(entry);
@@ -192,6 +195,7 @@ fn entry_to_proto(entry: &LogEntry) -> proto::LogEntry {
         answer: encode_remembered(remembered).into(),
     });
     let none = BTreeMap::new();
+
     proto::LogEntry {
         delta: delta.into_iter().flat_map(delta_to_parts).collect(),
         filed: entry.filed.iter().map(|filed| filed_to_proto(filed, &records)).collect(),
@@ -215,6 +219,7 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
     if !assembly.is_empty() {
         return Err(WireError::Truncated);
     }
+
     let (records, none) = (records_of(delta.as_ref()), BTreeMap::new());
     let filed = entry.filed.into_iter().map(|filed| filed_from_proto(filed, &records));
     let filed = filed.collect::<Result<_, _>>()?;
@@ -223,6 +228,7 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
         Ok((id, decode_remembered(&answer.answer)?))
     });
     let discarded = entry.discarded.into_iter().map(|filed| filed_from_proto(filed, &none));
+
     Ok(LogEntry {
         filed,
         answers: answers.collect::<Result<_, WireError>>()?,
@@ -235,13 +241,15 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
     })
 }
 
-/// A version that stands in the delta beside it is not written twice.
+/// Converts a filed version. If the entry's delta has the same record, only the rule's id is
+/// written.
 fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
     let is_there = records.get(&filed.record.id) == Some(&&filed.record);
     let (rule, record) = match is_there {
         true => (filed.record.id.as_str().to_owned(), Bytes::new()),
         false => (String::new(), encode_noted(&filed.record, &CommitNote::default()).into()),
     };
+
     proto::LogFiled {
         kind: filed.kind as u32,
         node: EmptyIsNone.write(&filed.node),
@@ -261,6 +269,7 @@ fn filed_from_proto(filed: proto::LogFiled, records: &Records<'_>) -> Result<Fil
             (*records.get(&id).ok_or(WireError::Missing("record"))?).clone()
         }
     };
+
     let kind = usize::try_from(filed.kind).ok().and_then(|kind| FiledKind::ALL.get(kind));
     let node = EmptyIsNone.read(&filed.node, "node")?;
     let kind = *kind.ok_or(WireError::Invalid("kind"))?;
@@ -303,7 +312,7 @@ fn known_from_proto(heads: &proto::LogHeads) -> Result<KnownHeads, WireError> {
 
 /// The format of the log that this program writes.
 const FORMAT: u32 = 1;
-/// Field 1, length-delimited.
+/// The protobuf tag of `LogEntries.entries`: field 1, length-delimited.
 const ENTRIES_TAG: u64 = 1 << 3 | 2;
 
 #[cfg(test)]

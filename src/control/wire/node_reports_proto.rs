@@ -18,7 +18,7 @@ use tradewind_proto::{message, v1 as proto};
 use super::stream::follow_proto::{NodeReader, follow_requests};
 use super::sync_source::heartbeat_message;
 
-/// A message that a node sent to its orchestrator, which passes it on to the others.
+/// A node's message, as its orchestrator forwards it to the other orchestrators.
 #[derive(Clone, Debug)]
 pub struct NodeReport {
     pub node: NodeId,
@@ -26,7 +26,8 @@ pub struct NodeReport {
     pub stream: u64,
     /// The time since the stream was opened.
     pub age: Duration,
-    /// None where the stream has ended. Never a ledger or overrides.
+    /// The node's message, or `None` if its stream has ended. Ledgers and overrides are never
+    /// forwarded.
     pub said: Option<FromNode>,
     /// The tick of the sender's last beacon.
     pub tick: u64,
@@ -45,24 +46,27 @@ pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
     proto::RelayResponse { said, ..report.to_wire() }
 }
 
-/// The state of the sender. Earlier releases ignore it, because the message names no node.
+/// Builds a message with the sending orchestrator's state. Earlier releases ignore it, because it
+/// names no node.
 pub fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
     let state = proto::OrchestratorState { time_ms: time.0, trouble };
     proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
 }
 
-/// A heartbeat that the sender has received. Earlier releases ignore it for the same reason.
+/// Builds a message that forwards a `sync` heartbeat. Earlier releases ignore it, because it names
+/// no node.
 pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::RelayResponse {
     let heartbeat = Some(heartbeat_message(heartbeat));
     proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }
 }
 
-/// Batches of purges. Only for an orchestrator that has stated its positions.
+/// Builds a message with batches of purges. Send it only to an orchestrator that has stated its
+/// purge positions.
 pub fn purges_message(update: &PurgeUpdate) -> proto::RelayResponse {
     proto::RelayResponse { purges: Some(update.to_wire()), ..proto::RelayResponse::default() }
 }
 
-/// `None` for a kind of message that only a later release sends.
+/// Parses a node report. Returns `None` for a kind of message that only a later release sends.
 pub fn read_node_report(message: &proto::RelayResponse) -> Result<Option<NodeReport>, WireError> {
     let said = match &message.said {
         None => None,

@@ -9,7 +9,7 @@ use tradewind_proto::{message, v1 as proto};
 
 use super::fleet::document::problems::{ProblemEntry, Silence};
 
-/// All that an orchestrator knows.
+/// All silences and notifications that an orchestrator knows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Paging {
     pub silences: Vec<Silence>,
@@ -21,15 +21,17 @@ pub struct Paging {
 pub struct Notification {
     pub problem: ProblemEntry,
     pub created: u64,
-    /// The ids of the errors that it stands for, and when each was last open at any orchestrator.
+    /// The ids of the errors that the notification covers, each with the last time it was open at
+    /// any orchestrator.
     pub seen: BTreeMap<String, u64>,
-    /// Whether the receiver has accepted the messages about its beginning and its end.
+    /// Whether the receiver has accepted the message that the problem has begun.
     pub is_sent: bool,
+    /// Whether the receiver has accepted the message that the problem has ended.
     pub is_resolved: bool,
 }
 
 words! {
-    /// What the name in a silence stands for.
+    /// The kind of object that a silence names.
     pub enum SilenceScope {
         Problem = "problem",
         Rule = "rule",
@@ -41,9 +43,10 @@ words! {
         Recovered = "recovered",
         /// No request has shown whether the fault is gone.
         NoTraffic = "no_traffic",
-        /// A path or host no longer fails. The good requests of its rule may all be for others.
+        /// A path or host shows no more failures, but the rule's successful requests may all be for
+        /// other paths or hosts.
         NoFailures = "no_failures",
-        /// It goes on, but is no error any more.
+        /// The problem continues, but is no longer an error.
         NoError = "no_error",
     }
 }

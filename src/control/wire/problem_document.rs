@@ -1,6 +1,6 @@
-//! Problem documents (RFC 9457): what HTTP ports answer where they cannot do what was asked.
+//! Problem documents (RFC 9457), the error responses of the HTTP control ports.
 //!
-//! The document only; which status fits what is decided where the error is known.
+//! This module defines only the document. The code that detects an error chooses the status.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub struct ProblemError {
 }
 
 impl ProblemDocument {
-    /// A problem with an HTTP status, a stable word and a short title for people.
+    /// Creates a problem from an HTTP status, a stable error code and a short human-readable title.
     pub(crate) fn new(status: u16, code: &str, title: impl Into<String>) -> ProblemDocument {
         ProblemDocument {
             kind: format!("urn:tradewind:problem:{code}"),
@@ -58,12 +58,12 @@ impl ProblemDocument {
         }
     }
 
-    /// What happened this time, and what to do about it.
+    /// Sets the text that explains this occurrence of the problem, and what to do about it.
     pub(crate) fn detail(self, detail: impl Into<String>) -> ProblemDocument {
         ProblemDocument { detail: detail.into(), ..self }
     }
 
-    /// One more thing that is wrong; beyond `limits::PROBLEM_ERRORS` it is left out.
+    /// Adds an entry to `errors`, unless there are already `limits::PROBLEM_ERRORS` entries.
     pub fn error(
         mut self,
         pointer: impl Into<String>,
@@ -77,7 +77,7 @@ impl ProblemDocument {
         self
     }
 
-    /// All that is wrong with a rule document.
+    /// Adds the problems of a rule document to `errors`.
     pub fn findings(mut self, problems: &Problems) -> ProblemDocument {
         for problem in problems.list() {
             self = self.error(&*problem.pointer, problem.code.as_str(), &*problem.detail);
@@ -85,49 +85,46 @@ impl ProblemDocument {
                 last.hint.clone_from(&problem.hint);
             }
         }
+
         if problems.more() > 0 {
             return self.with("more", problems.more());
         }
         self
     }
 
-    /// One more member, such as the current version.
+    /// Adds an extension member, such as the current version.
     pub fn with(mut self, member: &str, value: impl Into<Value>) -> ProblemDocument {
         self.more.insert(member.to_owned(), value.into());
         self
     }
 
-    /// The HTTP status.
     pub(crate) fn status(&self) -> u16 {
         self.status
     }
 
-    /// The stable word for what is wrong.
+    /// The stable error code.
     pub fn code(&self) -> &str {
         &self.code
     }
 
-    /// The short title.
     pub fn title(&self) -> &str {
         &self.title
     }
 
-    /// What happened this time; may be empty.
+    /// The explanation of this occurrence of the problem, which may be empty.
     pub fn detail_text(&self) -> &str {
         &self.detail
     }
 
-    /// All that is wrong.
     pub fn errors(&self) -> &[ProblemError] {
         &self.errors
     }
 
-    /// A further member.
+    /// Returns an extension member.
     pub fn member(&self, name: &str) -> Option<&Value> {
         self.more.get(name)
     }
 
-    /// The document.
     pub(crate) fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings, numbers and JSON values always serialise")
     }

@@ -1,7 +1,8 @@
-//! The heartbeats of `sync` as protobuf messages, and its markers as rules.
+//! Encodes the heartbeats of `sync` as protobuf messages, and its markers as rules.
 //!
-//! A marker is a site without effect for a host below `.invalid`, which older releases store like
-//! any other rule. The heartbeat marker keeps its data in the labels of a selector that no node has.
+//! A marker is a site for a host under `.invalid`, so it has no effect, and older releases store it
+//! like any other rule. The heartbeat marker keeps its data in the labels of a selector that
+//! matches no node.
 
 use std::time::Duration;
 
@@ -20,13 +21,12 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 
-/// What the host of the heartbeat marker has before the host of the owner marker.
+/// The prefix that turns the owner marker's host into the heartbeat marker's host.
 const HEARTBEAT_HOST: &str = "heartbeat.";
 const NAME_LABEL: &str = "sync/source";
 const TIMEOUT_LABEL: &str = "sync/heartbeat-timeout-ms";
 const FINGERPRINT_DIGITS: usize = 32;
 
-/// A heartbeat as a message.
 pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
     let Heartbeat { prefix, source, failure } = report.heartbeat.clone();
     let (failure, next) = failure.map(|failure| (failure.cause, failure.next)).unwrap_or_default();
@@ -43,13 +43,13 @@ pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
     }
 }
 
-/// A heartbeat from its message.
 pub fn read_heartbeat(message: proto::SendHeartbeatRequest) -> Result<SyncReport, WireError> {
     Marker::Heartbeat.id(&message.prefix).ok_or(WireError::Invalid("prefix"))?;
     let source = source(&message.kind, &message.fingerprint, &message.name, message.timeout_ms)?;
     let failure =
         SyncFailure { cause: field::reason(message.failure), next: field::reason(message.next) };
     let failure = (!failure.cause.is_empty()).then_some(failure);
+
     Ok(SyncReport {
         heartbeat: Heartbeat { prefix: message.prefix, source, failure },
         warnings: ReadFirst(MAX_WARNINGS).read(&message.warnings, "warnings")?,
@@ -62,9 +62,9 @@ pub fn fingerprint(identity: &str) -> String {
     blake3::hash(identity.as_bytes()).to_hex()[..FINGERPRINT_DIGITS].to_owned()
 }
 
-/// The rule for a marker; none if ids cannot begin with the prefix.
+/// Builds the rule for a marker. Returns `None` if `prefix` cannot begin a rule id.
 pub fn marker_rule(marker: Marker, prefix: &str, source: &SyncSource) -> Option<ParsedRule> {
-    // Released versions of `sync` compare the bytes of the owner marker, so they never change.
+    // The owner marker's bytes must never change, because released versions of `sync` compare them.
     let host = format!("{}.{}.owner.invalid", source.fingerprint, source.kind.as_str());
     let data = match marker {
         Marker::Owner => json!({ "site": {}, "match": { "hosts": [host] } }),
@@ -75,11 +75,12 @@ pub fn marker_rule(marker: Marker, prefix: &str, source: &SyncSource) -> Option<
             json!({ "site": {}, "match": { "hosts": hosts }, "nodes": { "labels": labels } })
         }
     };
+
     let rule = json!({ "id": marker.id(prefix)?.as_str(), "data": data });
     rules_from_yaml_or_json(&rule.to_string()).ok()?.pop()
 }
 
-/// What the markers of a prefix say. Rules that only have the id of a marker are ignored.
+/// Reads the markers of a prefix. A rule that has a marker's id but not its content is ignored.
 pub fn read_markers(ledger: &Ledger, prefix: &str) -> Markers {
     let data = |marker: Marker| {
         let record = ledger.record(&marker.id(prefix)?)?;
@@ -120,14 +121,16 @@ fn source(
     if fingerprint.len() != FINGERPRINT_DIGITS || !is_hexadecimal {
         return Err(WireError::Invalid("fingerprint"));
     }
+
     let timeout = Duration::from_millis(timeout_ms);
     if !HEARTBEAT_TIMEOUTS.contains(&timeout) {
         return Err(WireError::Invalid("timeout_ms"));
     }
+
     Ok(SyncSource { kind, fingerprint: fingerprint.to_owned(), name: short_name(name), timeout })
 }
 
-/// As much of a name as is valid as the value of a label.
+/// Reduces a name to a valid label value.
 fn short_name(name: &str) -> String {
     let is_valid = |mark: &char| mark.is_ascii_alphanumeric() || matches!(mark, '-' | '_' | '.');
     let short: String = name.chars().filter(is_valid).take(LABEL_BYTES).collect();

@@ -1,4 +1,4 @@
-//! The records of tokens as the data of ledger records, and as the rows that operators see.
+//! Encodes token records for the ledger, and converts them to the rows that operators see.
 
 use bytes::Bytes;
 use tradewind_model::ledger::Ledger;
@@ -13,7 +13,6 @@ use tradewind_proto::v1::certificate_record::Kind;
 
 use super::certificate_proto::{decode_kind, encode_kind};
 
-/// The data of a record.
 pub fn encode(record: &TokenRecord) -> Bytes {
     let bytes = |key: PublicKey| Bytes::copy_from_slice(&key.0);
     encode_kind(Kind::Token(proto::TokenRecord {
@@ -28,25 +27,28 @@ pub fn encode(record: &TokenRecord) -> Bytes {
     }))
 }
 
-/// The records of tokens in a ledger whose ids come after this one, by id.
+/// Iterates, in id order, over the ledger's token records whose ids sort after `after`.
 pub fn token_records(ledger: &Ledger, after: &str) -> impl Iterator<Item = TokenRecord> {
     let records = ledger.records_from(after.max(TOKEN), "");
     let records = records.take_while(|record| record.id.as_str().starts_with(TOKEN));
     records.filter_map(|record| decode(record.body.data()?))
 }
 
-/// A token with its limits as the flags that made it have them.
+/// Converts a token record to a row. Its limits appear as they were given on the command line.
 pub fn token_message(record: &TokenRecord, state: TokenState) -> proto::IssuedToken {
     let identity = &record.identity;
     let role = if record.is_of_group() { "group" } else { identity.role.as_str() };
-    // The first prefix of a group names the group, and an empty one stands for every rule.
+
+    // A group's first prefix only names the group. An empty prefix allows every rule.
     let prefixes = identity.writes.iter().skip(usize::from(record.is_of_group()));
     let prefixes = prefixes.map(|prefix| if prefix.is_empty() { "*" } else { prefix });
+
     let mut hosts = identity.own_hosts();
     hosts.retain(|host| host != UNCLAIMED);
     if identity.is_limited() && identity.has_all_hosts() && identity.role != Role::Node {
         hosts.push("*".to_owned());
     }
+
     proto::IssuedToken {
         serial: format!("{:016x}", record.serial),
         holder: identity.name.clone(),

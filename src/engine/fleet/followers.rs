@@ -1,7 +1,8 @@
 //! What an orchestrator knows about its nodes, and when it may take writes after a start.
 //!
-//! Not their streams and not the ledger. Invariants: at most `limits::FOLLOWERS` are remembered,
-//! those gone longest forgotten first; a stream that was replaced cannot speak for its node.
+//! The streams themselves and the ledger are kept elsewhere. Invariants: at most
+//! `limits::FOLLOWERS` nodes are remembered, and the nodes that have been gone longest are
+//! forgotten first. Messages on a replaced stream are ignored.
 
 mod fed;
 
@@ -25,111 +26,114 @@ use crate::times::TIMES;
 
 pub use fed::Fed;
 
-/// All nodes that ever said hello and were not forgotten.
+/// All nodes that have sent a hello and have not been forgotten.
 #[derive(Clone, Debug, Default)]
 pub struct Followers {
     known: BTreeMap<NodeId, Follower>,
     streams: u64,
     /// Relays that were forgotten or came back as ordinary nodes, the latest last.
     former_relays: VecDeque<NodeId>,
-    /// How far each commit has come.
+    /// Tracks which nodes each commit has reached.
     pub propagation: Propagation,
 }
 
-/// One node.
+/// A node as the orchestrator sees it.
 #[derive(Clone, Debug)]
 pub struct Follower {
-    /// What it said first on its last stream.
+    /// The hello that opened the node's latest stream.
     pub hello: Hello,
-    /// Its open stream.
+    /// The node's open stream, if it has one.
     pub stream: Option<StreamId>,
-    /// The orchestrator that has its stream; none for this one.
+    /// The orchestrator that holds the node's stream. `None` means this orchestrator.
     pub via: Option<Arc<str>>,
-    /// Its last report.
+    /// The node's latest report.
     pub report: Option<Report>,
-    /// When its last message came; none since the start.
+    /// When the node's last message arrived. `None` if there has been none since this orchestrator
+    /// started.
     pub last_seen: Option<Moment>,
-    /// When its last stream ended; none while one is open, and since the start.
+    /// When the node's last stream ended. `None` while a stream is open, or if the node has not
+    /// connected since this orchestrator started.
     pub lost: Option<Moment>,
-    /// It said that it ends, and has not come back.
+    /// Whether the node has announced its shutdown and has not reconnected.
     pub shut_down: bool,
-    /// Since when its reports say what they say.
+    /// When each condition in the node's reports began.
     pub since: Since,
-    /// Since when it is behind the head.
+    /// When the node fell behind the ledger's head.
     pub behind_since: Option<Moment>,
     /// When another node last took this name over from an open stream.
     pub contested: Option<Moment>,
-    /// When its stream was opened.
+    /// When the node's stream was opened.
     opened: Option<Moment>,
-    /// Where the node was whose open stream this one replaced.
+    /// The addresses of the node whose open stream was replaced by a stream with other addresses.
     replaced: Option<Addresses>,
-    /// How many open streams replaced each other, each a short time after the one before.
+    /// The number of open streams that have replaced each other in quick succession.
     takeovers: u32,
     sighted: Option<Fed>,
     keeps_drain: Option<bool>,
     ports: Option<Vec<NamedPort>>,
     pub(crate) balancer: Option<BalancerSettings>,
     links: Option<(Moment, Arc<NodeLinks>)>,
-    /// Since when its reports say that its stream is not live.
+    /// When the node began to report that its stream is not live.
     lags_since: Option<Moment>,
 }
 
-/// Since when the reports of a node say something without a break; none where the last one does not.
+/// The times since which a node has continuously reported each condition. A field is `None` if the
+/// latest report lacks the condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Since {
-    /// That it needs an operator.
+    /// When the node raised an alarm that needs an operator.
     pub alarm: Option<Moment>,
-    /// That it rejects rules.
+    /// When the node began to reject rules.
     pub rejecting: Option<Moment>,
-    /// That it has no neighbours.
+    /// When the node began to report no neighbours.
     pub alone: Option<Moment>,
-    /// That it is taken out of service.
+    /// When the node began to drain.
     pub draining: Option<Moment>,
 }
 
-/// Where a node is reached.
+/// A node's peer address and traffic addresses.
 type Addresses = (Option<PeerAddr>, Vec<String>);
 
-/// What came of forgetting a node.
+/// The result of an attempt to forget a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forgetting {
-    /// It is forgotten.
+    /// The node is forgotten.
     Done,
-    /// It has an open stream, so that it would be back at once.
+    /// The node is kept, because it has an open stream and would reappear at once.
     Connected,
     /// There is no such node.
     Unknown,
 }
 
-/// One stream in the life of an orchestrator.
+/// Identifies a node's stream within one run of an orchestrator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(u64);
 
-/// Holds writes back after a start, until the fleet had a chance to say that it knows more.
+/// Holds writes back after a start, until nodes have had a chance to report a newer ledger.
 #[derive(Clone, Debug)]
 pub struct Gate {
     awaited: usize,
-    // Those from before the start that have not said hello yet.
+    // These nodes were known before the start, and have not sent a hello yet.
     silent: BTreeSet<NodeId>,
     until: Moment,
 }
 
 impl StreamId {
-    /// Its number: others name it so.
+    /// Returns the number by which other orchestrators refer to the stream.
     pub fn number(self) -> u64 {
         self.0
     }
 }
 
 impl Gate {
-    /// A gate that waits for known followers; one without history is open at once.
+    /// Creates a gate that waits for known followers. At revision 0 the gate is open at once.
     pub fn after_start(revision: u64, followers: &Followers, now: Moment) -> Gate {
         let silent: BTreeSet<NodeId> = followers.known.keys().cloned().collect();
         let awaited = if revision == 0 { 0 } else { silent.len().min(AWAITED) };
         Gate { awaited, silent, until: now + TIMES.first_nodes }
     }
 
-    /// A node said hello, and its head was judged before.
+    /// Records a node's hello. The caller must have checked the node's head first.
     pub fn greeted(&mut self, node: &NodeId) {
         if self.silent.remove(node) {
             self.awaited = self.awaited.saturating_sub(1);
@@ -143,7 +147,7 @@ impl Gate {
 }
 
 impl Followers {
-    /// A node from before the start.
+    /// Restores a node that was known before the orchestrator started.
     pub fn remember(&mut self, hello: Hello) {
         if self.known.len() < limits::FOLLOWERS {
             let node = hello.node.clone();
@@ -151,14 +155,14 @@ impl Followers {
         }
     }
 
-    /// A node from before the start that had ended normally.
+    /// Marks a restored node as having shut down normally.
     pub fn remember_shut_down(&mut self, node: &NodeId) {
         if let Some(follower) = self.known.get_mut(node) {
             follower.shut_down = true;
         }
     }
 
-    /// Notes that a node is no relay any more. Only the latest `limits::RELAYS` names are kept.
+    /// Records that a node is no longer a relay. Only the latest `limits::RELAYS` names are kept.
     pub fn add_former_relay(&mut self, node: NodeId) {
         if self.former_relays.len() >= limits::RELAYS {
             self.former_relays.pop_front();
@@ -171,7 +175,7 @@ impl Followers {
         self.former_relays.iter()
     }
 
-    /// What `forget` would come to.
+    /// Returns the result that `forget` would have, without changing anything.
     pub fn may_forget(&self, node: &NodeId) -> Forgetting {
         match self.known.get(node) {
             None => Forgetting::Unknown,
@@ -192,13 +196,15 @@ impl Followers {
         forgetting
     }
 
-    /// One node.
+    /// Looks up a node by its name.
     pub fn get(&self, node: &NodeId) -> Option<&Follower> {
         self.known.get(node)
     }
 
-    /// A node said hello. Gives the stream's id, and whether what it said of itself is new;
-    /// `None` when so many nodes are connected that none can be forgotten for it.
+    /// Registers a node's new stream. Returns the stream's id, and whether the hello has new
+    /// information about the node.
+    ///
+    /// Returns `None` if the table is full and all of its nodes are connected.
     pub fn hello(&mut self, hello: Hello, now: Moment) -> Option<(StreamId, bool)> {
         if !self.known.contains_key(&hello.node) && self.known.len() >= limits::FOLLOWERS {
             let idle = self.known.values().filter(|follower| follower.stream.is_none());
@@ -206,17 +212,21 @@ impl Followers {
             self.known.remove(&oldest);
             self.propagation.forget(&oldest);
         }
+
         if hello.is_relay() {
             self.former_relays.retain(|node| *node != hello.node);
         } else if self.known.get(&hello.node).is_some_and(|held| held.hello.is_relay()) {
             self.add_former_relay(hello.node.clone());
         }
+
         self.streams += 1;
         let stream = StreamId(self.streams);
         let is_same = |held: &Follower| !held.shut_down && is_same_node(&held.hello, &hello);
         let is_new = !self.known.get(&hello.node).is_some_and(is_same);
         let first = || Follower::new(hello.clone());
         let follower = self.known.entry(hello.node.clone()).or_insert_with(first);
+
+        // Detect two nodes that use the same name.
         let is_open = follower.stream.is_some();
         let is_takeover = is_open && follower.is_fresh(now);
         follower.takeovers = if is_takeover { follower.takeovers + 1 } else { 0 };
@@ -226,14 +236,15 @@ impl Followers {
         if is_open && addresses(&follower.hello) != addresses(&hello) {
             follower.replaced = Some(addresses(&follower.hello));
         }
+
         (follower.hello, follower.stream, follower.via) = (hello, Some(stream), None);
         (follower.last_seen, follower.opened) = (Some(now), Some(now));
         (follower.lost, follower.shut_down) = (None, false);
         Some((stream, is_new))
     }
 
-    /// Another orchestrator says that a node follows it, since `age` ago. `None` where a younger
-    /// stream is known.
+    /// Registers a stream that a node opened to the orchestrator `via`, `age` ago. Returns `None`
+    /// if a newer stream is known.
     pub fn hello_via(
         &mut self,
         hello: Hello,
@@ -247,6 +258,7 @@ impl Followers {
         if held.is_some_and(|held| held.opened > Some(opened) && held.via.as_ref() != Some(&via)) {
             return None;
         }
+
         let entry = self.hello(hello, now)?;
         if let Some(follower) = self.known.get_mut(&node) {
             (follower.via, follower.opened) = (Some(via), Some(opened));
@@ -254,7 +266,8 @@ impl Followers {
         Some(entry)
     }
 
-    /// A node reported. Gives the time since its position was published, if it is news.
+    /// Records a node's report. If the reported position is new, returns the time since that
+    /// position was published.
     pub fn report(
         &mut self,
         node: &NodeId,
@@ -265,6 +278,7 @@ impl Followers {
     ) -> Option<Duration> {
         let follower = self.on_stream(node, stream)?;
         follower.last_seen = Some(now);
+
         let current = report.active.is_some_and(|active| active >= head);
         follower.behind_since = if current { None } else { follower.behind_since.or(Some(now)) };
         let (active, path) = (report.active, report.path);
@@ -272,19 +286,20 @@ impl Followers {
         follower.lags_since =
             (report.feed != FeedState::Live).then(|| follower.lags_since.unwrap_or(now));
         follower.report = Some(report);
-        // Nothing beyond the head counts without a signature.
+
+        // A position beyond the head is ignored, because reports carry no signature.
         let active = active.filter(|active| *active <= head)?;
         self.propagation.reported(node, active, path, now)
     }
 
-    /// Something other than a report came from a node.
+    /// Records that a node has sent a message other than a report.
     pub fn heard(&mut self, node: &NodeId, stream: StreamId, now: Moment) {
         if let Some(follower) = self.on_stream(node, stream) {
             follower.last_seen = Some(now);
         }
     }
 
-    /// A node says that it ends; its stream ends next.
+    /// Records that a node has announced its shutdown. Its stream will end next.
     pub fn said_goodbye(&mut self, node: &NodeId, stream: StreamId, now: Moment) {
         if let Some(follower) = self.on_stream(node, stream) {
             follower.last_seen = Some(now);
@@ -292,7 +307,7 @@ impl Followers {
         }
     }
 
-    /// A stream ended; without effect when the node has opened another one since.
+    /// Records the end of a stream. Has no effect if the node has opened another stream since.
     pub fn gone(&mut self, node: &NodeId, stream: StreamId, now: Moment) {
         if let Some(follower) = self.on_stream(node, stream) {
             follower.stream = None;
@@ -300,22 +315,23 @@ impl Followers {
         }
     }
 
-    /// A node, if this is its newest stream.
+    /// Returns the node if `stream` is its newest stream.
     fn on_stream(&mut self, node: &NodeId, stream: StreamId) -> Option<&mut Follower> {
         self.known.get_mut(node).filter(|follower| follower.stream == Some(stream))
     }
 
-    /// Whether this stream may stay open: it is the node's newest one, or two nodes go by this name.
-    /// Those would otherwise end each other's streams all the time.
+    /// Whether a stream may stay open, because it is the node's newest stream or because two nodes
+    /// share the name. Two such nodes would otherwise keep ending each other's streams.
     pub fn may_stay(&self, node: &NodeId, stream: StreamId, now: Moment) -> bool {
         self.known
             .get(node)
             .is_some_and(|follower| follower.stream == Some(stream) || follower.is_contested(now))
     }
 
-    /// Where some other connected nodes are: those that follow `node` by name, going round. So the
-    /// nodes that connect later link all of them. `here` is where the asking node reaches this
-    /// orchestrator.
+    /// Returns the addresses of some connected peers to introduce to `node`. They are the next
+    /// nodes by name, wrapping around, so that nodes that connect later link the whole fleet.
+    ///
+    /// `here` is the address at which `node` reaches this orchestrator.
     pub fn peers_for(&self, node: &NodeId, here: Option<IpAddr>) -> Vec<PeerAddr> {
         let after = (Bound::Excluded(node), Bound::Unbounded);
         let others = self.known.range::<NodeId, _>(after).chain(self.known.range(..node));
@@ -328,34 +344,34 @@ impl Followers {
         self.known.get(node).is_some_and(|follower| follower.is_contested(now))
     }
 
-    /// All of them, by name.
+    /// Iterates over all nodes, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = &Follower> {
         self.known.values()
     }
 
-    /// Those after this name, or all of them.
+    /// Iterates over the nodes whose names sort after `node`, or over all nodes for `None`.
     pub fn after(&self, node: Option<&NodeId>) -> impl Iterator<Item = &Follower> {
         let from = node.map_or(Bound::Unbounded, Bound::Excluded);
         self.known.range::<NodeId, _>((from, Bound::Unbounded)).map(|(_, follower)| follower)
     }
 
-    /// How many have an open stream.
+    /// The number of nodes with an open stream to any orchestrator.
     pub fn connected(&self) -> usize {
         self.known.values().filter(|follower| follower.stream.is_some()).count()
     }
 
-    /// How many have it to this orchestrator.
+    /// The number of nodes with an open stream to this orchestrator.
     pub fn connected_here(&self) -> usize {
         let here = |follower: &&Follower| follower.stream.is_some() && follower.via.is_none();
         self.known.values().filter(here).count()
     }
 
-    /// How many there are.
+    /// The number of known nodes.
     pub fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// Whether there are none.
+    /// Whether no node is known.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
@@ -386,7 +402,8 @@ impl Follower {
         }
     }
 
-    /// Where those reach its peer port who reach this orchestrator at `here`.
+    /// Returns the node's peer address as seen by a machine that reaches this orchestrator at
+    /// `here`.
     pub fn reached_from(&self, here: Option<IpAddr>) -> Option<PeerAddr> {
         let address = self.hello.peer_address?;
         let is_here = self.hello.beside_orchestrator && self.via.is_none();
@@ -394,18 +411,19 @@ impl Follower {
         Some(here.map_or(address, |ip| PeerAddr(SocketAddr::new(ip, address.0.port()))))
     }
 
-    /// When its stream was opened.
+    /// When the node's stream was opened.
     pub fn opened(&self) -> Option<Moment> {
         self.opened
     }
 
-    /// Whether its stream was opened a short time ago.
+    /// Whether the node's stream was opened recently.
     fn is_fresh(&self, now: Moment) -> bool {
         self.opened.is_some_and(|opened| now.since(opened) < TIMES.replaced_stream)
     }
 
-    /// Whether this hello comes from another node of the same name: it has another key, or, where a
-    /// machine was copied with its key, the addresses that this stream replaced.
+    /// Whether `hello` comes from a different node with the same name. Such a node has another key.
+    /// A machine that was cloned with its key is recognised by having the addresses of the replaced
+    /// stream.
     fn is_other_than(&self, hello: &Hello) -> bool {
         self.hello.key != hello.key || self.replaced.as_ref() == Some(&addresses(hello))
     }
@@ -415,8 +433,8 @@ impl Follower {
         self.contested.is_some_and(|at| now.since(at) < TIMES.contested)
     }
 
-    /// Rules of the commit at this revision that are not in force there: it has the commit, and
-    /// rejected the version that the commit made. One that was overtaken since is not counted.
+    /// Returns the rules of the commit at `revision` that the node has rejected. Rules that a later
+    /// commit has changed are left out.
     pub fn rejects<'a>(
         &'a self,
         ledger: &'a Ledger,
@@ -429,26 +447,26 @@ impl Follower {
         })
     }
 
-    /// Whether it has just connected, and its first report is still to come. After a start, reports
-    /// may wait behind the rules that nodes hand in.
+    /// Whether the node has just connected and has not sent a report yet. After a start, reports
+    /// may queue behind the rules that nodes hand in.
     pub fn is_new(&self, now: Moment) -> bool {
         self.report.is_none() && self.opened.is_some_and(|at| now.since(at) < TIMES.first_nodes * 2)
     }
 
-    /// How long it has been behind `head`.
+    /// How long the node has been behind `head`.
     pub fn behind(&self, head: Position, now: Moment) -> Duration {
         let active = self.report.as_ref().and_then(|report| report.active);
         match self.behind_since {
             _ if active.is_some_and(|active| active >= head) => Duration::ZERO,
             Some(since) => now.since(since),
-            // It was current when it last spoke, and the head has moved since.
+            // The node was up to date at its last message, and the head has moved since.
             None => self.last_seen.map_or(Duration::ZERO, |seen| now.since(seen)),
         }
     }
 }
 
 impl Since {
-    /// The same after the next report.
+    /// Returns the start times as updated by a new report.
     fn after(self, report: &Report, now: Moment) -> Since {
         let lasts = |since: Option<Moment>, holds: bool| holds.then(|| since.unwrap_or(now));
         Since {
@@ -464,26 +482,29 @@ fn addresses(hello: &Hello) -> Addresses {
     (hello.peer_address, hello.traffic_addresses.clone())
 }
 
-/// Whether both say the same about the node, whatever the node holds by now.
+/// Whether two hellos are equal, apart from the ledger state that the node holds.
 fn is_same_node(one: &Hello, other: &Hello) -> bool {
     let stripped =
         |hello: &Hello| Hello { head: None, link_serial: 0, beacon_tick: 0, ..hello.clone() };
     stripped(one) == stripped(other)
 }
 
-/// Over how long the nodes of a fleet spread their attempts to reconnect.
+/// Returns the period over which a fleet of this size spreads its attempts to reconnect.
 pub fn reconnect_spread(nodes: usize) -> Duration {
     Duration::from_secs(1).mul_f64(nodes as f64 / RECONNECTS)
 }
 
-/// Nodes that may reconnect within a second: an orchestrator takes several times as many.
+/// The number of nodes that may reconnect per second. An orchestrator can handle several times as
+/// many.
 const RECONNECTS: f64 = 1_000.0;
-/// Followers that are awaited after a start.
+/// The number of known followers that the gate waits for after a start.
 const AWAITED: usize = 3;
-/// Nodes that a new one learns of: enough that some of them answer.
+/// The number of peers that are introduced to a new node, enough that some of them answer.
 const INTRODUCED: usize = 16;
-/// As many such streams in a row are not one node with a bad connection, nor a hand-over. Its two
-/// processes take the stream from each other every second, until the new one has its rules and health checks.
+/// The number of quick stream replacements after which a name is considered contested.
+///
+/// A bad connection or a hand-over causes fewer. During a hand-over, the two processes take the
+/// stream from each other every second, until the new process has its rules and health checks.
 const TAKEOVERS: u32 = 20;
 
 #[cfg(test)]

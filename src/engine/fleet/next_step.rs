@@ -1,6 +1,7 @@
-//! What to do about a problem: a text for people, and the command in it for scripts and for copying.
+//! The suggested next step for a problem.
 
-/// The next step.
+/// Advice for an operator. Any command in the text is also kept separately, for scripts and for
+/// copying.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Next {
     pub(crate) text: String,
@@ -19,7 +20,7 @@ impl Next {
         Next::run(command).within(&format!("{advice}: "), "")
     }
 
-    /// The same step with words around it.
+    /// Adds text before and after the step's text.
     pub fn within(self, before: &str, after: &str) -> Next {
         Next { text: format!("{before}{}{after}", self.text), ..self }
     }
@@ -31,7 +32,7 @@ impl<T: Into<String>> From<T> for Next {
     }
 }
 
-/// The word as a shell needs it.
+/// Quotes a word for a shell if necessary.
 pub(crate) fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
     let inner = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));

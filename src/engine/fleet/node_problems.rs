@@ -1,6 +1,7 @@
 //! What is wrong with nodes.
 //!
-//! The same problem at several nodes is shown as one. Cost: O(nodes), and text only where something is wrong.
+//! A problem that several nodes share is reported once. The cost is O(nodes), and text is only
+//! built for nodes with a problem.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Finding> 
     with_revocations(followers, seen, |_| false)
 }
 
-/// The same in a fleet that may have revoked nodes. These have no stream, but they are not lost.
+/// Finds the problems of all nodes in a fleet that may have revoked nodes. A revoked node has no
+/// stream, but is not reported as lost.
 pub fn with_revocations(
     followers: &Followers,
     seen: &Observation,
@@ -37,15 +39,18 @@ pub fn with_revocations(
     let mut problems = Vec::new();
     let mut alike: BTreeMap<(NodeState, String), Shared<'_>> = BTreeMap::new();
     let mut rejected: BTreeMap<(&RuleId, Version), Shared<'_>> = BTreeMap::new();
+
     for follower in followers.iter() {
         if follower.stream.is_none() && is_revoked(follower) {
             problems.push(revoked(follower));
             continue;
         }
+
         for condition in conditions(follower, seen) {
             if condition.state == NodeState::Live {
                 problems.extend(lagging(follower));
             }
+
             let Some(severity) = condition.state.severity() else { continue };
             let next = next_step(follower, condition.state, seen);
             if seen.fed(follower, condition.state).is_some_and(|fed| !fed.is_stuck()) {
@@ -55,8 +60,9 @@ pub fn with_revocations(
                 problems.push(problem);
                 continue;
             }
+
             match condition.state {
-                // The problems of its group include it.
+                // A lost node is reported in the problems of its group.
                 state if seen.has_lost(follower, state) => {}
                 NodeState::Rejecting => note_rejected(&mut rejected, follower, severity),
                 NodeState::Alarm | NodeState::NoNeighbours => {
@@ -76,6 +82,7 @@ pub fn with_revocations(
         }
     }
 
+    // Merge the findings of many nodes in the same state.
     for (kind, what) in [
         (ProblemKind::NodeGone, "have lost their streams"),
         (ProblemKind::NodeSilent, "have stopped sending reports"),
@@ -87,16 +94,19 @@ pub fn with_revocations(
             problems.extend(Finding::each(&same, |some| of_many(some, what)));
         }
     }
+
     for ((state, _), shared) in alike {
         problems.extend(Finding::each(&shared.nodes, |nodes| {
             shared.problem(state, nodes, format!("{}: {}", names(nodes), shared.why))
         }));
     }
+
     problems.extend(rejected.into_iter().map(|((id, version), shared)| {
         let (at, why) = (names(&shared.nodes), &shared.why);
         let text = format!("rule {id} v{} is rejected at {at}: {why}", version.get());
         shared.problem(NodeState::Rejecting, &shared.nodes, text).with_rule(id.clone())
     }));
+
     problems
 }
 
@@ -107,7 +117,7 @@ fn revoked(follower: &Follower) -> Finding {
     of_one(follower, Finding::new(Severity::Notice, ProblemKind::NodeRevoked, text, next))
 }
 
-/// Nodes rarely fail together without a common cause.
+/// Merges findings of the same kind, because nodes rarely fail together without a common cause.
 fn of_many(same: &[Finding], what: &str) -> Finding {
     if let [only] = same {
         return only.clone();
@@ -122,6 +132,7 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
         "check their machines and their network to the orchestrator",
         "tradewind status",
     );
+
     let since = same.iter().filter_map(|it| it.since).min();
     Finding::new(severity, kind, text, next)
         .with_region(region)
@@ -129,7 +140,7 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
         .with_nodes(same.iter().flat_map(|it| &it.node))
 }
 
-/// A node that is up to date although its stream is slow.
+/// Returns a warning if the stream of an up-to-date node lags.
 fn lagging(follower: &Follower) -> Option<Finding> {
     let text = "its stream lags, so it gets new rules from its neighbours".to_owned();
     let found = Finding::new(Severity::Warning, FED, text, "check its network to the orchestrator");
@@ -190,13 +201,13 @@ fn kind(state: NodeState) -> ProblemKind {
         NodeState::Behind => ProblemKind::NodeBehind,
         NodeState::Rejecting => ProblemKind::RuleRejected,
         NodeState::NoNeighbours => ProblemKind::NoNeighbours,
-        // The other states are no problems.
+        // The remaining states other than `Alarm` are not problems.
         _ => ProblemKind::Alarm,
     }
 }
 
 const FED: ProblemKind = ProblemKind::NodeFedByNeighbour;
-/// From this many nodes on, those in the same state are one problem.
+/// The number of nodes in the same state at which their problems are merged.
 const MANY: usize = 3;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! The state of a node, from what its orchestrator knows of it: a word, a detail, the next step.
+//! Derives a node's state from what its orchestrator knows, with a description and the next step.
 //!
-//! Pure. A node may have several conditions at a time; its state is the worst of them. Invariant:
-//! what a node reported is not judged once it is silent or gone, because it may be outdated.
+//! The functions are pure. A node may have several conditions at once, and its state is the worst
+//! of them. Invariant: the last report of a silent or gone node is ignored, because it may be
+//! outdated.
 
 use std::time::Duration;
 
@@ -16,37 +17,38 @@ use super::followers::{Fed, Follower, Followers};
 use super::next_step::Next;
 use crate::times::TIMES;
 
-/// What a node is judged against.
+/// The state of the orchestrator against which nodes are assessed.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation {
-    /// Where the orchestrator is.
+    /// The position of the orchestrator's ledger.
     pub head: Position,
-    /// From one beacon to the next.
+    /// The time between two beacons.
     pub beacon_interval: Duration,
-    /// Nodes with an open stream: one alone needs no neighbours.
+    /// The number of nodes with an open stream. A single node needs no neighbours.
     pub connected: usize,
-    /// When the orchestrator looks.
+    /// The time of the assessment.
     pub now: Moment,
 }
 
 words! {
     /// The state of a node, the worst first.
     pub enum NodeState {
-        /// Its stream ended without a goodbye.
+        /// The node's stream ended without a goodbye.
         Gone = "gone",
-        /// Its stream is open, and nothing came for several beacon intervals.
+        /// The node's stream is open, but no message has arrived for several beacon intervals.
         Silent = "silent",
-        /// It reports something that needs an operator.
+        /// The node reports something that needs an operator.
         Alarm = "alarm",
-        /// A rule is not in force there at its newest version.
+        /// The node rejects the newest version of a rule.
         Rejecting = "rejecting",
-        /// It has not had the newest revision in force for some time.
+        /// The node has not activated the newest revision for some time.
         Behind = "behind",
-        /// It gossips with no other node, so it would learn nothing without the orchestrator.
+        /// The node gossips with no other node, so it would receive no rules without the
+        /// orchestrator.
         NoNeighbours = "no_neighbours",
-        /// An operator takes it out of service.
+        /// An operator has taken the node out of service.
         Draining = "draining",
-        /// It ended normally.
+        /// The node has shut down normally.
         ShutDown = "shut_down",
         /// All is well.
         Live = "live",
@@ -66,18 +68,18 @@ words! {
 /// A state that holds for a node now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// Which one.
+    /// The state that applies.
     pub state: NodeState,
-    /// What was seen, for people; empty when all is well.
+    /// A human-readable description, which is empty for a healthy node.
     pub detail: String,
-    /// What to do about it, for people; may be empty.
+    /// Advice for the operator, which may be empty.
     pub next: String,
-    /// Since when, where that is known.
+    /// When the condition began, if that is known.
     pub since: Option<Moment>,
 }
 
 impl NodeState {
-    /// How much it matters; none where an operator wanted it so, or all is well.
+    /// Returns the state's severity, or `None` if the state is healthy or intended by an operator.
     pub fn severity(self) -> Option<Severity> {
         match self {
             NodeState::Gone
@@ -92,7 +94,7 @@ impl NodeState {
 }
 
 impl Observation {
-    /// What nodes are judged against at `now`.
+    /// Captures the orchestrator's state at `now`.
     pub fn of(
         followers: &Followers,
         head: Position,
@@ -102,32 +104,32 @@ impl Observation {
         Observation { head, beacon_interval, connected: followers.connected(), now }
     }
 
-    /// Whether a node in this state belongs to a group, and not even its neighbours hear of it.
+    /// Whether a node of a group is silent or gone, and no neighbour has sighted it either.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_lost(&self, node: &Follower, state: NodeState) -> bool {
         is_lost(node, state) && node.fed(self.now).is_none()
     }
 
-    /// What neighbours know of a node whose own stream shows it as gone, silent or behind.
+    /// Returns a neighbour's sighting of a node whose own stream shows it as gone, silent or
+    /// behind.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed<'a>(&self, node: &'a Follower, state: NodeState) -> Option<&'a Fed> {
         node.fed(self.now)
             .filter(|_| matches!(state, NodeState::Gone | NodeState::Silent | NodeState::Behind))
     }
 
-    /// For how long a connected node may say nothing.
     fn longest_silence(&self) -> Duration {
         longest_silence(self.beacon_interval)
     }
 }
 
-/// After how long without a message a connected node is silent.
+/// Returns the time without a message after which a connected node is considered silent.
 pub fn longest_silence(beacon_interval: Duration) -> Duration {
     beacon_interval.max(TIMES.pace.report) * SILENT_INTERVALS
 }
 
-/// Whether this is a node of a group that is silent or gone. Nobody has to look after it, and nothing
-/// waits for it.
+/// Whether a node belongs to a group and is silent or gone. Such a node needs no operator, and
+/// nothing waits for it.
 pub fn is_lost(node: &Follower, state: NodeState) -> bool {
     matches!(state, NodeState::Gone | NodeState::Silent) && node.hello.group().is_some()
 }
@@ -137,7 +139,7 @@ pub fn node_state(follower: &Follower, seen: &Observation) -> Condition {
     conditions(follower, seen).swap_remove(0)
 }
 
-/// Everything that holds for a node, the worst first; never empty.
+/// Returns all conditions of a node, the worst first. The list is never empty.
 pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     let mut found = by_own_stream(follower, seen);
     for condition in &mut found {
@@ -145,6 +147,8 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
             condition.explain_feeding(fed, seen);
         }
     }
+
+    // Neighbours can still report the alarm and the rejected rules of an absent node.
     let is_absent = matches!(found[0].state, NodeState::Gone | NodeState::Silent);
     if let Some(fed) = follower.fed(seen.now).filter(|fed| is_absent && fed.is_confirmed()) {
         found.extend(fed.sighting.has_alarm.then(|| {
@@ -156,6 +160,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         }));
         found.extend(rejecting(follower));
     }
+
     found.iter_mut().for_each(|it| it.next = next_step(follower, it.state, seen).text);
     found
 }
@@ -164,6 +169,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
 pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observation) -> Next {
     let hello = &follower.hello;
     let command = |words: &str| format!("tradewind {words} {}", hello.node);
+
     match state {
         _ if seen.fed(follower, state).is_some() => {
             "check its log, and its network to the orchestrator".into()
@@ -202,6 +208,7 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     if follower.is_new(seen.now) {
         return vec![Condition::live()];
     }
+
     let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
     if silence >= seen.longest_silence() {
         return vec![Condition::new(
@@ -210,11 +217,13 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
             follower.last_seen,
         )];
     }
+
     let mut found = Vec::new();
     found.extend(alarm(follower, seen.now));
     found.extend(rejecting(follower));
     found.extend(behind(follower, seen));
     found.extend(alone(follower, seen));
+
     if follower.report.as_ref().is_some_and(|report| report.draining) {
         found.push(Condition::new(
             NodeState::Draining,
@@ -225,6 +234,7 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
             follower.since.draining,
         ));
     }
+
     if found.is_empty() {
         found.push(Condition::live());
     }
@@ -232,7 +242,7 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
 }
 
 impl Condition {
-    /// `conditions` adds the next step.
+    /// Creates a condition without its next step, which `conditions` adds later.
     fn new(state: NodeState, detail: String, since: Option<Moment>) -> Condition {
         Condition { state, detail, next: String::new(), since }
     }
@@ -245,6 +255,7 @@ impl Condition {
             (false, true) => String::new(),
         };
         let stream = if self.state == NodeState::Behind { "its stream lags" } else { &self.detail };
+
         self.detail =
             format!("fed by a neighbour: {by} sees it at revision {revision}{doubt}; {stream}");
     }
@@ -264,6 +275,7 @@ fn disconnected(follower: &Follower, now: Moment) -> Condition {
             follower.lost,
         );
     }
+
     let started = now.since(Moment::START);
     let detail = match ago {
         Some(ago) => format!("its stream ended {ago}"),
@@ -283,17 +295,18 @@ fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
         (true, "") => SAME_NAME.to_owned(),
         (true, own) => format!("{SAME_NAME}; {own}"),
     };
+
     let since = follower.since.alarm.or(follower.contested);
     Some(Condition::new(NodeState::Alarm, detail, since))
 }
 
-/// Why a rule is rejected at a node that knows this format of rules. An orchestrator has accepted it, so
-/// what an older node does not understand is right.
+/// Returns the reason why a node with the rule format `format` rejects a rule. An older node's
+/// parse error is replaced, because an orchestrator has already accepted the rule as valid.
 pub(crate) fn reason(rejected: &RejectedRule, format: u32) -> &str {
     if is_too_new(rejected, format) { TOO_NEW } else { &rejected.why }
 }
 
-/// In place of what an older node says of a field that it does not know.
+/// The text that replaces an older node's error about an unknown field.
 const TOO_NEW: &str = "it needs a newer release";
 
 fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
@@ -306,6 +319,7 @@ pub fn correct(rejected: &RejectedRule, format: u32) -> Next {
     if is_too_new(rejected, format) {
         return "update the node; until then it uses an earlier version, if it has one".into();
     }
+
     let id = &rejected.id;
     let way = if rejected.version.get() > 1 { "rollback" } else { "delete" };
     Next::advise("correct the rule, or", format!("tradewind rule {way} {id}"))
@@ -318,6 +332,7 @@ fn rejecting(follower: &Follower) -> Option<Condition> {
         1 => String::new(),
         all => format!("; and {} more", all - 1),
     };
+
     Some(Condition::new(
         NodeState::Rejecting,
         format!(
@@ -332,14 +347,16 @@ fn rejecting(follower: &Follower) -> Option<Condition> {
 
 fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
     let behind = follower.behind(seen.head, seen.now);
-    // A node of a group may be starting, or may have been switched off and not be silent yet. It is
-    // behind only by what it has reported itself.
+
+    // A node of a group may be starting, or may have been switched off without being silent yet.
+    // Only the lag up to its last message is therefore considered.
     if behind > TIMES.catching_up && follower.hello.group().is_some() {
         let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
         if behind.saturating_sub(silence) <= seen.longest_silence() {
             return None;
         }
     }
+
     let active = follower.report.as_ref().and_then(|report| report.active);
     let at = active.map_or("nothing".to_owned(), |active| format!("revision {}", active.revision));
     (behind > TIMES.catching_up).then(|| {
@@ -366,7 +383,7 @@ fn alone(follower: &Follower, seen: &Observation) -> Option<Condition> {
     })
 }
 
-/// `850 ms`, `41 s`, `12 min`, `3 h`, `9 days`.
+/// Formats a duration, such as `850 ms`, `41 s`, `12 min`, `3 h` or `9 days`.
 pub(crate) fn span(time: Duration) -> String {
     match time.as_secs() {
         0 => format!("{} ms", time.as_millis()),
@@ -377,9 +394,10 @@ pub(crate) fn span(time: Duration) -> String {
     }
 }
 
-/// What is said of two nodes with one name.
+/// The alarm text for two nodes with the same name.
 pub const SAME_NAME: &str = "another node goes by the same name";
-/// A node that misses this many reports is silent: one or two may wait behind a large ledger.
+/// The number of missed reports after which a node is silent. One or two reports may be delayed by
+/// a large ledger.
 const SILENT_INTERVALS: u32 = 5;
 
 #[cfg(test)]

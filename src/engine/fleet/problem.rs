@@ -1,4 +1,4 @@
-//! The form in which everything is reported that needs attention in a fleet.
+//! Findings, the common form of all problems that are reported for a fleet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ pub use crate::detector::harm::Harm;
 use crate::places::locator::Location;
 
 words! {
-    /// Whether a problem wakes somebody, the most urgent first.
+    /// Whether a problem should page an operator. The most urgent level comes first.
     pub enum Urgency {
         /// Visitors are harmed, or will be.
         High = "high",
-        /// It can wait for working hours.
+        /// The problem can wait for working hours.
         Low = "low",
-        /// All of its rules have `notify: false`.
+        /// All rules of the problem have `notify: false`.
         Muted = "muted",
     }
 }
@@ -29,76 +29,77 @@ words! {
 /// What a clause adds to a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Where it is.
+    /// Where the problem occurs.
     Place,
-    /// What shows it, or what else is known.
+    /// Evidence for the problem, or further facts.
     Evidence,
-    /// Why it has probably happened.
+    /// The probable cause of the problem.
     Cause,
-    /// The commit that has probably caused it. This clause continues the sentence before it.
+    /// The commit that probably caused the problem. This clause continues the preceding sentence.
     Commit,
-    /// Another problem that follows from it.
+    /// Another problem that follows from this one.
     Effect,
 }
 
-/// Something that needs attention. Its kind and its subject are its identity.
+/// A problem that needs attention, identified by its kind and its subject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Finding {
-    /// How much it matters.
+    /// How serious the problem is.
     pub severity: Severity,
-    /// What kind of problem it is.
+    /// The kind of problem.
     pub kind: ProblemKind,
-    /// The node, where it is about one.
+    /// The affected node, if the problem concerns a single node.
     pub node: Option<NodeId>,
-    /// The region, where it is about one.
+    /// The affected region, if the problem concerns a single region.
     pub region: Option<String>,
-    /// The rule, where it is about one.
+    /// The affected rule, if the problem concerns a single rule.
     pub rule: Option<RuleId>,
-    /// The URL of the target, where it is about one.
+    /// The URL of the affected target, if the problem concerns a single target.
     pub target: Option<String>,
-    /// The commit that caused it, where that is known.
+    /// The commit that caused the problem, if known.
     pub revision: Option<Revision>,
-    /// Since when, where that is known.
+    /// When the problem began, if known.
     pub since: Option<Moment>,
-    /// The subject and what is wrong with it, for people.
+    /// A human-readable text that names the subject and what is wrong with it.
     pub what: String,
     /// The place, the evidence and the cause, in the order in which people read them.
     pub clauses: Vec<(Role, String)>,
-    /// What to do about it, for people; may be empty.
+    /// Advice for the operator, which may be empty.
     pub next: String,
     /// The command of the next step, ready for a shell.
     pub command: Option<String>,
-    /// The requests a second that go wrong because of it.
+    /// The number of requests per second that the problem affects.
     pub affected: f64,
-    /// The share of its rules' requests that go wrong, at `node` or in `region` if it has one.
+    /// The affected share of the rules' requests. It refers to `node` or `region` if one is set.
     pub share: Option<f64>,
-    /// Such as `POST /checkout`, if only these requests go wrong.
+    /// The affected path, such as `POST /checkout`, if other paths are fine.
     pub path: Option<String>,
-    /// The host, if only its requests go wrong.
+    /// The affected host, if other hosts are fine.
     pub host: Option<String>,
-    /// Its bad requests, if it is known through those.
+    /// The bad requests through which the problem was detected, if any.
     pub harm: Option<Harm>,
-    /// Whether it wakes somebody. `assess` decides that.
+    /// Whether the problem should page an operator, as decided by `assess`.
     pub urgency: Urgency,
-    /// Whether its urgency already includes the wait for a problem to last.
+    /// Whether `urgency` already accounts for the minimum time that a problem must last.
     pub has_lasted: bool,
     /// The id of the problem that includes this one.
     pub part_of: Option<String>,
-    /// The line that people see for this finding and the others with the same cause.
+    /// The summary that is shown for this finding and for the others with the same cause.
     pub group: Option<Arc<Finding>>,
-    /// Whether it leaves a rule without any target.
+    /// Whether the problem leaves a rule without any target.
     pub(crate) is_of_last_target: bool,
-    /// All rules and nodes that it is about, where `rule` and `node` cannot name them.
+    /// The affected rules, if `rule` cannot name them all.
     pub(crate) rules: Vec<RuleId>,
+    /// The affected nodes, if `node` cannot name them all.
     pub(crate) nodes: Vec<NodeId>,
-    /// None if it follows from the other fields.
+    /// An explicit subject. With `None`, the subject is derived from the other fields.
     pub(crate) subject: Option<String>,
-    /// The region whose relays its requests cannot reach.
+    /// The region whose relays the affected requests cannot reach.
     pub(crate) cut_off: Option<String>,
 }
 
 impl Finding {
-    /// One that is about nothing in particular, and affects no request.
+    /// Creates a finding that has no subject and affects no requests.
     pub fn new(
         severity: Severity,
         kind: ProblemKind,
@@ -136,14 +137,14 @@ impl Finding {
         }
     }
 
-    /// The findings of several subjects with the same cause, which are shown as one. `word` describes any
-    /// part of them.
+    /// Creates a finding for each of several subjects with the same cause, grouped so that they are
+    /// shown as one. `word` builds the finding for any subset of `alike`.
     pub fn each<T>(alike: &[T], word: impl Fn(&[T]) -> Finding) -> Vec<Finding> {
         let group = (alike.len() > 1).then(|| Arc::new(word(alike)));
         alike.chunks(1).map(|one| Finding { group: group.clone(), ..word(one) }).collect()
     }
 
-    /// All that is known, as one sentence.
+    /// Joins `what` and all clauses into one sentence.
     pub fn text(&self) -> String {
         let mut text = self.what.clone();
         for (role, clause) in &self.clauses {
@@ -170,18 +171,18 @@ impl Finding {
         }
     }
 
-    /// The rules that it is about.
+    /// Returns all affected rules.
     pub fn rules(&self) -> BTreeSet<&RuleId> {
         self.rules.iter().chain(&self.rule).collect()
     }
 
-    /// The nodes that it is about.
+    /// Returns all affected nodes.
     pub fn nodes(&self) -> BTreeSet<&NodeId> {
         self.nodes.iter().chain(&self.node).collect()
     }
 
-    /// What tells it from other problems of its kind: its own subject, or else its rule, its node or its
-    /// region. It is empty for a problem of the whole fleet.
+    /// Returns the name that distinguishes this problem from others of its kind: the explicit
+    /// subject, or else its rule, node or region. Empty for a problem of the whole fleet.
     pub fn subject(&self) -> &str {
         let rule = self.rule.iter().chain(&self.rules).map(RuleId::as_str);
         let node = self.node.iter().chain(&self.nodes).map(NodeId::as_str);
@@ -189,18 +190,18 @@ impl Finding {
         names.next().or(self.region.as_deref()).unwrap_or_default()
     }
 
-    /// `KIND:SUBJECT`.
+    /// Returns the problem's id, in the form `KIND:SUBJECT`.
     pub fn id(&self) -> String {
         problem_id(self.kind.as_str(), self.subject())
     }
 
-    /// Sets its subject, which must stay the same for as long as it lasts.
+    /// Sets the subject, which must stay the same for as long as the problem lasts.
     pub fn about(mut self, subject: impl ToString) -> Finding {
         self.subject = Some(subject.to_string());
         self
     }
 
-    /// Sets the node, the region, the host or the path that alone is affected.
+    /// Narrows the finding to the node, region, host or path in `location`.
     pub(crate) fn located(mut self, location: &Location<'_>) -> Finding {
         self.share = location.share.or(self.share);
         self.path = location.value(Dimension::Path).map(str::to_owned);
@@ -209,13 +210,13 @@ impl Finding {
             .with_region(location.value(Dimension::Region).map(str::to_owned))
     }
 
-    /// Adds rules that it is about.
+    /// Adds affected rules.
     pub fn with_rules<'a>(mut self, rules: impl IntoIterator<Item = &'a RuleId>) -> Finding {
         self.rules.extend(rules.into_iter().cloned());
         self
     }
 
-    /// Sets the nodes that it is about, and `node` if there is only one.
+    /// Sets the affected nodes, and also `node` if there is only one.
     pub fn with_nodes<'a>(mut self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Finding {
         self.nodes = BTreeSet::from_iter(nodes).into_iter().cloned().collect();
         self.node = (self.nodes.len() == 1).then(|| self.nodes[0].clone());
@@ -247,12 +248,12 @@ impl Finding {
     }
 }
 
-/// The identity of a problem.
+/// Formats a problem's id as `KIND:SUBJECT`, or as `KIND` if the subject is empty.
 pub fn problem_id(kind: &str, subject: &str) -> String {
     if subject.is_empty() { kind.to_owned() } else { format!("{kind}:{subject}") }
 }
 
-/// `fra1`, or `9 nodes (fra1, fra2, fra3 and 6 more)`.
+/// Abbreviates a list of names, as in `fra1` or `9 nodes (fra1, fra2, fra3 and 6 more)`.
 pub fn named(all: &[&str], what: &str) -> String {
     let first = || all.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
     match (all.len(), all.len().saturating_sub(NAMED)) {
@@ -262,5 +263,5 @@ pub fn named(all: &[&str], what: &str) -> String {
     }
 }
 
-/// Those that a text names.
+/// The maximum number of names that `named` spells out.
 const NAMED: usize = 3;

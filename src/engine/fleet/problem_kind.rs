@@ -146,23 +146,24 @@ pub enum Topic {
     Requests,
     /// The requests that a rule or site refuses.
     Refusals,
-    /// What rules need to serve their requests.
+    /// The targets and services that rules need to serve requests.
     Targets,
     /// One node.
     Node,
 }
 
-/// The facts of a kind that concerns visitors.
+/// The topic and headline wording of a kind of problem that affects visitors.
 #[derive(Clone, Copy, Debug)]
 pub struct KindFacts {
-    /// What its problems are about.
+    /// What problems of this kind are about.
     pub topic: Topic,
-    /// What follows one name in a headline, and what follows several.
+    /// The words that follow the subject in a headline, in the singular and in the plural.
     pub titles: [&'static str; 2],
 }
 
 impl ProblemKind {
-    /// None for the kinds whose findings are their own headline.
+    /// Returns the kind's topic and headline wording, or `None` if a finding's own text is its
+    /// headline.
 #[rustfmt::skip]
     pub fn facts(self) -> Option<KindFacts> {
         use ProblemKind::*;
@@ -199,7 +200,8 @@ impl ProblemKind {
         Some(KindFacts { topic, titles })
     }
 
-    /// Whether its problems are failures of single rules, which `notify: false` keeps from being posted.
+    /// Whether this kind is a failure of individual rules, whose notifications `notify: false`
+    /// suppresses.
     pub fn is_failure_of_rules(self) -> bool {
         self.facts().is_some_and(|it| it.topic != Topic::Node)
     }

@@ -1,8 +1,8 @@
-//! How far each of the last commits has come, on the orchestrator's clock.
+//! Tracks when each recent commit reached each node, measured on the orchestrator's clock.
 //!
-//! Reports cost O(1): a node's reports are kept as they came, and who reached which commit when
-//! is worked out only when somebody asks. Invariants: both rings are bounded; a time that can no
-//! longer be told is left out, never guessed.
+//! A report costs O(1), because it is only stored. The times for a commit are computed on demand.
+//! Invariants: the queues of commits and reports are bounded, and a time that is no longer known is
+//! left out, never estimated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,20 +13,20 @@ use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::Path;
 
-/// The last commits, and each node's way along them.
+/// The recent commits, and each node's progress through them.
 #[derive(Clone, Debug, Default)]
 pub struct Propagation {
-    // Invariant: positions rise, and so do moments; none where the head is from before the start.
+    // Invariant: positions and moments increase. A head from before the start has no moment.
     commits: VecDeque<(SignedHead, Option<Moment>)>,
     tracks: BTreeMap<NodeId, Track>,
 }
 
-/// Where a node came to when.
+/// The positions that one node has reported, with their times.
 #[derive(Clone, Debug, Default)]
 struct Track {
     // Invariant: positions strictly rise.
     steps: VecDeque<Step>,
-    // Something stood before the first step that is kept.
+    // This is set once older steps have been dropped.
     cut: bool,
 }
 
@@ -37,40 +37,43 @@ struct Step {
     path: Path,
 }
 
-/// How far one commit has come.
+/// Which nodes one commit has reached, and how fast.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Spread {
     /// Whether the commit is recent enough to know the times.
     pub timed: bool,
-    /// Nodes where it, or something later, is in force.
+    /// The nodes that have activated the commit or a later one.
     pub reached: Vec<NodeId>,
-    /// The median time over the nodes reached.
+    /// The median time that the commit took to reach a node.
     pub p50: Duration,
-    /// The time within which 99 of 100 were reached.
+    /// The 99th percentile of the time that the commit took to reach a node.
     pub p99: Duration,
-    /// The last one's time.
+    /// The time that the commit took to reach the last node.
     pub last: Duration,
-    /// Who was last.
+    /// The node that was reached last.
     pub last_node: Option<NodeId>,
-    /// Reached by the stream.
+    /// The number of nodes that received the commit on their stream.
     pub by_stream: u32,
-    /// Reached by a peer or from disk.
+    /// The number of nodes that received the commit from a peer or read it from disk.
     pub by_peer: u32,
 }
 
 impl Propagation {
-    /// A head was published; without a moment when that was before the start.
+    /// Records a published head. `at` is `None` if the head was published before this orchestrator
+    /// started.
     pub fn committed(&mut self, head: SignedHead, at: Option<Moment>) {
         if self.commits.back().is_some_and(|(last, _)| last.position() >= head.position()) {
             return;
         }
+
         self.commits.push_back((head, at));
         if self.commits.len() > limits::TIMED_COMMITS {
             self.commits.pop_front();
         }
     }
 
-    /// A node said what is in force there. Gives the time since that head was published, once.
+    /// Records a node's active position. If the position is new, returns the time since it was
+    /// published.
     pub fn reported(
         &mut self,
         node: &NodeId,
@@ -83,17 +86,20 @@ impl Propagation {
         if self.tracks.len() >= limits::FOLLOWERS && !self.tracks.contains_key(node) {
             return None;
         }
+
         let track = self.tracks.entry(node.clone()).or_default();
         if track.steps.back().is_some_and(|last| last.active >= active) {
             return None;
         }
+
         let first = track.steps.is_empty();
         track.steps.push_back(Step { active, at: now, path });
         while track.steps.len() > most {
             track.steps.pop_front();
             track.cut = true;
         }
-        // What a node brings along when it first speaks tells nothing about the way there.
+
+        // A node's first report does not show when the position reached the node.
         let at = self.commits.binary_search_by_key(&active, |(head, _)| head.position()).ok()?;
         self.commits[at].1.filter(|_| !first).map(|published| now.since(published))
     }
@@ -103,21 +109,22 @@ impl Propagation {
         self.tracks.remove(node);
     }
 
-    /// Where a node is, as far as it said.
+    /// Returns the last active position that a node has reported.
     pub fn active(&self, node: &NodeId) -> Option<Position> {
         self.tracks.get(node)?.steps.back().map(|step| step.active)
     }
 
-    /// How far the commit at `position` has come among these nodes.
+    /// Computes which of `nodes` the commit at `position` has reached, and how fast.
     pub fn spread<'a>(
         &self,
         position: Position,
         nodes: impl Iterator<Item = &'a NodeId>,
     ) -> Spread {
-        // A group of commits is published as one: its time is that of the head it ended on.
+        // Commits that were published together share the time of their final head.
         let at = self.commits.partition_point(|(head, _)| head.position() < position);
         let oldest = self.commits.front().is_some_and(|(head, _)| head.position() <= position);
         let published = self.commits.get(at).filter(|_| oldest).and_then(|(_, moment)| *moment);
+
         let mut spread = Spread { timed: published.is_some(), ..Spread::default() };
         let mut times: Vec<(Duration, &NodeId)> = Vec::new();
         for node in nodes {
@@ -125,16 +132,19 @@ impl Propagation {
             else {
                 continue;
             };
+
             spread.reached.push(node.clone());
             if step.path == Path::Stream {
                 spread.by_stream += 1;
             } else {
                 spread.by_peer += 1;
             }
+
             if let Some(published) = published.filter(|moment| known && *moment <= step.at) {
                 times.push((step.at.since(published), node));
             }
         }
+
         times.sort_unstable();
         let rank = |percent: usize| {
             let index = (times.len() * percent).div_ceil(100).saturating_sub(1);
@@ -147,7 +157,8 @@ impl Propagation {
 }
 
 impl Track {
-    /// The first step at or beyond a position, and whether nothing kept away came before it.
+    /// Returns the first step at or beyond `position`, and whether its time is reliable. The time
+    /// is unreliable if a dropped step may have reached the position earlier.
     fn first_at(&self, position: Position) -> Option<(Step, bool)> {
         let at = self.steps.partition_point(|step| step.active < position);
         self.steps.get(at).map(|step| (*step, at > 0 || !self.cut))

@@ -13,8 +13,8 @@ use super::host_index::HostIndex;
 pub const REMEDY: &str = "exempt the auth service with `when` and `not`, or list the other hosts \
                           in the site";
 
-/// Describes how a site protects the host of its own auth service, if it does. `outline_of` finds
-/// the other rules.
+/// Returns a description of the problem if `site` protects the host of its own auth service.
+/// `outline_of` looks up other rules.
 pub fn protected_auth_service(
     site: &Outline,
     outline_of: impl Fn(&RuleId) -> Option<Outline>,
@@ -22,12 +22,15 @@ pub fn protected_auth_service(
     if !site.is_site || site.auth_rules_of_all_urls.is_empty() {
         return None;
     }
+
     let mut protected = HostIndex::default();
     protected.insert_rule(site, ());
+
     site.auth_rules_of_all_urls.iter().find_map(|id| {
         let service = outline_of(id)?;
         let mut hosts = service.patterns().filter(|host| !is_never_requested(*host));
         let host = hosts.find(|host| !protected.overlapping(*host).is_empty())?;
+
         Some(format!(
             "its forwardAuth also protects the rule {id} of its own auth service (for {}), so \
              visitors cannot reach a sign-in page there",
@@ -36,7 +39,7 @@ pub fn protected_auth_service(
     })
 }
 
-/// The same as a warning for the author of the site, with the remedy.
+/// Returns a warning with the remedy if `site` protects the host of its own auth service.
 pub fn auth_service_warning(
     site: &Outline,
     outline_of: impl Fn(&RuleId) -> Option<Outline>,
@@ -44,7 +47,8 @@ pub fn auth_service_warning(
     protected_auth_service(site, outline_of).map(|cause| format!("{cause}; {REMEDY}"))
 }
 
-/// A service without pages for visitors gets a host below `.invalid` (RFC 6761), as from `import`.
+/// Whether the host is under `.invalid` (RFC 6761). `import`, for example, gives such a host to an
+/// auth service that has no pages for visitors.
 fn is_never_requested(host: Option<&HostPattern>) -> bool {
     matches!(host, Some(HostPattern::Exact(name)) if name.ends_with(".invalid"))
 }

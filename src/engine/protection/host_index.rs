@@ -33,14 +33,14 @@ impl<T: Clone> HostIndex<T> {
         rule.patterns().for_each(|pattern| self.insert(pattern, value.clone()));
     }
 
-    /// The values of the patterns that include all hosts of this one, also of the same pattern.
+    /// Returns the values of all patterns that cover `pattern`, including `pattern` itself.
     pub fn including(&self, pattern: Option<&HostPattern>) -> Vec<T> {
         let key = key(pattern);
         let found = including_keys(&key).into_iter().filter_map(|wider| self.by_key.get(wider));
         found.flatten().cloned().collect()
     }
 
-    /// The values of the patterns that have a host in common with this one.
+    /// Returns the values of all patterns that have a host in common with `pattern`.
     pub fn overlapping(&self, pattern: Option<&HostPattern>) -> Vec<T> {
         let mut found = self.including(pattern);
         if !matches!(pattern, Some(HostPattern::Exact(_))) {
@@ -66,7 +66,7 @@ pub fn including_keys(key: &str) -> Vec<&str> {
     keys
 }
 
-/// The key of a pattern.
+/// Returns the index key of a pattern, which has its labels in reverse order.
 pub fn key(pattern: Option<&HostPattern>) -> String {
     let reversed = |name: &str| name.rsplit('.').collect::<Vec<_>>().join(".");
     match pattern {

@@ -1,7 +1,8 @@
 //! Finds `jwt.claims` that nodes of earlier releases accept as a setting, but compare differently.
 //!
-//! Those nodes look for no nested claims, and compare `scope` as a whole. They let in nobody whom
-//! this release refuses, so the rule is not refused, but they answer 401 to tokens that are valid.
+//! Those nodes do not look up nested claims, and compare `scope` as one string. They answer 401 to
+//! some valid tokens. The rule is accepted anyway, because they never admit a token that this
+//! release refuses.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ pub fn refused_tokens<'a>(
     rules: impl Iterator<Item = &'a Held>,
     followers: &Followers,
 ) -> Vec<Finding> {
-    // Nodes that are alike are compared with each rule once.
+    // Similar nodes are grouped, so that each rule is compared only once per group.
     let mut older: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for hello in followers.iter().filter(|node| !node.shut_down).map(|node| &node.hello) {
         if hello.rule_format < FLEXIBLE_CLAIMS {
@@ -27,9 +28,10 @@ pub fn refused_tokens<'a>(
             older.entry(class).or_default().push(hello.node.as_str());
         }
     }
+
     let problem = |Held { id, outline, .. }: &Held| {
         let claim = outline.newer_claim.as_ref()?;
-        // Nodes that do not understand the rule at all are reported as such.
+        // A node that does not understand the rule at all is reported as another problem.
         let affected = older.iter().filter(|((format, region, labels), _)| {
             *format >= outline.format && outline.nodes.selects(region, labels)
         });
@@ -37,11 +39,13 @@ pub fn refused_tokens<'a>(
         if nodes.is_empty() {
             return None;
         }
+
         let cause = if claim.contains('.') {
             format!("does not look for the nested claim `{claim}`")
         } else {
             format!("refuses tokens whose `{claim}` has further words")
         };
+
         let (noun, nodes) = (outline.noun(), named(&nodes, "nodes"));
         let text = format!(
             "{noun} {id}: valid tokens can get a 401 at {nodes}, because the earlier release there \
@@ -51,6 +55,7 @@ pub fn refused_tokens<'a>(
         let problem = Finding::new(Severity::Warning, ProblemKind::JwtOlderRelease, text, next);
         Some(problem.with_rule(id.clone()))
     };
+
     rules.filter_map(problem).collect()
 }
 

@@ -1,8 +1,9 @@
-//! Protection in a fleet with nodes of earlier releases, which cannot be changed any more.
+//! Keeps hosts protected in a fleet with nodes of earlier releases, whose behaviour is fixed.
 //!
-//! A node below `FAILS_CLOSED` serves a host without the rule or the site that it rejects, and of
-//! several sites with the same host pattern it applies only the oldest. So writes that such a node
-//! does not understand are refused, and what is open all the same becomes a problem.
+//! A node with a rule format below `FAILS_CLOSED` keeps serving a host when it rejects the host's
+//! protecting rule or site. It also applies only the oldest of several sites with the same host
+//! pattern. Writes that such a node does not understand are therefore refused, and a host that is
+//! open anyway is reported as a problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub const FAILS_CLOSED: u32 = 2;
 /// The first rule format with `match.ports`.
 const NAMED_PORTS: u32 = 17;
 
-/// A rule with protection or a cache that the release of some nodes does not understand. Nothing was
+/// A write was refused because some nodes are too old for a rule's protection or cache. Nothing was
 /// written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -35,26 +36,26 @@ const NAMED_PORTS: u32 = 17;
     .older_site.as_ref().map(|id| format!(" and applies only the older site {id}")).unwrap_or_default()
 )]
 pub struct NodesTooOld {
-    /// The first such rule of the write.
+    /// The first rule of the write that the nodes do not understand.
     pub rule: RuleId,
     /// `site` or `rule`.
     pub noun: &'static str,
-    /// Why every node has to understand it, such as `protects its hosts`.
+    /// Why every node must understand the rule, such as `protects its hosts`.
     pub feature: &'static str,
-    /// The known nodes that it is for and that do not understand it. Invariant: never empty.
+    /// The known nodes that the rule selects and that do not understand it. Invariant: never empty.
     pub nodes: Vec<NodeId>,
-    /// The site that these nodes would apply in its place.
+    /// The older site that the nodes would apply instead.
     pub older_site: Option<RuleId>,
 }
 
 /// One version of a protecting rule, or of any site, in the ledger.
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// Which rule.
+    /// The rule's id.
     pub id: RuleId,
-    /// When the rule began to live.
+    /// When the rule was created.
     pub created: WallTime,
-    /// What the version says.
+    /// The outline of this version.
     pub outline: Outline,
 }
 
@@ -66,11 +67,12 @@ enum Cause<'a> {
     OlderSite(&'a RuleId),
 }
 
-/// A host pattern, the position of the rule that should protect it, and why it does not.
+/// An unprotected host pattern, the index of the rule that should protect it, and the cause.
 type Gap<'a> = (Option<&'a HostPattern>, usize, Cause<'a>);
 
-/// Why every node has to understand a rule, whatever its format is. The limits of a site count as
-/// protection here: without the site its rules would be served without them.
+/// Returns the reason why every node must understand a rule, whatever its format. A site's limits
+/// are treated as protection here, because a node that rejects the site serves its rules without
+/// them.
 pub fn essential_feature(rule: &Outline) -> Option<&'static str> {
     if rule.protects() || rule.is_site && rule.has_limits {
         return Some(PROTECTS);
@@ -78,8 +80,9 @@ pub fn essential_feature(rule: &Outline) -> Option<&'static str> {
     rule.has_cache.then_some("has a cache filter")
 }
 
-/// The known nodes with a lower rule format that one of these versions of a rule is for. A node that
-/// rejects the new version keeps the previous one, whichever nodes the new one is for.
+/// Returns the known nodes whose rule format is below `format`, and that any of a rule's `versions`
+/// selects. The previous version matters because a node that rejects the new version keeps the
+/// previous one.
 pub fn nodes_below(format: u32, versions: &[&Outline], followers: &Followers) -> Vec<NodeId> {
     let is_affected = |node: &&Hello| {
         node.rule_format < format && versions.iter().any(|version| selects(version, node))
@@ -93,11 +96,12 @@ pub fn has_older_nodes(followers: &Followers) -> bool {
     followers.iter().any(|follower| follower.hello.rule_format < FAILS_CLOSED)
 }
 
-/// Checks that a write puts no protecting site behind an older one, which is all that nodes of earlier
-/// releases apply. The arguments are the sites before and after the write.
+/// Checks that a write does not add a protecting site to a host with an older site, because nodes
+/// of earlier releases apply only the oldest. `before` and `after` are the sites before and after
+/// the write.
 ///
 /// # Errors
-/// Names both sites and such nodes.
+/// The error names both sites and the affected nodes.
 pub fn check_sites(
     before: &[&Held],
     after: &[&Held],
@@ -106,6 +110,7 @@ pub fn check_sites(
     for nodes in classes(followers.iter()) {
         let known = gaps(before, nodes[0]).into_iter();
         let known: BTreeSet<_> = known.map(|(host, at, _)| (host, &before[at].id)).collect();
+
         for (host, at, cause) in gaps(after, nodes[0]) {
             if let Cause::OlderSite(older) = cause
                 && !known.contains(&(host, &after[at].id))
@@ -122,6 +127,7 @@ pub fn check_sites(
             }
         }
     }
+
     Ok(())
 }
 
@@ -133,14 +139,17 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
             open.entry(gap).or_default().extend(nodes.iter().map(|one| one.hello.node.as_str()));
         }
     }
-    // One cause for each host is enough: the next step is the same for the others.
+
+    // One cause per host is enough, because all causes have the same next step.
     let mut open: Vec<(Gap<'_>, Vec<&str>)> = open.into_iter().collect();
     open.dedup_by(|((host, ..), nodes), ((first_host, ..), first_nodes)| {
         host == first_host && nodes == first_nodes
     });
+
     let rest = open.split_off(open.len().min(DESCRIBED));
     let mut problems: Vec<Finding> =
         open.iter().map(|(gap, nodes)| describe(*gap, rules[gap.1], nodes)).collect();
+
     if !rest.is_empty() {
         let hosts = rest.iter().take(LISTED).map(|((host, ..), _)| host_text(*host));
         let text = format!(
@@ -157,11 +166,12 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
     problems
 }
 
-/// An error if nodes that know no named ports take the protection of such a port for that of their
-/// ordinary ports. They cannot apply it, so they refuse its hosts.
+/// Returns an error if older nodes mistake the protection of a named port for protection of their
+/// ordinary ports. They cannot apply that protection, so they refuse all requests for its hosts.
 pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
     let mut older = Vec::from_iter(followers.iter().filter(|it| !it.shut_down).map(|it| &it.hello));
     older.retain(|node| (FAILS_CLOSED..NAMED_PORTS).contains(&node.rule_format));
+
     let closing = rules.iter().filter(|Held { outline, .. }| {
         older.iter().any(|node| selects(outline, node))
             && outline.protects()
@@ -169,6 +179,7 @@ pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
     });
     let Held { id, outline, .. } = closing.min_by_key(|rule| !rule.outline.hosts.is_empty())?;
     older.retain(|node| selects(outline, node));
+
     let text = format!(
         "requests for {} get 503 at {}, whose release takes the {} of {} {id} for that of the ordinary ports",
         host_text(outline.hosts.first()),
@@ -180,8 +191,8 @@ pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
     Some(Finding::new(Severity::Error, ProblemKind::HostClosed, text, next).with_rule(id.clone()))
 }
 
-/// The nodes of earlier releases, in groups that have the same gaps, so that rules are compared once
-/// for each group.
+/// Groups the nodes of earlier releases that have the same gaps, so that the rules are compared
+/// only once per group.
 fn classes<'f>(followers: impl Iterator<Item = &'f Follower>) -> Vec<Vec<&'f Follower>> {
     let mut classes: BTreeMap<_, Vec<&Follower>> = BTreeMap::new();
     for follower in followers {
@@ -211,6 +222,7 @@ fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -
     let mut here: Vec<(usize, &Held)> = rules.iter().copied().enumerate().collect();
     here.retain(|(_, rule)| selects(&rule.outline, node));
     here.sort_by_key(|(_, rule)| (rule.created, &rule.id));
+
     let mut oldest_sites = BTreeMap::new();
     let mut gaps = Vec::new();
     for (at, Held { id, outline, .. }) in here {
@@ -225,6 +237,7 @@ fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -
             } else {
                 None
             };
+
             if let Some(cause) = cause
                 && outline.protects()
             {
@@ -232,6 +245,7 @@ fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -
             }
         }
     }
+
     gaps
 }
 
@@ -247,6 +261,7 @@ fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
             format!(", or move the filters of {id} to {older}"),
         ),
     };
+
     let text = format!(
         "{} is open at {}: it lacks the {} of {} {id}, because the earlier release there {why}",
         host_text(host),
@@ -254,6 +269,7 @@ fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
         outline.kinds(),
         outline.noun(),
     );
+
     let node = if let [only] = nodes { NodeId::parse(only) } else { None };
     let next = format!("update these nodes{or}");
     Finding { rule: Some(id.clone()), node, ..Finding::new(Severity::Error, KIND, text, next) }
@@ -269,7 +285,8 @@ fn rejected(follower: &Follower) -> BTreeSet<&RuleId> {
 
 const PROTECTS: &str = "protects its hosts";
 const KIND: ProblemKind = ProblemKind::HostOpen;
-/// Open hosts that become problems of their own; the list of all problems holds 100.
+/// The number of open hosts that are shown as separate problems. The list of all problems holds
+/// 100.
 const DESCRIBED: usize = 50;
-/// Further open hosts that one problem names.
+/// The number of further open hosts that the summary problem names.
 const LISTED: usize = 200;

@@ -1,9 +1,12 @@
-//! Which changes must be in force before others, where a write does not arrive as one commit.
+//! Orders the changes of a write that does not arrive as one commit.
 //!
-//! Overrides travel one by one, and a rollout may contain only some rules of a write. Both keep two
-//! conditions: a rule is not in force before the protection of its hosts, and protection is not
-//! loosened before the other changes of its hosts are in force. Paths are not compared: back ends
-//! differ in which of them are the same.
+//! Overrides travel one by one, and a rollout may contain only some rules of a write. In both
+//! cases:
+//!
+//! - A rule must not take effect before the protection of its hosts.
+//! - Protection must not be loosened before the other changes of its hosts take effect.
+//!
+//! Paths are not compared, because back ends disagree on which paths are equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +20,8 @@ use tradewind_model::rule::outline::{OutlineReader, RuleChange};
 use super::host_index::HostIndex;
 use crate::port::{OverrideWrite, WriteRefused};
 
-/// For each of `changes`, the rules of `changes` and `earlier` whose change must be in force first or
-/// at the same moment. None if these are more than `limits::WRITE_PREREQUISITES` in all.
+/// Returns, for each of `changes`, the rules in `changes` and `earlier` that must take effect
+/// before it or with it. Returns `None` if the total exceeds `limits::WRITE_PREREQUISITES`.
 pub fn prerequisites<'a>(
     changes: &'a [RuleChange],
     earlier: &'a [RuleChange],
@@ -32,6 +35,7 @@ pub fn prerequisites<'a>(
             changed.insert_rule(version, &change.id);
         }
     }
+
     let mut total = 0;
     let of_one = |change: &RuleChange| {
         let mut first = BTreeSet::new();
@@ -42,6 +46,7 @@ pub fn prerequisites<'a>(
         if let Some(before) = change.loosened() {
             first.extend(changed.overlapping_rule(before));
         }
+
         first.remove(&change.id);
         total += first.len();
         (total <= limits::WRITE_PREREQUISITES).then_some(first)
@@ -49,8 +54,8 @@ pub fn prerequisites<'a>(
     changes.iter().map(of_one).collect()
 }
 
-/// Fills in `requires` of writes at a node. The overrides that the node holds take part, because
-/// other nodes may not have them yet either.
+/// Fills in `requires` for writes at a node. The node's existing overrides can be prerequisites
+/// too, because other nodes may not have them yet.
 ///
 /// # Errors
 /// The writes have too many prerequisites; none of them was touched.
@@ -61,6 +66,7 @@ pub fn order_overrides(
 ) -> Result<(), WriteRefused> {
     let protects = |data: Option<&Bytes>| data.is_some_and(|data| reader.protects(data));
     let outline = |data: Option<&Bytes>| reader.outline(data?);
+
     let protecting = set.overrides.iter().filter(|held| protects(held.body.data()));
     let mut earlier: Vec<RuleChange> = protecting
         .map(|held| RuleChange {
@@ -69,22 +75,27 @@ pub fn order_overrides(
             after: outline(held.body.data()),
         })
         .collect();
+
     let is_relevant = |write: &OverrideWrite| {
         protects(write.body.data()) || protects(shared_data(set, &write.id).as_ref())
     };
     if earlier.is_empty() && !writes.iter().any(is_relevant) {
         return Ok(());
     }
+
     let change = |write: &OverrideWrite| RuleChange {
         id: write.id.clone(),
         before: outline(shared_data(set, &write.id).as_ref()),
         after: outline(write.body.data()),
     };
     let changes: Vec<RuleChange> = writes.iter().map(change).collect();
+
     let mut held_protection = HostIndex::default();
     for change in &earlier {
         change.after.iter().for_each(|after| held_protection.insert_rule(after, change.id.clone()));
     }
+
+    // Protection may be loosened only after earlier deletions of the rules that it covered.
     let mut deleted = Deleted::default();
     if changes.iter().any(|change| change.loosened().is_some()) {
         for held in set.overrides.iter().filter(|held| held.body.is_retired()) {
@@ -96,6 +107,7 @@ pub fn order_overrides(
             }
         }
     }
+
     let first = prerequisites(&changes, &earlier).ok_or(WriteRefused::TooManyPrerequisites)?;
     for ((write, change), first) in writes.iter_mut().zip(&changes).zip(first) {
         write.requires = first.into_iter().cloned().collect();
@@ -103,7 +115,8 @@ pub fn order_overrides(
             write.requires.extend(deleted.protected_by(&write.id, set).iter().cloned());
         }
         if let (Some(before), None) = (&change.before, &change.after) {
-            // A deletion has no hosts. It names their protection, whose later removal finds it so.
+            // A deletion carries no hosts. It names their protection instead, so that a later
+            // removal of that protection can find the deletion.
             write.requires.extend(held_protection.overlapping_rule(before));
         }
     }
@@ -114,7 +127,7 @@ pub fn order_overrides(
 #[derive(Default)]
 struct Deleted {
     all: Vec<RuleId>,
-    /// By the overrides that protected them.
+    /// The deleted rules, keyed by the overrides that protected them.
     by_prerequisite: BTreeMap<RuleId, Vec<RuleId>>,
 }
 
@@ -126,7 +139,8 @@ impl Deleted {
         }
     }
 
-    /// Those that a rule may have protected. No override names a rule of the ledger.
+    /// Returns the deleted rules that the rule `id` may have protected. For a rule of the ledger
+    /// these are all of them, because no override names such a rule as a prerequisite.
     fn protected_by(&self, id: &RuleId, set: &RuleSet) -> &[RuleId] {
         if ledger_data(set, id).is_some() {
             return &self.all;

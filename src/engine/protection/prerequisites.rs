@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::overrides::{Override, OverrideMark};
 
-/// For each candidate, whether all that it requires is in force or among the candidates that are
-/// ready themselves.
+/// Returns for each candidate whether it is ready, which means that each of its prerequisites is in
+/// force or is a ready candidate.
 pub(crate) fn ready(
     candidates: &[&Override],
     is_in_force: impl Fn(&OverrideMark) -> bool,
@@ -18,10 +18,13 @@ pub(crate) fn ready(
     if candidates.iter().all(|one| one.requires.is_empty()) {
         return ready;
     }
+
     let mut by_id: BTreeMap<&RuleId, Vec<usize>> = BTreeMap::new();
     for (at, one) in candidates.iter().enumerate() {
         by_id.entry(&one.id).or_default().push(at);
     }
+
+    // A candidate that is not ready may block others, so repeat until nothing changes.
     let mut has_changed = true;
     while std::mem::take(&mut has_changed) {
         for (at, one) in candidates.iter().enumerate() {
@@ -36,5 +39,6 @@ pub(crate) fn ready(
             }
         }
     }
+
     ready
 }

@@ -13,9 +13,9 @@ use super::host_index::HostIndex;
 /// The hosts and the nodes that a rule or a site is for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// Empty means every host.
+    /// The host patterns. An empty list means every host.
     pub hosts: Vec<HostPattern>,
-    /// The nodes at which it is in force.
+    /// The nodes at which the rule or site applies.
     pub nodes: NodeSelector,
 }
 
@@ -49,7 +49,8 @@ impl Scope {
         Scope { hosts: vec![HostPattern::Exact("plain TCP".to_owned())], nodes }
     }
 
-    /// Its host patterns; a single `None` stands for every host.
+    /// Iterates over the host patterns. A scope without hosts yields a single `None`, which means
+    /// every host.
     pub fn patterns(&self) -> impl Iterator<Item = Option<&HostPattern>> {
         self.hosts.iter().map(Some).chain(self.hosts.is_empty().then_some(None))
     }
@@ -64,6 +65,7 @@ impl SiteIndex {
             site.patterns()
                 .for_each(|pattern| by_host.insert(pattern, (index, specificity(pattern))));
         }
+
         SiteIndex { sites, by_host }
     }
 
@@ -74,6 +76,7 @@ impl SiteIndex {
         found.sort_by_key(|(index, specificity)| (*index, Reverse(*specificity)));
         found.dedup_by_key(|(index, _)| *index);
         found.sort_by_key(|(_, specificity)| Reverse(*specificity));
+
         let sites = found.into_iter().map(|(index, _)| &self.sites[index]);
         sites.filter(|(_, site)| site.nodes.overlaps(&rule.nodes)).collect()
     }
@@ -86,8 +89,9 @@ impl SiteIndex {
 }
 
 impl ServedHosts {
-    /// `replaced` are the earlier versions of the rules that the write changes or deletes, and
-    /// `remaining` are all rules after it. Neither contains sites.
+    /// Indexes the hosts of a write. `replaced` has the earlier versions of the rules that the
+    /// write changes or deletes, and `remaining` has all rules after the write. Neither contains
+    /// sites.
     pub fn new(
         replaced: impl IntoIterator<Item = Scope>,
         remaining: impl IntoIterator<Item = Scope>,
@@ -96,6 +100,7 @@ impl ServedHosts {
         for rule in replaced {
             rule.patterns().for_each(|pattern| served.replaced.insert(pattern, ()));
         }
+
         for rule in remaining {
             rule.patterns().for_each(|pattern| served.remaining.insert(pattern, ()));
         }
@@ -108,7 +113,7 @@ impl ServedHosts {
     }
 }
 
-/// A site with a greater number takes precedence.
+/// Ranks a host pattern. The site with the higher rank takes precedence.
 fn specificity(pattern: Option<&HostPattern>) -> usize {
     match pattern {
         None => 0,

@@ -1,7 +1,7 @@
 //! Warnings about a write that leaves a host with less protection than its author may expect.
 //!
-//! They compare which kinds of protection apply to which requests, and whether strangers get in. A longer
-//! list of users or addresses is no loss.
+//! The checks compare which kinds of protection apply to which requests, and whether unknown
+//! clients are admitted. A longer list of users or addresses is not considered a loss.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +20,9 @@ pub type Warning = (RuleId, String);
 
 /// Protection that a change takes from the requests of one host pattern.
 pub struct Loss<'a> {
-    /// The rule or site that had it.
+    /// The rule or site that had the protection.
     pub rule: &'a RuleId,
-    /// `None` stands for every host.
+    /// The host pattern that loses the protection. `None` means every host.
     pub host: Option<&'a HostPattern>,
     kinds: Vec<ProtectionKind>,
 }
@@ -30,9 +30,9 @@ pub struct Loss<'a> {
 /// What a filter must have in common with another in order to replace it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Compared {
-    /// Only the kinds of protecting filters.
+    /// The filters must have the same kind.
     Kinds,
-    /// Their settings, too.
+    /// The filters must have the same kind and the same settings.
     Settings,
 }
 
@@ -40,9 +40,11 @@ pub enum Compared {
 pub const UNENFORCED_REMEDY: &str = "move the protecting filters to the rule that takes the requests, or to a \
                                      site; or delete that rule";
 
-/// The changes that remove protection from hosts. `others` are the rules and sites before the write;
-/// those without protection may be left out. Hosts that the write leaves without any rule lose
-/// nothing; `served` is called only if some host seems to.
+/// Returns a warning for each change that removes protection from hosts.
+///
+/// `others` are the rules and sites before the write, and may leave out unprotected ones. Hosts
+/// that are left without any rule cause no warning. `served` is called only if some host appears to
+/// lose protection.
 pub fn removed_protection<'a>(
     changes: &'a [RuleChange],
     others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
@@ -54,6 +56,7 @@ pub fn removed_protection<'a>(
         let kinds = ProtectionKind::list(losses.iter().flat_map(|loss| &loss.kinds).copied());
         (losses[0].rule.clone(), format!("this change removes {kinds} from requests of {hosts}"))
     };
+
     let mut losses = lost_protection(changes, others, Compared::Kinds);
     if !losses.is_empty() {
         let served = served();
@@ -62,7 +65,7 @@ pub fn removed_protection<'a>(
     losses.chunk_by(|one, next| one.rule == next.rule).map(warning).collect()
 }
 
-/// The same for each host pattern, in the order of the changes.
+/// Returns the protection that each host pattern loses, in the order of `changes`.
 pub fn lost_protection<'a>(
     changes: &'a [RuleChange],
     others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
@@ -71,14 +74,16 @@ pub fn lost_protection<'a>(
     if changes.iter().all(|change| change.loosened().is_none()) {
         return Vec::new();
     }
+
     let written: BTreeSet<&RuleId> = changes.iter().map(|change| &change.id).collect();
-    // Another rule replaces none: it may never get the requests.
+    // An existing rule cannot replace lost protection, because it may never receive the requests.
     let sites = others.filter(|(id, other)| other.is_site && !written.contains(id));
     let new = changes.iter().filter_map(|change| change.after.as_ref());
     let mut remaining = HostIndex::default();
     for rule in sites.map(|(_, site)| site).chain(new).filter(|rule| rule.protects()) {
         remaining.insert_rule(rule, rule);
     }
+
     let mut losses = Vec::new();
     for change in changes {
         let Some(before) = change.loosened() else { continue };
@@ -89,6 +94,7 @@ pub fn lost_protection<'a>(
             .filter(|after| !after.is_site && !before.is_site)
             .unwrap_or(before)
             .ports();
+
         for host in before.patterns() {
             let mut candidates = remaining.including(host);
             candidates.retain(|other| other.ports().includes(&ports));
@@ -105,14 +111,16 @@ pub fn lost_protection<'a>(
     losses
 }
 
-/// The kinds of protection that a rule has in vain if `taker` takes all of its requests.
+/// Names the kinds of protection of `rule` that are not enforced if `taker` handles all of its
+/// requests.
 pub fn unenforced_protection(rule: &Outline, taker: &Outline) -> Option<String> {
     let is_missing = |own: &&Protection| !taker.protections.iter().any(|other| covers(other, own));
     let kinds = ProtectionKind::list(rule.protections.iter().filter(is_missing).map(|it| it.kind));
     (!kinds.is_empty()).then_some(kinds)
 }
 
-/// Why a protecting rule or site applies at no node, if so. A fleet without nodes says nothing.
+/// Returns a warning if a protecting rule or site selects no known node. An empty fleet causes no
+/// warning.
 pub fn applies_nowhere(rule: &Outline, followers: &Followers) -> Option<String> {
     let mut nodes = followers.iter().map(|follower| &follower.hello);
     let is_unused = rule.protects()
@@ -127,7 +135,8 @@ pub fn applies_nowhere(rule: &Outline, followers: &Followers) -> Option<String> 
     })
 }
 
-/// Whether `other` checks all requests that one protection of `before` checked, for a host of both.
+/// Whether `other` checks all requests that `protection` of `before` checked, on a host that both
+/// share.
 fn replaces(
     other: &Outline,
     before: &Outline,
@@ -138,6 +147,7 @@ fn replaces(
         covers(own, protection)
             && (compared == Compared::Kinds || own.settings == protection.settings)
     };
+
     let has_requests = other.is_site
         || !before.is_site && includes_requests(other.conditions(), before.conditions());
     has_requests

@@ -1,15 +1,19 @@
-//! The detours that one node knows: ways to the relays of a region through a relay of a third one.
+//! A node's detours: paths to the relays of a region through a relay in a third region.
 //!
-//! A node probes them for the regions that get its requests, and for those of which it reaches no relay.
-//! It takes one while the direct way fails or is clearly slower, and holds the others in reserve.
+//! A node probes detours to the regions that receive its requests, and to regions in which it
+//! reaches no relay. It takes a detour while the direct path fails or is clearly slower, and keeps
+//! the others in reserve.
 //!
-//! Invariant: once a direct probe is late, the detours in reserve are probed at once, and each counts
-//! until its own probe is late. So no standby is used for a broken link, and a region that is dead fails
-//! over at most a second later than it would without detours. For `ALARM_PAUSE` after a false alarm, this
-//! happens only once the direct way has failed, so that an overloaded node does not add to its own load.
+//! Invariant: when a direct probe is late, the reserve detours are probed at once, and each stays
+//! usable until its own probe is late. A broken link therefore does not activate standby targets,
+//! and detours delay the failover from a dead region by at most a second.
 //!
-//! Cost: a probe of a detour in reserve takes two TLS handshakes, about 25 kB over both links. It is rare
-//! instead of keeping its connection, because all nodes together would fill the transit relays with tunnels.
+//! For `ALARM_PAUSE` after a false alarm, the reserves are probed only when the direct path has
+//! failed, so that an overloaded node does not add to its own load.
+//!
+//! Cost: probing a reserve detour takes two TLS handshakes, about 25 kB over both links. These
+//! probes are rare and keep no connection, because the whole fleet would otherwise fill the transit
+//! relays with tunnels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,21 +28,25 @@ use tradewind_model::protocol::report_details::DetourLink;
 use super::directory::{RelayDirectory, RelayId};
 use super::health::Health;
 
-/// Detours to one region, through as many other regions.
+/// The number of detours to each region. Each uses a different transit region.
 const PER_REGION: usize = 3;
-/// Between probes of a detour in reserve.
+/// The time between probes of a reserve detour.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(300);
-/// The least time between two late direct probes that have the reserves probed.
+/// The minimum time between two alarms. An alarm is a late direct probe that triggers probes of the
+/// reserves.
 const ALARM_PAUSE: Duration = Duration::from_secs(60);
-/// Within this time after a late probe, all relays behind a broken link have failed theirs.
+/// The time after a late probe within which all relays behind a broken link fail their probes.
 const ALARM_LIFETIME: Duration = Duration::from_secs(5);
-/// A transit region gives way only to a region that is nearer by this much, because a new detour needs a probe.
+/// How much nearer a region must be to replace a transit region. The margin exists because a new
+/// detour needs a probe.
 const MIDDLE_MARGIN: Duration = Duration::from_millis(10);
-/// A detour is clearly faster if it saves this share of the direct round trip, and `MIN_GAIN`. A smaller
-/// gain may be jitter, and is not worth traffic that the provider bills twice.
+/// The share of the direct round trip that a detour must save to be clearly faster. It must also
+/// save `MIN_GAIN`. A smaller gain may be jitter, and does not justify traffic that the provider
+/// bills twice.
 const MIN_GAIN_SHARE: f64 = 0.2;
 const MIN_GAIN: Duration = Duration::from_millis(20);
-/// It is taken after so many such probes in a row, and left when it saves less than half of that.
+/// The number of consecutive clearly faster probes after which a detour is taken. The detour is
+/// left when it saves less than half of the required gain.
 const FASTER_PROBES: u8 = 3;
 /// The round trips of a probe through a new tunnel: two handshakes, the tunnel, and the probe itself.
 const TUNNEL_ROUND_TRIPS: u32 = 4;
@@ -50,12 +58,12 @@ pub struct Detours {
     rng: ChaCha8Rng,
 }
 
-/// What identifies a detour.
+/// Identifies a detour.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DetourId {
-    /// The region that it leads to.
+    /// The destination region.
     pub region: String,
-    /// The transit relay, which chooses one of that region.
+    /// The transit relay, which chooses a relay in the destination region.
     pub through: RelayId,
 }
 
@@ -64,45 +72,47 @@ pub struct DetourId {
 pub struct DetourAnswer {
     /// The relay at the far end.
     pub node: NodeId,
-    /// The round trip of the whole way.
+    /// The round-trip time of the whole path.
     pub round_trip: Duration,
-    /// Whether the connection of the last probe was closed, as by a relay that is about to stop.
+    /// Whether the previous probe's connection had been closed, for example by a relay that is
+    /// about to stop.
     pub was_closed: bool,
 }
 
 /// A detour that has answered once, so that requests may use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownDetour {
-    /// Where it leads, and through which relay.
+    /// The detour's destination and transit relay.
     pub id: DetourId,
-    /// The name of that relay.
+    /// The name of the transit relay.
     pub through_name: String,
     /// The relay at the far end.
     pub node: NodeId,
-    /// `Serving` or `Unreachable`.
+    /// The detour's state, which is `Serving` or `Unreachable`.
     pub state: RelayState,
-    /// Whether requests try it before the direct relays.
+    /// Whether requests try the detour before the direct relays.
     pub is_taken: bool,
-    /// When this changes, new requests need new connections.
+    /// A counter that changes when new requests must use new connections.
     pub generation: u32,
 }
 
-/// The ways to one region.
+/// The direct path and the detours to one region.
 #[derive(Debug, Default)]
 struct Destination {
     direct: Direct,
-    /// The nearest transit region comes first.
+    /// The detours, with the nearest transit region first.
     detours: Vec<Detour>,
-    /// When a late direct probe last had the reserves probed, unless the direct way then failed.
+    /// When a late direct probe last triggered probes of the reserves. Cleared when the direct path
+    /// fails.
     last_alarm: Option<Moment>,
 }
 
-/// The direct relays of a region together.
+/// The combined state of the direct paths to a region's relays.
 #[derive(Clone, Copy, Debug, Default)]
 struct Direct {
-    /// Whether the region gets requests, on whichever way.
+    /// Whether the region receives requests, directly or through a detour.
     is_in_use: bool,
-    /// Whether all have failed lately.
+    /// Whether all of the region's relays have failed recently.
     fails: bool,
     is_late: bool,
     round_trip: Option<Duration>,
@@ -112,14 +122,14 @@ struct Direct {
 struct Detour {
     through: RelayId,
     health: Health,
-    /// None until it has answered.
+    /// The relay at the far end. `None` until a probe has succeeded.
     node: Option<NodeId>,
     is_taken: bool,
-    /// Whether its transit relay is drained or no longer chosen.
+    /// Whether the transit relay is drained or no longer chosen.
     is_last_resort: bool,
-    /// Whether a direct probe was late or has failed since its last own probe.
+    /// Whether a direct probe has been late or has failed since this detour's last probe.
     needs_probe: bool,
-    /// The probes in a row in which it was clearly faster.
+    /// The number of consecutive probes in which the detour was clearly faster.
     faster_probes: u8,
     generation: u32,
     /// Whether another relay of the transit region should be tried, which may have a later release.
@@ -130,22 +140,24 @@ struct Detour {
 type Relays<'d> = [(&'d RelayId, &'d Health)];
 
 impl Detours {
-    /// None yet.
+    /// Creates an empty set of detours.
     pub fn new(seed: u64) -> Detours {
         Detours { regions: BTreeMap::new(), rng: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Follows what the directory knows now, and decides which detours are taken.
+    /// Updates the detours from the relay directory, and decides which of them are taken.
     pub fn update(&mut self, directory: &mut RelayDirectory, now: Moment) {
         let all = directory.by_region();
         let mut before = std::mem::take(&mut self.regions);
         let mut troubled = Vec::new();
+
         for (region, relays) in &all {
             let mut destination = before.remove(*region).unwrap_or_default();
             let direct = Direct::of(relays, &destination.detours, now);
             if direct.is_late && !destination.direct.is_late {
                 troubled.push((*region).to_owned());
             }
+
             destination.follow_direct(direct, now);
             destination.give_up_silent_reserves(now);
             // Detours outlast a pause in the requests, so that each burst does not probe them anew.
@@ -155,15 +167,18 @@ impl Detours {
             destination.choose();
             self.regions.insert((*region).to_owned(), destination);
         }
+
         if self.regions.values().any(|it| it.direct.fails || it.direct.is_late) {
             // A node that has just started knows no distance to a transit region yet.
             directory.survey();
         }
+
         // If the link is broken, the idle relays of the region are not reachable either.
         troubled.iter().for_each(|region| directory.watch_region(region, now));
     }
 
-    /// A request was sent through a detour. The direct way is probed meanwhile, so that traffic returns.
+    /// Records a request through a detour. The direct path keeps being probed, so that traffic can
+    /// return to it.
     pub fn requested(&mut self, id: &DetourId, directory: &mut RelayDirectory, now: Moment) {
         if let Some((detour, _)) = self.find(id) {
             detour.health.requested(now);
@@ -171,14 +186,15 @@ impl Detours {
         }
     }
 
-    /// A request has failed between this node and the far end of a detour.
+    /// Records that a request failed between this node and the far end of a detour.
     pub fn request_failed(&mut self, id: &DetourId, now: Moment) {
         if let Some((detour, _)) = self.find(id) {
             detour.health.request_failed(now);
         }
     }
 
-    /// Up to `most` detours to probe now. Each needs a call of `probed`.
+    /// Starts up to `most` due probes, and returns their detours. The caller must call `probed` for
+    /// each.
     pub fn begin_probes(&mut self, most: usize, now: Moment) -> Vec<DetourId> {
         let mut due = Vec::new();
         for (region, Destination { direct, detours, .. }) in &mut self.regions {
@@ -192,14 +208,14 @@ impl Detours {
         due
     }
 
-    /// The size of the probe that has begun.
+    /// Returns the size of the detour's current probe.
     pub fn probe_size(&self, id: &DetourId) -> ProbeSize {
         let mut detours = self.regions.get(&id.region).into_iter().flat_map(|it| &it.detours);
         let detour = detours.find(|detour| detour.through == id.through);
         detour.map_or(ProbeSize::Small, |detour| detour.health.probe_size())
     }
 
-    /// A probe has ended with an answer, or with the cause of its failure.
+    /// Records the result of a probe.
     pub fn probed(
         &mut self,
         id: &DetourId,
@@ -209,6 +225,7 @@ impl Detours {
         let Some((detour, direct)) = self.find(id) else { return };
         detour.needs_probe = false;
         detour.needs_other_relay = result.is_err();
+
         match result {
             Ok(DetourAnswer { node, round_trip, was_closed }) => {
                 detour.health.probe_succeeded(now);
@@ -218,6 +235,7 @@ impl Detours {
             }
             Err(cause) => detour.health.probe_failed(cause, now),
         }
+
         let is_faster = detour.health.is_reached() && detour.saves(direct, 1.0);
         detour.faster_probes = if is_faster { detour.faster_probes.saturating_add(1) } else { 0 };
         self.regions.get_mut(&id.region).into_iter().for_each(Destination::choose);
@@ -230,7 +248,8 @@ impl Detours {
         })
     }
 
-    /// The detours that requests may use. Those to one region are in the order in which to try them.
+    /// Lists the detours that requests may use. Each region's detours are in the order in which to
+    /// try them.
     pub fn for_traffic(&self, directory: &RelayDirectory) -> Vec<KnownDetour> {
         let known = |(region, _, detour): (&String, _, &Detour)| {
             Some(KnownDetour {
@@ -245,7 +264,7 @@ impl Detours {
         self.all().filter_map(known).collect()
     }
 
-    /// The detours that are taken, for people.
+    /// Lists the detours that are taken, for status reports.
     pub fn taken(&self) -> Vec<DetourLink> {
         let taken = self.all().filter(|(.., detour)| detour.is_taken);
         let link = |(region, direct, detour): (&String, Direct, &Detour)| DetourLink {
@@ -274,15 +293,19 @@ impl Direct {
         let all = || relays.iter().map(|(_, health)| *health);
         let is_in_use =
             all().chain(detours.iter().map(|it| &it.health)).any(|it| it.is_in_use(now));
-        // The round trips of the other relays may be minutes old, or from before they failed.
+
+        // Watched and trusted relays come first, because other round trips may be minutes old or
+        // predate a failure.
         let current = all().filter(|it| it.is_watched(now) && it.is_trusted());
         let current = current.filter_map(Health::round_trip).min();
         let round_trip = current.or_else(|| all().filter_map(Health::round_trip).min());
+
         let is_late = |it: &Health| {
             // The first probe of a distant relay always seems late, so measured relays take precedence.
             let is_telling = it.round_trip().is_some() || round_trip.is_none();
             is_telling && it.is_late(if it.has_connection(now) { 1 } else { 3 }, now)
         };
+
         Direct {
             is_in_use,
             fails: !all().any(Health::is_trusted),
@@ -297,10 +320,12 @@ impl Direct {
 }
 
 impl Destination {
-    /// Has the reserves probed when the direct way becomes late, or fails without such a warning.
+    /// Updates the state of the direct path. Schedules probes of the reserves when that path
+    /// becomes late, or fails without having been late.
     fn follow_direct(&mut self, direct: Direct, now: Moment) {
         let before = std::mem::replace(&mut self.direct, direct);
         let since_alarm = self.last_alarm.map_or(Duration::MAX, |at| now.since(at));
+
         if direct.fails && !before.fails {
             self.last_alarm = None;
             if since_alarm > ALARM_LIFETIME {
@@ -324,8 +349,9 @@ impl Destination {
         }
     }
 
-    /// Keeps a detour through each of the nearest regions that have a relay in service, or else a drained
-    /// one. The one that is taken stays, however near its region is.
+    /// Keeps one detour through each of the nearest transit regions. Regions with a relay in
+    /// service take precedence over regions with only drained relays. The detour that is taken
+    /// stays, whatever its distance.
     ///
     /// Any other detour stays while it is in use, because requests that wait on it move only when its
     /// own probe fails.
@@ -344,6 +370,7 @@ impl Destination {
             let Some(distance) = serving().filter_map(|(_, it)| it.round_trip()).min() else {
                 continue;
             };
+
             let known = || self.detours.iter().filter(|it| it.through.region == *region);
             let is_taken = known().any(|it| it.is_taken);
             let is_chosen = known().any(|it| !it.is_last_resort);
@@ -355,13 +382,15 @@ impl Destination {
             ));
         }
         transit_regions.sort_by_key(|(rank, _)| *rank);
+
+        // Keep or create a detour through each of the best regions.
         let mut before = std::mem::take(&mut self.detours);
         for ((is_drained, ..), relays) in transit_regions.into_iter().take(PER_REGION) {
             let known = before.iter().position(|it| relays.contains(&&it.through));
             let mut any = || relays[rng.random_range(0..relays.len())].clone();
             let detour = match known.map(|at| before.remove(at)) {
                 Some(mut detour) => {
-                    // The relay cannot change under a probe, whose result would be lost.
+                    // The relay must not change during a probe, because the result would be lost.
                     if detour.needs_other_relay && detour.health.has_rested(Duration::ZERO, now) {
                         (detour.through, detour.needs_other_relay) = (any(), false);
                     }
@@ -371,6 +400,8 @@ impl Destination {
             };
             self.detours.push(Detour { is_last_resort: is_drained, ..detour });
         }
+
+        // Detours that still carry requests remain as a last resort.
         for detour in before.into_iter().filter(|it| it.health.is_in_use(now)) {
             let mut relays = all.get(&*detour.through.region).into_iter().flatten();
             let is_listed = relays.any(|(id, _)| **id == detour.through);
@@ -380,7 +411,8 @@ impl Destination {
         }
     }
 
-    /// Stays with the detour that is taken for as long as it is worth it.
+    /// Chooses the detour to take, if any. The current detour is preferred for as long as it is
+    /// worthwhile.
     fn choose(&mut self) {
         let direct = self.direct;
         let is_worth_it = |detour: &Detour| {
@@ -391,10 +423,12 @@ impl Destination {
             let is_shortcut = is_faster && direct.is_in_use && !detour.is_last_resort;
             detour.health.is_reached() && !detour.needs_probe && (direct.fails || is_shortcut)
         };
+
         let candidates = self.detours.iter().enumerate().filter(|(_, it)| is_worth_it(it));
         let best = candidates
             .min_by_key(|(_, it)| (it.is_last_resort, !it.is_taken, it.health.round_trip()));
         let best = best.map(|(at, _)| at);
+
         for (at, detour) in self.detours.iter_mut().enumerate() {
             detour.is_taken = best == Some(at);
         }
@@ -420,7 +454,7 @@ impl Detour {
         DetourId { region: region.to_owned(), through: self.through.clone() }
     }
 
-    /// Whether it saves at least this part of what makes a detour clearly faster.
+    /// Whether the detour saves at least `part` times the gain that makes a detour clearly faster.
     fn saves(&self, direct: Direct, part: f64) -> bool {
         direct.round_trip.zip(self.health.round_trip()).is_some_and(|(direct, own)| {
             direct.saturating_sub(own) >= direct.mul_f64(MIN_GAIN_SHARE).max(MIN_GAIN).mul_f64(part)

@@ -1,12 +1,13 @@
 //! The relays that one node knows: from orchestrators, its disk, the operator and its neighbours.
 //!
-//! A node judges relays by its own probes. A relay that an orchestrator stops listing is kept, because
-//! the orchestrator may know less than the node; it goes when it is forgotten or revoked, or when better
-//! relays need its place. Relays of the node's own region are passed on to neighbours, and serve as fallbacks.
+//! A node assesses relays by its own probes. It keeps a relay that an orchestrator stops listing,
+//! because the orchestrator may know less than the node. Such a relay is dropped when it is
+//! forgotten or revoked, or when better relays need its place. Relays of the node's own region are
+//! shared with neighbours, and serve as fallbacks.
 //!
-//! Invariant: an address from a neighbour gets no request, is not stored and is not passed on until a
-//! probe has seen the certificate of a node of that region there. So an address at which no relay runs
-//! does not circulate.
+//! Invariant: an address from a neighbour is not used, stored or shared until a probe has found a
+//! node certificate of the right region there. Addresses without a relay therefore do not
+//! circulate.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,58 +29,59 @@ use super::health::Health;
 pub struct RelayDirectory {
     node: NodeId,
     region: String,
-    /// Where this node is a relay itself.
+    /// This node's own relay address, if it is a relay.
     own_address: Option<SocketAddr>,
     entries: BTreeMap<RelayId, Entry>,
-    /// The removed relays of the last list of an orchestrator; none before the first list.
+    /// The relays that the orchestrator's latest list marks as removed. `None` before the first
+    /// list.
     removed: Option<BTreeSet<NodeId>>,
     rng: ChaCha8Rng,
 }
 
-/// What identifies a relay. Regions may reuse private addresses.
+/// Identifies a relay. The region is included because regions may reuse private addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RelayId {
-    /// The region that its certificate has to name.
+    /// The region that the relay's certificate must name.
     pub region: String,
-    /// Where it takes requests.
+    /// The address at which the relay accepts requests.
     pub address: SocketAddr,
 }
 
 /// A relay that requests may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownRelay {
-    /// Where it is.
+    /// The relay's region and address.
     pub id: RelayId,
-    /// The name of its node; its address where that is not known.
+    /// The name of the relay's node, or its address if the name is unknown.
     pub name: String,
-    /// Its state.
+    /// The relay's current state.
     pub state: RelayState,
-    /// Why it is unreachable.
+    /// Why the relay is unreachable, if it is.
     pub cause: Option<&'static str>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    /// None for a relay that the operator named, until it has answered.
+    /// The relay's node. `None` for a relay that the operator has configured, until it answers.
     node: Option<NodeId>,
     source: Source,
-    /// The operator named it, so it is never dropped.
+    /// Whether the operator has configured the relay. Such a relay is never dropped.
     is_named: bool,
-    /// Whether the last list that had it said that it is draining.
+    /// Whether the relay was draining in the latest list that contained it.
     is_listed_draining: bool,
-    /// A listed relay that is revoked is hidden and not dropped: the ledger of this node may not yet
-    /// show that it has joined again, and the list is not sent a second time.
+    /// Whether the relay is revoked. A listed relay is then only hidden, because this node's ledger
+    /// may not yet show that it has rejoined, and the list is not sent again.
     is_revoked: bool,
     health: Health,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
-    /// It is in the last list of an orchestrator.
+    /// The relay is in the orchestrator's latest list.
     Listed,
-    /// It was listed earlier, was named by the operator, or has answered a probe.
+    /// The relay was listed earlier, was configured by the operator, or has answered a probe.
     Remembered,
-    /// A neighbour has named it, and its first probe has not ended.
+    /// A neighbour has reported the relay, and its first probe has not ended.
     Hint,
 }
 
@@ -90,7 +92,7 @@ impl RelayDirectory {
         RelayDirectory { node, region, own_address: None, entries, removed: None, rng }
     }
 
-    /// This node is a relay at this address.
+    /// Records that this node is itself a relay at `address`.
     pub fn set_own_address(&mut self, address: SocketAddr) {
         self.own_address = Some(address);
     }
@@ -102,20 +104,23 @@ impl RelayDirectory {
         }
     }
 
-    /// Adds a relay that the operator names.
+    /// Adds a relay that the operator has configured.
     pub fn add_named(&mut self, region: String, address: SocketAddr, now: Moment) {
         self.entry(RelayId { region, address }, Duration::ZERO, now).is_named = true;
     }
 
-    /// Takes the list of an orchestrator.
+    /// Applies an orchestrator's list of relays.
     pub fn take_list(&mut self, list: RelayList, now: Moment) {
         for entry in self.entries.values_mut().filter(|entry| entry.source == Source::Listed) {
             entry.source = Source::Remembered;
         }
+
         for RelayNode { region, node, address } in list.relays {
             let is_draining = list.draining.contains(&node);
             let entry = self.entry(RelayId { region, address }, FIRST_PROBE_SPREAD, now);
-            // Only a change is news: a probe may have shown a later state than the orchestrator has.
+
+            // Only a change is applied, because a probe may have seen a newer state than the
+            // orchestrator.
             if entry.is_listed_draining != is_draining {
                 entry.is_listed_draining = is_draining;
                 entry.health.set_draining(is_draining);
@@ -123,15 +128,17 @@ impl RelayDirectory {
             entry.node = Some(node);
             entry.source = Source::Listed;
         }
+
         self.removed = Some(list.removed.into_iter().collect());
         self.prune(now);
     }
 
-    /// Takes the relays that a neighbour names, as far as their regions need more.
+    /// Adds the relays that a neighbour reports, if their regions need more relays.
     pub fn take_hints(&mut self, hints: Vec<RelayNode>, now: Moment) {
         let is_hint = |entry: &&Entry| entry.source == Source::Hint;
         let waiting = self.entries.values().filter(is_hint).count();
         let mut room = limits::RELAY_HINTS.saturating_sub(waiting);
+
         for RelayNode { region, node, address } in hints {
             let id = RelayId { region, address };
             let (mut useful, mut is_reached) = (0, false);
@@ -139,6 +146,7 @@ impl RelayDirectory {
                 useful += usize::from(is_hint(&entry) || entry.is_serving());
                 is_reached |= entry.node.as_ref() == Some(&node) && entry.health.is_reached();
             }
+
             let is_new = !is_reached && !self.entries.contains_key(&id) && !self.excludes(&node);
             if is_new && room > 0 && useful < limits::RELAYS_PER_REGION {
                 room -= 1;
@@ -157,15 +165,16 @@ impl RelayDirectory {
         self.prune(now);
     }
 
-    /// A request was sent to a relay.
+    /// Records that a request was sent to a relay.
     pub fn requested(&mut self, id: &RelayId, now: Moment) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.health.requested(now);
         }
     }
 
-    /// This node has opened a tunnel to a relay for another node. The relay is probed often, but its
-    /// region needs no detours, whose probes would open tunnels at further nodes.
+    /// Records that this node has opened a tunnel to a relay for another node. The relay is then
+    /// probed often. Its region gets no detours, because their probes would open tunnels at yet
+    /// more nodes.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn tunnelled(&mut self, id: &RelayId, now: Moment) {
         if let Some(entry) = self.entries.get_mut(id) {
@@ -173,14 +182,15 @@ impl RelayDirectory {
         }
     }
 
-    /// A request has failed between this node and a relay.
+    /// Records that a request failed between this node and a relay.
     pub fn request_failed(&mut self, id: &RelayId, now: Moment) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.health.request_failed(now);
         }
     }
 
-    /// Up to `most` relays to probe now, those that get requests first. Each needs a call of `probed`.
+    /// Starts up to `most` due probes and returns their relays, preferring regions that receive
+    /// requests. The caller must call `probed` for each.
     pub fn begin_probes(&mut self, most: usize, now: Moment) -> Vec<RelayId> {
         let regions = |has: &dyn Fn(&Entry) -> bool| -> BTreeSet<String> {
             let entries = self.entries.iter().filter(|(_, entry)| has(entry));
@@ -189,11 +199,13 @@ impl RelayDirectory {
         let in_use = regions(&|entry| entry.health.is_watched(now));
         let served = regions(&Entry::is_serving);
         let is_needed = |id: &RelayId| in_use.contains(&id.region) && !served.contains(&id.region);
+
         let mut due: Vec<_> = self.entries.iter_mut().collect();
         due.retain(|(id, entry)| {
             !entry.is_revoked && entry.health.is_probe_due(is_needed(id), now)
         });
         due.sort_by_key(|(id, _)| !in_use.contains(&id.region));
+
         let begin = |(id, entry): (&RelayId, &mut Entry)| {
             entry.health.begin_probe(now);
             id.clone()
@@ -201,15 +213,16 @@ impl RelayDirectory {
         due.into_iter().take(most).map(begin).collect()
     }
 
-    /// The size of the probe that has begun.
+    /// Returns the size of the relay's current probe.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn probe_size(&self, id: &RelayId) -> ProbeSize {
         self.entries.get(id).map_or(ProbeSize::Small, |entry| entry.health.probe_size())
     }
 
-    /// A probe has ended with an answer, or with the cause of its failure.
+    /// Records the result of a probe.
     pub fn probed(&mut self, id: &RelayId, result: Result<ProbeAnswer, &'static str>, now: Moment) {
         let Some(entry) = self.entries.get_mut(id) else { return };
+
         match result {
             Ok(ProbeAnswer { node, is_draining }) => {
                 entry.health.probe_succeeded(now);
@@ -224,10 +237,11 @@ impl RelayDirectory {
             Err(_) if entry.source == Source::Hint => drop(self.entries.remove(id)),
             Err(cause) => entry.health.probe_failed(cause, now),
         }
+
         self.prune(now);
     }
 
-    /// A probe has measured the round trip to a relay.
+    /// Records the round-trip time that a probe has measured.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn measured(&mut self, id: &RelayId, round_trip: Duration) {
         if let Some(entry) = self.entries.get_mut(id) {
@@ -244,13 +258,14 @@ impl RelayDirectory {
         regions
     }
 
-    /// The name of a relay's node; its address where that is not known.
+    /// Returns the name of a relay's node, or its address if the name is unknown.
     pub(super) fn name(&self, id: &RelayId) -> String {
         let node = self.entries.get(id).and_then(|entry| entry.node.as_ref());
         node.map_or_else(|| id.address.to_string(), NodeId::to_string)
     }
 
-    /// Has one relay of each region probed at once, unless one has been.
+    /// Schedules an immediate first probe for one relay of each region, unless that relay has
+    /// already been probed.
     pub(super) fn survey(&mut self) {
         let mut surveyed = String::new();
         for (id, entry) in self.entries.iter_mut().filter(|(_, entry)| !entry.is_revoked) {
@@ -261,7 +276,7 @@ impl RelayDirectory {
         }
     }
 
-    /// Has all relays of a region probed as often as those that get requests.
+    /// Schedules frequent probes for all relays of a region, as if they received requests.
     pub(super) fn watch_region(&mut self, region: &str, now: Moment) {
         let entries = self.entries.iter_mut().filter(|(id, _)| id.region == region);
         entries.for_each(|(_, entry)| entry.health.watch(now));
@@ -277,7 +292,8 @@ impl RelayDirectory {
         self.with_own_region().into_iter().filter(|relay| relay.id.region != self.region).collect()
     }
 
-    /// The same with the other relays of this node's region, which targets with `via: fallback` need.
+    /// Lists the relays that requests may use, including the other relays of this node's region.
+    /// Targets with `via: fallback` need those.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn with_own_region(&self) -> Vec<KnownRelay> {
         let known = |(id, entry): (&RelayId, &Entry)| KnownRelay {
@@ -286,31 +302,36 @@ impl RelayDirectory {
             state: entry.health.state(),
             cause: entry.health.failure().map(|(_, cause)| cause),
         };
+
         let is_other = |(id, entry): &(&RelayId, &Entry)| {
             id.region != self.region || entry.node.as_ref() != Some(&self.node)
         };
         self.usable().filter(is_other).map(known).collect()
     }
 
-    /// The relays that neighbours may learn: this node if it is one, and those that answer its probes.
+    /// Lists the relays to share with neighbours: this node if it is a relay, and all relays that
+    /// answer its probes.
     pub fn for_neighbours(&self) -> Vec<RelayNode> {
         let own = self.own_address.map(|address| RelayNode {
             region: self.region.clone(),
             node: self.node.clone(),
             address,
         });
+
         let reached = self.usable().filter(|(_, entry)| entry.health.is_reached());
         let reached = reached.filter_map(relay_node).filter(|relay| !self.excludes(&relay.node));
         own.into_iter().chain(reached).take(limits::RELAYS).collect()
     }
 
-    /// The relays that the next process should know. The operator has to name the others again.
+    /// Lists the relays to store for the next start. Relays that only the operator has configured
+    /// are left out.
     pub fn to_store(&self) -> Vec<RelayNode> {
         let learned = |entry: &Entry| entry.source == Source::Listed || !entry.is_named;
         self.usable().filter(|(_, entry)| learned(entry)).filter_map(relay_node).collect()
     }
 
-    /// The entry of a relay. A new one is remembered, and first probed within `spread`.
+    /// Returns a relay's entry. A missing entry is created as `Remembered`, with its first probe
+    /// due within `spread`.
     fn entry(&mut self, id: RelayId, spread: Duration, now: Moment) -> &mut Entry {
         self.entries.entry(id).or_insert_with(|| Entry {
             node: None,
@@ -327,22 +348,24 @@ impl RelayDirectory {
     }
 
     fn of_region<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a Entry> {
-        // The least of all addresses.
+        // The region's range of keys starts at the lowest possible address.
         let first = RelayId { region: region.to_owned(), address: ([0, 0, 0, 0], 0).into() };
         let entries = self.entries.range(first..).take_while(move |(id, _)| id.region == region);
         entries.map(|(_, entry)| entry)
     }
 
-    /// Whether this node must not use or pass on a relay of this name, unless it is listed or named.
+    /// Whether `node` is this node or a removed relay. Such a relay is not used or shared, unless
+    /// it is listed or configured.
     fn excludes(&self, node: &NodeId) -> bool {
         *node == self.node || self.removed.as_ref().is_some_and(|removed| removed.contains(node))
     }
 
-    /// Drops relays that are obsolete, and then the worst of those for which there is no room.
+    /// Drops obsolete relays, and then the worst relays beyond the limits.
     fn prune(&mut self, now: Moment) {
         let obsolete = self.entries.iter().filter(|(id, entry)| self.is_obsolete(id, entry, now));
         let obsolete: BTreeSet<RelayId> = obsolete.map(|(id, _)| id.clone()).collect();
         self.entries.retain(|id, _| !obsolete.contains(id));
+
         let surplus = self.surplus();
         self.entries.retain(|id, _| !surplus.contains(id));
     }
@@ -351,6 +374,7 @@ impl RelayDirectory {
         if entry.is_named || entry.source == Source::Listed {
             return false;
         }
+
         let is_excluded = entry.node.as_ref().is_some_and(|node| self.excludes(node));
         let failed_since = entry.health.failure().map(|(since, _)| since);
         let is_expired = self.removed.is_some()
@@ -359,6 +383,7 @@ impl RelayDirectory {
             let is_better = other.source == Source::Listed || failed_since.is_some();
             other.node == entry.node && other.health.is_reached() && is_better
         });
+
         entry.is_revoked || is_excluded || is_expired || has_moved
     }
 
@@ -374,6 +399,7 @@ impl RelayDirectory {
                 _ => {}
             }
         }
+
         // Among unreachable relays, those that worked last are kept.
         remembered.sort_by_key(|(_, health)| (health.state(), Reverse(health.failure())));
         let (mut kept, mut surplus) = (0, BTreeSet::new());
@@ -389,6 +415,7 @@ impl RelayDirectory {
                 surplus.insert(id.clone());
             }
         }
+
         surplus
     }
 }
@@ -403,10 +430,11 @@ fn relay_node((id, entry): (&RelayId, &Entry)) -> Option<RelayNode> {
     Some(RelayNode { region: id.region.clone(), node: entry.node.clone()?, address: id.address })
 }
 
-/// All nodes receive a new relay at the same time. They spread their first probes over this time.
+/// The period over which nodes spread their first probes of a new relay, because they all learn of
+/// it at once.
 const FIRST_PROBE_SPREAD: Duration = Duration::from_secs(5);
-/// How long a relay is kept that is unreachable and that the orchestrator does not list. It may only be
-/// cut off, and without an orchestrator the node might not learn its address again.
+/// How long an unreachable, unlisted relay is kept. The relay may only be cut off, and without an
+/// orchestrator the node might not learn its address again.
 const UNLISTED_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 //!
 //! Invariant: only a successful probe makes an unreachable relay reachable again.
 //!
-//! Cost at a relay that all of 4,000 nodes know: nodes that send it no requests cause 70 to 90 TLS
-//! handshakes a second together, and keep no connection. Each node that does send it requests keeps one
-//! connection for probes, and uses it about every two seconds: with 1.5 kB each way if a request was sent
-//! since the last probe, and with a few bytes otherwise.
+//! Cost for a relay in a fleet of 4,000 nodes: the nodes that send it no requests keep no
+//! connection, and together cause 70 to 90 TLS handshakes a second. Each node that does send
+//! requests keeps one probe connection and uses it about every two seconds. A probe has 1.5 kB each
+//! way if a request was sent since the last probe, and a few bytes otherwise.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,26 +18,27 @@ use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 pub(super) struct Health {
     reach: Reach,
     is_draining: bool,
-    /// Failures since it last worked for `STABLE_AFTER`.
+    /// The number of failures since the relay last worked for `STABLE_AFTER`.
     failures: u32,
-    /// The interval until the next probe begins here.
+    /// The start of the interval until the next probe.
     checked: Moment,
     first_probe_delay: Duration,
     probing_since: Option<Moment>,
-    /// The successful probes that it still needs after a failure, before it is trusted again.
+    /// The number of successful probes that are still needed before a failed relay is trusted
+    /// again.
     probation: u8,
-    /// How often it has failed again soon after it seemed to work.
+    /// How often the relay has failed again soon after recovering.
     relapses: u8,
-    /// Those of the last probes, the oldest first.
+    /// The round-trip times of the latest probes, the oldest first.
     round_trips: VecDeque<Duration>,
     last_request: Option<Moment>,
-    /// When there was last a reason to probe it often, such as a request.
+    /// When a request, or another reason for frequent probes, last occurred.
     last_watched: Option<Moment>,
-    /// Whether there was such a reason since its last probe began.
+    /// Whether `last_watched` was updated since the last probe began.
     is_newly_watched: bool,
-    /// Whether the connection of its last successful probe is kept for the next one.
+    /// Whether the connection of the last successful probe is kept for the next probe.
     has_connection: bool,
-    /// That of the last probe.
+    /// The size of the latest probe.
     probe_size: ProbeSize,
     /// Intervals are multiplied by this, so that the nodes of a fleet probe at different times.
     jitter: f64,
@@ -51,7 +52,8 @@ enum Reach {
 }
 
 impl Health {
-    /// A relay that is first probed within `spread`; `unit` is a random number from 0 to 1.
+    /// Creates the state of a relay whose first probe is due within `spread`. `unit` is a random
+    /// number from 0 to 1.
     pub(super) fn new(spread: Duration, unit: f64, now: Moment) -> Health {
         Health {
             reach: Reach::Unknown,
@@ -81,35 +83,37 @@ impl Health {
         }
     }
 
-    /// Whether it has answered its last probe, in service or not.
+    /// Whether the relay answered its last probe, even if it is draining.
     pub(super) fn is_reached(&self) -> bool {
         matches!(self.reach, Reach::Reached { .. })
     }
 
-    /// Whether it is not known to fail, and has not failed lately. A link that loses packets answers
-    /// some probes.
+    /// Whether the relay has not failed recently. One successful probe does not restore trust,
+    /// because a lossy link also passes some probes.
     pub(super) fn is_trusted(&self) -> bool {
         self.probation == 0
     }
 
-    /// The least of the last round trips: jitter and a busy process only add to them.
+    /// Returns the minimum of the latest round-trip times, because jitter and a busy process only
+    /// increase them.
     pub(super) fn round_trip(&self) -> Option<Duration> {
         self.round_trips.iter().min().copied()
     }
 
-    /// Whether it seemed to work, and its present probe takes clearly longer than so many round trips.
+    /// Whether the current probe is taking clearly longer than `round_trips` round trips. Always
+    /// false for a relay that has already failed.
     pub(super) fn is_late(&self, round_trips: u32, now: Moment) -> bool {
         let expected = (self.round_trip().unwrap_or_default() * round_trips).min(LONGEST_PROBE);
         let is_late = |begun| now.since(begun) > expected + LATE_AFTER;
         self.failure().is_none() && self.probing_since.is_some_and(is_late)
     }
 
-    /// Whether no probe is under way, and the last one has ended at least so long ago.
+    /// Whether no probe is under way, and `interval` (with jitter) has passed since the last one.
     pub(super) fn has_rested(&self, interval: Duration, now: Moment) -> bool {
         self.probing_since.is_none() && now.since(self.checked) >= interval.mul_f64(self.jitter)
     }
 
-    /// Since when and why it is unreachable.
+    /// Returns since when and why the relay is unreachable.
     pub(super) fn failure(&self) -> Option<(Moment, &'static str)> {
         match self.reach {
             Reach::Failed { since, cause } => Some((since, cause)),
@@ -117,12 +121,12 @@ impl Health {
         }
     }
 
-    /// Whether it got a request lately.
+    /// Whether the relay has received a request recently.
     pub(super) fn is_in_use(&self, now: Moment) -> bool {
         self.last_request.is_some_and(|at| now.since(at) < IN_USE_PERIOD)
     }
 
-    /// Whether it is probed often.
+    /// Whether the relay is currently probed at the short interval.
     pub(super) fn is_watched(&self, now: Moment) -> bool {
         self.last_watched.is_some_and(|at| now.since(at) < IN_USE_PERIOD)
     }
@@ -132,7 +136,8 @@ impl Health {
         self.has_connection && self.is_reached() && self.is_watched(now)
     }
 
-    /// `is_needed` says that its region gets requests and has no relay in service.
+    /// Whether the next probe is due. `is_needed` means that the relay's region receives requests
+    /// and has no relay in service.
     pub(super) fn is_probe_due(&self, is_needed: bool, now: Moment) -> bool {
         let interval = match self.reach {
             Reach::Failed { .. } if is_needed => self.backoff(ACTIVE_INTERVAL),
@@ -145,7 +150,8 @@ impl Health {
         self.has_rested(interval, now)
     }
 
-    /// The same for a way in reserve, whose probes slow down to this interval.
+    /// Whether the next probe of a reserve path is due. Its probes slow down to the interval
+    /// `longest`.
     pub(super) fn is_reserve_probe_due(&self, longest: Duration, now: Moment) -> bool {
         let interval = match self.reach {
             Reach::Unknown => self.first_probe_delay,
@@ -155,12 +161,11 @@ impl Health {
         self.has_rested(interval, now)
     }
 
-    /// The size of the probe that has begun.
     pub(super) fn probe_size(&self) -> ProbeSize {
         self.probe_size
     }
 
-    /// Has it probed at once if it has never been.
+    /// Makes the first probe due at once.
     pub(super) fn hurry(&mut self) {
         self.first_probe_delay = Duration::ZERO;
     }
@@ -174,7 +179,7 @@ impl Health {
         self.watch(now);
     }
 
-    /// Has it probed as if it had got a request.
+    /// Switches to frequent probes, as if the relay had received a request.
     pub(super) fn watch(&mut self, now: Moment) {
         self.has_connection &= self.is_watched(now);
         self.last_watched = Some(now);
@@ -189,14 +194,16 @@ impl Health {
 
     pub(super) fn begin_probe(&mut self, now: Moment) {
         self.probing_since = Some(now);
-        // Small probes only keep a good opinion of a way that nothing uses at the moment.
+
+        // A small probe is only enough to confirm a trusted path that is currently idle.
         let is_quiet = !std::mem::take(&mut self.is_newly_watched);
         let is_small = is_quiet && self.is_trusted() && self.has_connection(now);
         self.probe_size = if is_small { ProbeSize::Small } else { ProbeSize::Large };
     }
 
     pub(super) fn measured(&mut self, round_trip: Duration) {
-        // TCP repeats what a bad link loses, so most probes succeed. After a failure they must be timely too.
+        // TCP retransmits lost segments, so most probes succeed even on a bad link. After a
+        // failure, probes must therefore also be on time.
         let was_repeated =
             self.round_trip().is_some_and(|least| round_trip > least + MIN_RETRANSMISSION);
         if let Reach::Reached { since } = &mut self.reach
@@ -207,6 +214,7 @@ impl Health {
             *since = self.checked;
             self.distrust();
         }
+
         if self.round_trips.len() == ROUND_TRIPS {
             self.round_trips.pop_front();
         }
@@ -232,6 +240,7 @@ impl Health {
         if matches!(self.reach, Reach::Reached { since } if now.since(since) >= STABLE_AFTER) {
             (self.failures, self.relapses) = (0, 0);
         }
+
         self.distrust();
         self.failures = self.failures.saturating_add(1);
         self.checked = now;
@@ -241,7 +250,7 @@ impl Health {
 
     fn distrust(&mut self) {
         if self.is_reached() && self.is_trusted() && self.failures > 0 {
-            // A way may pass every probe and still fail requests.
+            // A path may pass every probe and still fail requests.
             self.relapses = (self.relapses + 1).min(MAX_RELAPSES);
         }
         self.probation = PROBATION << self.relapses;
@@ -253,30 +262,33 @@ impl Health {
     }
 }
 
-/// Between probes of a relay that gets requests: bounds the time to notice a freeze or a drain.
+/// The time between probes of a relay that receives requests. It bounds the time to notice a freeze
+/// or a drain.
 const ACTIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Between probes of a relay that gets no requests.
+/// The time between probes of a relay that receives no requests.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// For so long after its last request, a relay is probed at `ACTIVE_INTERVAL`.
+/// How long after its last request a relay is still probed at `ACTIVE_INTERVAL`.
 const IN_USE_PERIOD: Duration = Duration::from_secs(60);
-/// From the first failure to the next probe; doubles with each further failure.
+/// The delay between the first failure and the next probe. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest time between probes of an unreachable relay.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// The backoff starts over only after so long without a failure. Otherwise a relay that answers probes
-/// but fails requests would get requests again every second.
+/// The time without a failure after which the backoff is reset. Without this delay, a relay that
+/// passes probes but fails requests would receive requests again every second.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
-/// The share by which an interval may be shorter.
+/// The largest share by which jitter shortens an interval.
 const MAX_JITTER: f64 = 0.25;
-/// The successful probes in a row after which a relay that has failed is trusted again.
+/// The number of consecutive successful probes after which a failed relay is trusted again.
 const PROBATION: u8 = 3;
-/// Each relapse doubles them, up to a time below `STABLE_AFTER`.
+/// The maximum number of relapses that each double the probation. The longest probation stays below
+/// `STABLE_AFTER`.
 const MAX_RELAPSES: u8 = 3;
 /// How many round trips are kept.
 const ROUND_TRIPS: usize = 5;
-/// No probe is expected to take longer, which bounds what a far detour adds to the time of a failover.
+/// The cap on a probe's expected duration. It bounds the delay that a distant detour adds to a
+/// failover.
 const LONGEST_PROBE: Duration = Duration::from_millis(1_500);
-/// TCP waits at least so long before it sends a lost segment again.
+/// TCP's minimum delay before it retransmits a lost segment.
 const MIN_RETRANSMISSION: Duration = Duration::from_millis(200);
-/// A probe is late if it takes this much longer.
+/// The margin beyond its expected duration after which a probe is late.
 const LATE_AFTER: Duration = Duration::from_millis(250);

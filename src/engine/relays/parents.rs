@@ -16,16 +16,17 @@ use super::health::Health;
 use super::{AnnouncedRelay, AnnouncedRelays, Presence};
 
 impl AnnouncedRelays {
-    /// The parents, by name, for a node that reaches the orchestrator at `here`.
+    /// Returns the parents, sorted by name, for a node that reaches the orchestrator at `here`.
     ///
-    /// A relay that has lost its stream may still serve, and replacing it would move its keys. So it
-    /// gives way to another relay only after a while. An address that several relays announce belongs to
-    /// a load balancer, behind which no single node can be selected: it is one parent.
+    /// A relay that has lost its stream is replaced only after a while, because it may still serve,
+    /// and replacing it would move its cache keys. Relays that announce the same address are one
+    /// parent, because no single node can be selected behind a load balancer.
     pub fn parents(&self, here: Option<IpAddr>) -> Vec<RelayNode> {
         let here = here.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_loopback());
         let mut candidates: Vec<&AnnouncedRelay> =
             self.relays.iter().filter(|one| one.caches && !one.is_draining).collect();
         candidates.sort_by_key(|one| one.presence == Presence::Lost);
+
         let mut addresses: BTreeMap<&str, BTreeSet<SocketAddr>> = BTreeMap::new();
         let mut parents = Vec::new();
         for AnnouncedRelay { relay, is_here, .. } in candidates {
@@ -40,6 +41,7 @@ impl AnnouncedRelays {
                 parents.push(parent);
             }
         }
+
         parents.sort_by(|one, other| one.node.cmp(&other.node));
         parents
     }
@@ -55,38 +57,40 @@ pub struct ParentHealth {
 }
 
 impl ParentHealth {
-    /// A parent of which nothing is known; `unit` is a random number from 0 to 1.
+    /// Creates the state of an unprobed parent. `unit` is a random number from 0 to 1.
     pub fn new(unit: f64, now: Moment) -> ParentHealth {
         let health = Health::new(Duration::ZERO, unit, now);
         ParentHealth { health, is_probing: false, is_suspected: false }
     }
 
-    /// Its state.
+    /// Returns the parent's current state.
     pub fn state(&self) -> RelayState {
         self.health.state()
     }
 
-    /// Whether it got a request lately.
+    /// Whether the parent has received a request recently.
     pub fn is_in_use(&self, now: Moment) -> bool {
         self.health.is_in_use(now)
     }
 
-    /// A request was sent to it.
+    /// Records that a request was sent to the parent.
     pub fn requested(&mut self, now: Moment) {
         self.health.requested(now);
     }
 
-    /// A request has failed between this node and the parent.
+    /// Records that a request failed between this node and the parent.
     pub fn request_failed(&mut self, now: Moment) {
         self.health.request_failed(now);
     }
 
-    /// A request waits for it. Only a probe can tell a slow target from a frozen parent.
+    /// Requests a probe because a request is waiting for the parent. Only a probe can distinguish a
+    /// slow target from a frozen parent.
     pub fn suspect(&mut self) {
         self.is_suspected = true;
     }
 
-    /// Whether to probe it now. If so, the caller has to call `probed` afterwards.
+    /// Starts a probe if one is due. If this returns true, the caller must call `probed`
+    /// afterwards.
     pub fn begin_probe(&mut self, now: Moment) -> bool {
         let is_in_use = self.is_in_use(now);
         let is_out = matches!(self.state(), RelayState::Draining | RelayState::Unreachable);
@@ -94,21 +98,23 @@ impl ParentHealth {
         if self.is_probing || !(self.is_suspected || is_regular) {
             return false;
         }
+
         self.is_probing = true;
         self.health.begin_probe(now);
         true
     }
 
-    /// The size of the probe that has begun.
+    /// Returns the size of the current probe.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn probe_size(&self) -> ProbeSize {
         self.health.probe_size()
     }
 
-    /// A probe has shown whether the parent is draining, or has failed for this cause.
+    /// Records the result of a probe: whether the parent is draining, or why the probe failed.
     pub fn probed(&mut self, result: Result<bool, &'static str>, now: Moment) {
         self.is_probing = false;
         self.is_suspected = false;
+
         match result {
             Ok(is_draining) => {
                 self.health.probe_succeeded(now);

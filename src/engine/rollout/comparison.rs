@@ -1,9 +1,9 @@
 //! Whether the requests of a new version are worse than they would be with the old one.
 //!
-//! Each node is held against its own requests before the rollout, and the counts are added up, so it
-//! does not matter where the traffic is. The nodes with the old version are the control: what has risen
-//! there too has another cause. A share counts as worse once the counts speak against its being within
-//! its tolerance (`measures`, `evidence`).
+//! Each node is compared with its own baseline from before the rollout, and the counts are summed,
+//! so the distribution of traffic does not matter. The nodes with the old version are the control
+//! group: a share that has risen there too has another cause. A share is worse once the counts are
+//! strong evidence that it exceeds its tolerance (see `measures` and `evidence`).
 
 use tradewind_model::reports::outcome_counts::Observed;
 use tradewind_model::reports::traffic::share;
@@ -13,22 +13,23 @@ use super::figures::{Groups, NodeFigures, Others, Single};
 use super::measures::{ENDINGS, LATENCIES, Measure, REFUSALS};
 use crate::detector::NEARLY_ALL;
 
-/// What is known about a new version. The worst is the greatest.
+/// The assessment of a new version, ordered from best to worst.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// Nothing speaks against it.
+    /// There is no evidence against the new version.
     Fine,
-    /// It may be worse, for this reason: a few more requests will tell.
+    /// The new version may be worse for this reason, but more requests are needed to decide.
     Unclear(String),
-    /// It is worse, for this reason.
+    /// The new version is worse for this reason.
     Worse(String),
 }
 
-/// The nodes of one rule.
+/// The figures of one rule's nodes, split by the version that they use.
 pub(crate) struct Comparison<'a> {
     new: Vec<&'a NodeFigures>,
     old: Vec<&'a NodeFigures>,
-    /// The old version in the whole fleet, for nodes with too few requests of their own.
+    /// The old version's figures for the whole fleet. They are the baseline for nodes with too few
+    /// requests of their own.
     fleet: Observed,
 }
 
@@ -36,11 +37,12 @@ pub(crate) struct Comparison<'a> {
 #[derive(Default)]
 struct Counts {
     own: Part,
-    /// The part that the old version would have had.
+    /// The number of bad requests that the old version would have had.
     expected: f64,
-    /// The variance of that, without the factor that depends on the share.
+    /// The variance of `expected`, without the factor that depends on the share.
     uncertainty: f64,
-    /// What is tolerated in addition, because some nodes have no baseline and their clients may differ.
+    /// An extra tolerance for nodes that have no baseline of their own, because their clients may
+    /// differ.
     slack: f64,
 }
 
@@ -54,11 +56,12 @@ impl<'a> Comparison<'a> {
         Comparison { new, old, fleet }
     }
 
-    /// Judges by how responses ended. With so many `rules` judged at once, each may be wrong less often.
+    /// Assesses the new version by the outcomes of its requests. The more `rules` are assessed
+    /// together, the stronger the evidence must be for each.
     ///
-    /// No node decides alone where others contradict it: one with which the others of its region disagree
-    /// is left out, also while they may still do so, unless it is `late`. If one has most of the requests,
-    /// the others count by themselves, too.
+    /// The worst node is left out if the other nodes of its region contradict it. While they have
+    /// too few requests, that node can only make the verdict unclear, unless the stage is `late`.
+    /// If one node has most of the requests, the other nodes are also assessed without it.
     pub(crate) fn endings(
         &self,
         Groups { worst, busiest, .. }: &Groups,
@@ -70,10 +73,11 @@ impl<'a> Comparison<'a> {
             verdicts.max().unwrap_or(Verdict::Fine)
         };
         let is = |node: &NodeFigures, one: &Single| node.node.as_ref() == Some(&one.node);
+
         let (mut all, mut found) = (self.new.clone(), Verdict::Fine);
         if let Some(one) = worst.as_deref() {
             let (itself, others): (Vec<_>, Vec<_>) = all.iter().partition(|node| is(node, one));
-            // It was chosen among all of them.
+            // The node was picked as the worst of all, so the evidence against it must be stronger.
             match (one.others, compare(&itself, one.node.as_str(), rules * all.len())) {
                 (Others::Disagree, _) => all = others,
                 (Others::Silent, Verdict::Worse(why) | Verdict::Unclear(why)) if !late => {
@@ -82,6 +86,7 @@ impl<'a> Comparison<'a> {
                 (_, alone) => found = alone,
             }
         }
+
         found = found.max(compare(&all, &nodes(all.len()), rules));
         if let Some(busiest) = busiest.as_deref() {
             all.retain(|node| !is(node, busiest));
@@ -90,26 +95,31 @@ impl<'a> Comparison<'a> {
         found
     }
 
-    /// Why the requests of the new version take longer, if they do.
+    /// Returns a description if the new version's requests are slower.
     ///
-    /// Only a node's own baseline counts here, because the others may be nearer to the targets.
+    /// Each node is compared only with its own baseline, because other nodes may be nearer to the
+    /// targets.
     pub(crate) fn slower(&self) -> Option<String> {
         let has_baseline =
             |node: &&NodeFigures| node.before.figures.latencies.count() >= LEAST_TIMED;
         let [new, old] = [&self.new, &self.old]
             .map(|all| all.iter().copied().filter(has_baseline).collect::<Vec<_>>());
+
         let (measure, quantile) = LATENCIES.iter().find(|(measure, _)| {
             let [new, old] = [&new, &old].map(|nodes| {
                 Counts::of(measure, nodes.iter().map(|node| (&node.now, &node.before)))
             });
-            // The first requests of a version find no connections and empty caches.
+            // A minimum is needed because a version's first requests meet cold connections and
+            // caches.
             new.own.1 >= LEAST_TIMED && new.evidence(measure, &old) >= CLEAR
         })?;
+
         let [now, before] =
             [sum(new.iter().map(|it| &it.now)), sum(new.iter().map(|it| &it.before))]
                 .map(|it| it.figures.latencies);
         let [took, usual] =
             [now, before].map(|it| millis(it.quantile(*quantile).unwrap_or_default()));
+
         let (what, at) = (measure.what, nodes(new.len()));
         Some(format!(
             "{what} of {} requests was {took} at {at}; {usual} of {} before the rollout",
@@ -118,7 +128,8 @@ impl<'a> Comparison<'a> {
         ))
     }
 
-    /// Whether the nodes with the new version have begun to refuse nearly everybody.
+    /// Returns a description if the nodes with the new version have begun to refuse nearly all
+    /// requests.
     pub(super) fn locks_out(&self) -> Option<String> {
         let (refused, all) = self.counts(&REFUSALS, &self.new).own;
         match self.verdict(&REFUSALS, &self.new, &nodes(self.new.len()), 1) {
@@ -148,33 +159,39 @@ impl<'a> Comparison<'a> {
             let found = measure.alone.map_or(0.0, |tolerated| against(own, (0, 0), |_| tolerated));
             (own, found, "there is nothing to compare it with".to_owned())
         };
+
         if found < SUSPICIOUS {
             return Verdict::Fine;
         }
+
         let (part, what) = (percent(share(own.0, own.1)), measure.what);
         let text = format!("{part} of {} {what} at {at}; {usual}", own.1);
         let is_enough = found >= CLEAR + (chances as f64).ln() && own.0 >= LEAST_PART;
         if is_enough { Verdict::Worse(text) } else { Verdict::Unclear(text) }
     }
 
-    /// A node with few requests before the rollout is held against the fleet, unless even those differ.
+    /// Sums a measure over `nodes`. A node with a small baseline is compared with the fleet's
+    /// baseline instead, unless its few requests already differ from the fleet's.
     fn counts(&self, measure: &Measure, nodes: &[&NodeFigures]) -> Counts {
         let usual = |before: &Observed| (measure.count)(before, before);
         let of_fleet = usual(&self.fleet);
+
         let (mut borrowing, mut pairs) = (Observed::default(), Vec::new());
         for node in nodes {
             let (part, whole) = usual(&node.before);
             let difference = (share(part, whole) - share(of_fleet.0, of_fleet.1)).abs();
-            // Long polls and scanners remain when the visitors have left.
+            // A deserted node is skipped, because only long polls and scanners remain there.
             if node.is_deserted && share(part, whole) > measure.more {
                 continue;
             }
+
             if whole < LEAST_HELD || whole < PREFERRED && difference <= measure.more {
                 borrowing.add(&node.now);
             } else {
                 pairs.push((&node.now, &node.before));
             }
         }
+
         let counts = Counts::of(measure, pairs.into_iter().chain([(&borrowing, &self.fleet)]));
         let borrowed = share(usual(&borrowing).1, counts.own.1);
         Counts {
@@ -185,7 +202,7 @@ impl<'a> Comparison<'a> {
 }
 
 impl Counts {
-    /// Adds up requests, each with their baseline.
+    /// Sums a measure over pairs of current figures and their baseline.
     fn of<'o>(
         measure: &Measure,
         pairs: impl Iterator<Item = (&'o Observed, &'o Observed)>,
@@ -200,7 +217,8 @@ impl Counts {
         counts
     }
 
-    /// The one baseline that would predict the same, with the same uncertainty.
+    /// Returns a single baseline with the same prediction and uncertainty as the nodes' baselines
+    /// together.
     fn usual(&self) -> Part {
         let size = (self.own.1 as f64).powi(2) / self.uncertainty;
         ((self.expected_share() * size).round() as u64, size.round() as u64)
@@ -210,19 +228,22 @@ impl Counts {
         self.expected / self.own.1.max(1) as f64
     }
 
-    /// How strongly they speak against the new version, beside those of the old one.
+    /// Returns the strength of the evidence against the new version, allowing for a rise in the
+    /// `control` group.
     fn evidence(&self, measure: &Measure, control: &Counts) -> f64 {
         let evidence =
             |held| against(self.own, held, |share| measure.tolerated(share) + self.slack);
         let found = evidence(self.usual());
+
         let rise = share(control.own.0, control.own.1) - control.expected_share();
         if rise <= measure.more {
             return found;
         }
+
         let part = (self.expected_share() + rise).min(1.0) * control.own.1 as f64;
         match evidence((part.round() as u64, control.own.1)) {
             0.0 => 0.0,
-            // The control has too few requests yet to tell.
+            // The control group has too few requests for a decision yet.
             ..SUSPICIOUS => found.min(SUSPICIOUS),
             _ => found,
         }
@@ -247,16 +268,19 @@ fn nodes(count: usize) -> String {
     if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") }
 }
 
-/// The logarithm of 250: so many times less likely must the counts be with a version that is within
-/// its tolerance. `src/engine/tests/rollout.rs` says how often that takes a good one back.
+/// The evidence at which a version is worse: ln 250. The counts must be 250 times less likely for a
+/// version within its tolerance. `src/engine/tests/rollout.rs` shows how often this reverts a good
+/// version.
 const CLEAR: f64 = 5.52;
-/// The logarithm of 10: it is worth while to wait for more requests.
+/// The evidence at which it is worth waiting for more requests: ln 10.
 const SUSPICIOUS: f64 = 2.3;
-/// Fewer bad responses may have one cause that has nothing to do with the version.
+/// The minimum number of bad responses for a version to be worse. Fewer may have a single,
+/// unrelated cause.
 const LEAST_PART: u64 = 5;
-/// Fewer responses of the old version say nothing about what is usual.
+/// The minimum number of the old version's responses for a usable baseline.
 const LEAST_HELD: u64 = 5;
-/// Fewer requests say nothing about latencies.
+/// The minimum number of requests for comparing latencies.
 const LEAST_TIMED: u64 = 50;
-/// From so many requests on the values of the same nodes are preferred to those of others.
+/// The number of requests at which a node's own baseline is preferred to the figures of other
+/// nodes.
 const PREFERRED: u64 = 200;

@@ -1,7 +1,7 @@
-//! What happens next to a rollout.
+//! Decides whether a rollout waits, advances, completes or is reverted.
 //!
-//! Rules that were written together are decided on together. Invariant: a new version that is worse
-//! is taken back, also while the rollout is paused.
+//! Rules that were written together share one decision. Invariant: a new version that is worse is
+//! reverted, even while the rollout is paused.
 
 use std::time::Duration;
 
@@ -13,38 +13,40 @@ use super::comparison::{Comparison, Verdict};
 use super::figures::{FEW, Group, Groups, NodeFigures};
 use super::stages::{Member, Step, included, next, replacement, with_node};
 
-/// What is known of a rollout.
+/// The inputs for a decision on a rollout.
 #[derive(Clone, Debug, Default)]
 pub struct Situation {
-    /// How long the current stage lasts.
+    /// The time since the current stage began.
     pub elapsed: Duration,
-    /// How long the rollout lasts.
+    /// The time since the rollout began.
     pub age: Duration,
     /// The figures of each rule in this stage.
     pub rules: Vec<(RuleId, Groups)>,
-    /// The connected nodes that the rules are for and that know rollouts.
+    /// The connected nodes that the rules select and that support rollouts.
     pub members: Vec<Member>,
     /// New versions that a node could not activate, and why.
     pub rejected: Vec<(NodeId, RuleId, String)>,
 }
 
-/// What to do.
+/// The next action for a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Nothing yet, for this reason.
+    /// Wait, for this reason.
     Wait(String),
-    /// Nothing although the time of the stage is over: too little is known, for this reason.
+    /// Wait although the stage's time is over, because too little is known. The text gives the
+    /// reason.
     Unclear(String),
-    /// More nodes use the new version.
+    /// Extend the new version to more nodes.
     Advance(Step),
-    /// All nodes do.
+    /// Switch all nodes to the new version.
     Complete,
-    /// No node does, for this reason.
+    /// Return all nodes to the old version, for this reason.
     Revert(String),
 }
 
-/// Why a person should decide on a rule with these nodes, if its new version changes its protection: a
-/// revert could remove protection that is intended.
+/// Returns a description if the new version refuses nearly all requests at these nodes. If that
+/// version changes the rule's protection, a person should decide, because a revert could remove
+/// intended protection.
 pub fn lockout(nodes: &[NodeFigures]) -> Option<String> {
     Comparison::of(nodes).locks_out()
 }
@@ -55,6 +57,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures
     if let Some((node, rule, why)) = rejected.first() {
         return Decision::Revert(format!("{rule} cannot be activated at {node}: {why}"));
     }
+
     let doubt = match judge_all(rollout, situation, nodes) {
         Verdict::Worse(why) => return Decision::Revert(why),
         Verdict::Unclear(why) => Some(why),
@@ -63,22 +66,25 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures
     if let Some(why) = misses_requests(rollout, situation, nodes) {
         return Decision::Revert(why);
     }
+
     if rollout.paused {
         return Decision::Wait("paused".to_owned());
     }
     if members.is_empty() {
         return Decision::Wait("no connected node takes part in rollouts".to_owned());
     }
+
     let goes_on = || next(rollout, members).map_or(Decision::Complete, Decision::Advance);
     if rollout.begun == 0 {
         return goes_on();
     }
     if included(&rollout.id, &rollout.scope, members) == 0 {
-        // It may only have lost its stream for a moment.
+        // The stage's nodes may only have lost their streams for a moment.
         let step = replacement(rollout, members).filter(|_| *elapsed >= ABSENCE);
         let waits = || Decision::Wait("its nodes are not connected".to_owned());
         return step.map_or_else(waits, Decision::Advance);
     }
+
     match unfinished(rollout, rules, nodes, *elapsed, doubt) {
         None => goes_on(),
         Some(Decision::Unclear(why)) => match rollout.unclear {
@@ -90,7 +96,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures
     }
 }
 
-/// The worst that is known of any of the rules.
+/// Returns the worst verdict among the rollout's rules.
 fn judge_all(
     rollout: &Rollout,
     Situation { elapsed, rules, age, .. }: &Situation,
@@ -99,12 +105,14 @@ fn judge_all(
     let is_late = *elapsed >= rollout.stage_time;
     let verdicts = rules.iter().zip(nodes).map(|((rule, groups), nodes)| {
         let comparison = Comparison::of(nodes);
-        // Without the old version nothing shows whether everything became slower meanwhile.
+        // Without a control group, an old baseline cannot show whether everything has become
+        // slower.
         let is_timed = groups.old.nodes > 0 || *age < REMEMBERED;
         let found = match comparison.endings(groups, rules.len(), is_late) {
             worse @ Verdict::Worse(_) => worse,
             other => comparison.slower().filter(|_| is_timed).map_or(other, Verdict::Worse),
         };
+
         match found {
             Verdict::Fine => Verdict::Fine,
             Verdict::Unclear(why) => Verdict::Unclear(format!("{rule}: {why}")),
@@ -114,8 +122,9 @@ fn judge_all(
     verdicts.max().unwrap_or(Verdict::Fine)
 }
 
-/// Whether the new version does not match the requests of the old one any more. How many it should
-/// get follows from what its nodes had before, and from how the traffic of the others has changed.
+/// Returns a description if the new version no longer matches the requests of the old one. The
+/// expected number of requests is the nodes' baseline, scaled by the change in traffic at the other
+/// nodes.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 fn misses_requests(
     rollout: &Rollout,
@@ -128,6 +137,7 @@ fn misses_requests(
     if situation.elapsed < LEAST_TIME || !included.any(|one| one.requests > 0) {
         return None;
     }
+
     situation.rules.iter().zip(nodes).find_map(|((rule, Groups { new, old, .. }), nodes)| {
         // Requests that the rule no longer matches still arrive at the node.
         let visited = nodes.iter().filter(|node| node.uses_new && !node.is_deserted);
@@ -135,14 +145,18 @@ fn misses_requests(
         let [others_before, others, came] =
             [&old.before, &old.comparable(), &new.now].map(|of| of.requests.answered as f64);
         let expected = others * before / others_before.max(1.0);
-        // Traffic may have risen only at the others, so it must also have fallen at these nodes.
+
+        // The rate must also have fallen at these nodes, because traffic may have risen only at the
+        // others.
         let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE);
         let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * CAME;
         let misses = has_fallen && expected >= EXPECTED && came < expected * CAME;
-        // Requests that end with a 404 of the node need no estimate, so a few are enough.
+
+        // Requests that the node answers with a 404 are counted exactly, so a few are enough.
         let unmatched: f64 =
             nodes.iter().filter(|it| it.uses_new).map(|it| it.unmatched as f64).sum();
         let is_unmatched = unmatched >= FEW as f64 && came < unmatched * CAME;
+
         let expected = if misses { expected } else { unmatched };
         (misses || is_unmatched).then(|| {
             format!("{rule}: {came} requests came where about {expected:.0} were expected")
@@ -150,7 +164,7 @@ fn misses_requests(
     })
 }
 
-/// Why the current stage has not ended yet, if so.
+/// Returns the decision for a stage that cannot end yet, or `None` if the stage is finished.
 fn unfinished(
     rollout: &Rollout,
     rules: &[(RuleId, Groups)],
@@ -159,12 +173,13 @@ fn unfinished(
     doubt: Option<String>,
 ) -> Option<Decision> {
     let answered = |groups: &Groups| groups.new.now.requests.answered;
-    // Rules that nobody uses hold up no others.
+    // Rules without traffic do not delay the other rules.
     let used = rules.iter().filter(|(_, groups)| is_used(groups));
     let slowest = used.min_by_key(|(_, groups)| answered(groups)).or(rules.first());
     let (rule, groups) = slowest?;
     let came = answered(groups);
-    // Those of one node are not enough where others have the version, too.
+
+    // If several nodes have the new version, the requests of the busiest node alone are not enough.
     let busiest = groups.busiest.as_ref().map_or(0, |one| one.now.requests.answered);
     let is_enough = came >= ENOUGH && (busiest == 0 || came - busiest >= ENOUGH / 10);
     if elapsed < LEAST_TIME || !is_enough && elapsed < rollout.stage_time {
@@ -175,9 +190,11 @@ fn unfinished(
         };
         return Some(Decision::Wait(what));
     }
+
     if rules.iter().all(|(_, groups)| groups.new.nodes + groups.old.nodes == 0) {
         return Some(Decision::Wait("no node has reported on this stage".to_owned()));
     }
+
     if let Some(hangs) = rules
         .iter()
         .zip(nodes)
@@ -188,8 +205,9 @@ fn unfinished(
     if let Some(doubt) = doubt {
         return Some(Decision::Unclear(format!("more requests are needed to tell: {doubt}")));
     }
+
     (came < FEW).then(|| {
-        // Requests of a rule may come to some nodes only.
+        // A rule's requests may arrive only at some nodes, so the stage adds one of them.
         let asked = groups.asked.as_ref().and_then(|node| with_node(rollout, node));
         let waits =
             || Decision::Unclear(format!("too few requests to tell: {came} of {FEW} of {rule}"));
@@ -202,8 +220,8 @@ fn is_used(Groups { new, old, .. }: &Groups) -> bool {
     [new.now, new.before, old.now, old.before].iter().any(|of| of.requests.answered > 0)
 }
 
-/// Requests that get no response are in no other figure until they time out or their clients give up, so
-/// a stage waits for that while they pile up.
+/// Delays or reverts a stage in which unanswered requests pile up. Such requests appear in no other
+/// figure until they time out or their clients give up.
 fn hangs(
     rule: &RuleId,
     Groups { new, old, .. }: &Groups,
@@ -215,10 +233,12 @@ fn hangs(
     if new.waiting < WAITING || own < control + PILE {
         return None;
     }
+
     let text = format!(
         "{rule}: {} requests wait for a response, {} got one",
         new.waiting, new.now.requests.answered
     );
+
     let had_long_polls =
         |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= WAITING;
     let has_long_polls = nodes.iter().any(had_long_polls);
@@ -228,25 +248,26 @@ fn hangs(
     (elapsed < PATIENCE).then_some(Decision::Wait(text))
 }
 
-/// Requests with the new version that end a stage: a share of failures that is three percent higher
-/// is found with them.
+/// The number of requests with the new version that ends a stage. It is enough to detect a failure
+/// share that is three percent higher.
 pub const ENOUGH: u64 = 1_000;
-/// No stage is shorter: some failures need a moment.
+/// The minimum duration of a stage, because some failures take a moment to appear.
 pub const LEAST_TIME: Duration = Duration::from_secs(5);
-/// How long a stage waits for its nodes to come back before another one takes their place.
+/// How long a stage waits for its nodes to reconnect before another node replaces them.
 pub const ABSENCE: Duration = Duration::from_secs(10);
-/// For so long the latencies from before a rollout are what can be expected.
+/// How long the latencies from before a rollout remain a valid baseline.
 const REMEMBERED: Duration = Duration::from_secs(600);
-/// The time that the figures from before a rollout are taken to cover. Nodes report one to two minutes,
-/// or less if the node or the rule is new.
+/// The period that the figures from before a rollout are assumed to cover. Nodes report one to two
+/// minutes, or less if the node or the rule is new.
 const BASELINE: Duration = Duration::from_secs(60);
-/// Where fewer requests are expected, their absence says nothing.
+/// The minimum number of expected requests for their absence to be significant.
 const EXPECTED: f64 = 200.0;
-/// The share of them that has to come.
+/// The share of the expected requests that must arrive.
 const CAME: f64 = 0.1;
-/// Fewer requests without a response are no sign of anything.
+/// The minimum number of unanswered requests that can indicate a hang.
 const WAITING: u64 = 10;
-/// So many more of them per response than with the old version make a stage wait, for at most a little
-/// longer than the default timeout.
+/// The rise in unanswered requests per response, compared with the old version, at which a stage
+/// waits.
 const PILE: f64 = 0.05;
+/// How long a stage waits for unanswered requests, a little longer than the default timeout.
 const PATIENCE: Duration = Duration::from_secs(90);

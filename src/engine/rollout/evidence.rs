@@ -1,22 +1,27 @@
-//! How strongly counts speak against a claim about two shares.
+//! A likelihood-ratio test for a hypothesis about two shares.
 //!
-//! A likelihood ratio: how many times less likely the counts are if the claim holds than if each share
-//! is as it was counted. It holds for few requests as for many, so none are too few to ask. For five
-//! failures of five against none of five it is 290.
+//! The ratio says how many times less likely the counts are under the hypothesis than under the
+//! observed shares. It is valid for any number of requests, so it needs no minimum sample. For five
+//! failures in five requests, against none in five, the ratio is 290.
 
-/// A part of a whole.
+/// A count, and the total of which it is a part.
 pub type Part = (u64, u64);
 
-/// The logarithm of the ratio for the claim that the share of `new` is at most `tolerated` of the true
-/// share of `old`; 0 where it is less than that. `tolerated` must not fall.
+/// Returns the log-likelihood ratio against the hypothesis that the share of `new` is at most
+/// `tolerated(p)`, where `p` is the true share of `old`.
+///
+/// Returns 0 if the observed share is within that tolerance. `tolerated` must be non-decreasing.
 pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
     let [own, held] =
         [new, old].map(|(part, whole)| tradewind_model::reports::traffic::share(part, whole));
     if own <= tolerated(held) {
         return 0.0;
     }
+
     let within = |share: f64| log_likelihood(new, tolerated(share)) + log_likelihood(old, share);
-    // The true share that explains both best lies between the two.
+
+    // A ternary search finds the most likely true share, which lies between the two observed
+    // shares.
     let (mut low, mut high) = (held, own.max(held));
     for _ in 0..STEPS {
         let third = (high - low) / 3.0;
@@ -26,11 +31,12 @@ pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
             high -= third;
         }
     }
+
     let free = log_likelihood(new, own) + log_likelihood(old, held);
     (free - within((low + high) / 2.0)).max(0.0)
 }
 
-/// Of a part of a whole, if its true share is this one.
+/// Returns the log-likelihood of observing `part` out of `whole` if the true share is `share`.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 fn log_likelihood((part, whole): Part, share: f64) -> f64 {
     let of = |count: u64, share: f64| {
@@ -39,9 +45,10 @@ fn log_likelihood((part, whole): Part, share: f64) -> f64 {
     of(part, share) + of(whole.saturating_sub(part), 1.0 - share)
 }
 
-/// Each leaves two thirds of the range: with millions of requests a share of a millionth matters.
+/// The number of search steps, each of which keeps two thirds of the range. With millions of
+/// requests, a share of a millionth matters.
 const STEPS: usize = 56;
-/// A share that is not quite 0.
+/// The lower bound for a share, which keeps its logarithm finite.
 const LEAST: f64 = 1e-9;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! What nodes report of the rules that are being rolled out.
 //!
-//! Nodes send sums since the stage began, so the last report of a node replaces those before, and an
-//! orchestrator that has just started knows everything after one of each. Invariant: at most `RULES`
-//! per node are kept, and none for longer than `traffic_retention`.
+//! Nodes send totals since the stage began, so each report replaces the node's previous one. A
+//! restarted orchestrator is therefore up to date after one report from each node. Invariant: at
+//! most `RULES` rules are kept per node, and none for longer than `traffic_retention`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use tradewind_model::reports::traffic::{Figures, RolloutFigures, TrafficSummary}
 
 use super::super::times::TIMES;
 
-/// The last reports of all nodes that know rollouts.
+/// The latest reports of all nodes that support rollouts.
 #[derive(Clone, Debug, Default)]
 pub struct RolloutTraffic {
     nodes: BTreeMap<NodeId, Reported>,
@@ -23,9 +23,9 @@ pub struct RolloutTraffic {
 #[derive(Clone, Debug)]
 struct Reported {
     at: Moment,
-    // Of all rules, in the last summary.
+    // This counts the requests of all rules in the node's last summary.
     requests: u64,
-    /// Its requests a second of all rules, over the last few summaries.
+    /// The node's requests per second for all rules, smoothed over the last few summaries.
     rate: f64,
     rules: BTreeMap<RuleId, Stage>,
 }
@@ -38,18 +38,19 @@ struct Stage {
     /// The `rate` of the node when the rollout began.
     rate_before: f64,
     figures: NodeFigures,
-    /// Its figures in the stage before, if it had the old version then.
+    /// The node's figures in the previous stage, if it used the old version then.
     as_control: Option<Box<NodeFigures>>,
 }
 
 /// The requests of one rule at one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeFigures {
-    /// None for the sum of several nodes.
+    /// The reporting node. `None` if the figures are the sum of several nodes.
     pub(crate) node: Option<NodeId>,
     pub(crate) uses_new: bool,
-    /// Since the stage began, and before the rollout.
+    /// The requests since the stage began.
     pub(crate) now: Observed,
+    /// The requests before the rollout.
     pub(crate) before: Observed,
     pub(crate) waiting: u32,
     /// Whether the node as a whole has lost most of its clients in this stage, as in a drain.
@@ -63,24 +64,25 @@ pub struct NodeFigures {
 pub struct Groups {
     /// The nodes that use the new version.
     pub new: Group,
-    /// Those that use the old one.
+    /// The nodes that use the old version.
     pub old: Group,
-    /// Of several with the new version, the one where most is wrong.
+    /// The node whose share of bad responses has risen most, if several nodes use the new version.
     pub worst: Option<Box<Single>>,
-    /// The one that has more requests than all others with the new version together.
+    /// The node that has more than half of the new version's requests, if several nodes use that
+    /// version.
     pub busiest: Option<Box<Single>>,
-    /// One that uses the old version and gets requests of the rule.
+    /// A node that uses the old version and receives requests for the rule.
     pub asked: Option<NodeId>,
 }
 
 /// The nodes that use one of the two versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// How many report.
+    /// The number of nodes that have reported.
     pub nodes: usize,
-    /// Since the stage began.
+    /// The nodes' figures since the stage began.
     pub now: Figures,
-    /// Of the same nodes, before the rollout.
+    /// The nodes' figures before the rollout.
     pub before: Figures,
     /// The part of `now` from nodes that had no requests before the rollout, for example because they
     /// have joined or restarted since.
@@ -92,24 +94,26 @@ pub struct Group {
 /// The figures of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Single {
-    /// Its name.
+    /// The node's name.
     pub node: NodeId,
-    /// Since the stage began.
+    /// The node's figures since the stage began.
     pub now: Figures,
-    /// Before the rollout.
+    /// The node's figures before the rollout.
     pub before: Figures,
-    /// What the others of its region say.
+    /// Whether the other nodes of the region confirm this node's figures.
     pub others: Others,
 }
 
-/// What the other nodes of a region that use the new version say of one where much is wrong.
+/// Whether a node's bad figures are confirmed by the other nodes of its region that use the new
+/// version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Others {
-    /// There are not several of them, or much is wrong there, too.
+    /// The other nodes have bad figures too, or there are fewer than two of them.
     Agree,
-    /// They have had too few requests yet.
+    /// The other nodes have had too few requests so far.
     Silent,
-    /// The version does well there: that node has a problem of its own, or reports wrong figures.
+    /// The version works at the other nodes, so this node has a problem of its own or reports wrong
+    /// figures.
     Disagree,
 }
 
@@ -126,9 +130,11 @@ impl RolloutTraffic {
             self.nodes.remove(node);
             return;
         }
+
         if self.nodes.len() >= limits::FOLLOWERS && !self.nodes.contains_key(node) {
             self.nodes.retain(|_, reported| now.since(reported.at) < TIMES.traffic_retention);
         }
+
         let requests = outcomes.map_or(summary.total.answered, |it| it.total.requests);
         let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
         let first = || Reported { at: now, rate, requests: 0, rules: BTreeMap::new() };
@@ -138,6 +144,7 @@ impl RolloutTraffic {
         if !reported.rules.is_empty() {
             reported.rules.retain(|_, stage| now.since(stage.at) < TIMES.traffic_retention);
         }
+
         for figures in &summary.rollouts {
             if reported.rules.len() < RULES || reported.rules.contains_key(&figures.rule) {
                 let own = outcomes
@@ -149,6 +156,7 @@ impl RolloutTraffic {
                     .iter()
                     .flat_map(|it| &it.rules)
                     .find(|it| it.rule == figures.rule);
+
                 reported.add(
                     node,
                     figures,
@@ -164,15 +172,17 @@ impl RolloutTraffic {
         self.nodes.remove(node);
     }
 
-    /// The requests in the last summary of a node; none where it knows no rollouts.
+    /// Returns the number of requests in a node's last summary, or `None` if the node does not
+    /// support rollouts.
     pub fn requests(&self, node: &NodeId) -> Option<u64> {
         self.nodes.get(node).map(|reported| reported.requests)
     }
 
-    /// What some nodes report of this version of a rule: the sums, and the figures of each node.
+    /// Returns the reported figures for this version of a rule, both summed by group and for each
+    /// node.
     ///
-    /// `region` says where a node is, and none if it is not known to use the version that it says it
-    /// uses, the new one or the old one.
+    /// `region` receives a node and whether the node claims to use the new version. It returns the
+    /// node's region, or `None` to leave out a node whose claim is not known to be true.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn by_node<'a>(
         &self,
@@ -186,23 +196,29 @@ impl RolloutTraffic {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
             let Some(Stage { figures, as_control, .. }) = stage else { continue };
             let Some(region) = region(node, figures.uses_new) else { continue };
+
             let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
             nodes.push(figures.clone());
             former_control.extend(as_control.as_deref());
             group.add(&figures.now.figures, &figures.before.figures);
             group.waiting += u64::from(figures.waiting);
+
             if figures.uses_new {
                 new.push((node, region, figures));
             } else if figures.now.figures.requests.answered >= FEW {
                 asked.push((figures.now.figures.requests.answered, node));
             }
         }
+
         if groups.old.nodes == 0 {
-            // What had risen with the old version too, such as a scanner, is still there in the last stage.
+            // The last stage reuses the previous control group, because an unrelated cause such as
+            // a scanner is still present.
             nodes.extend(former_control.into_iter().cloned());
         }
+
         asked.sort_unstable();
         groups.asked = asked.get(asked.len() / 2).map(|(_, node)| (*node).clone());
+
         if new.len() > 1 {
             groups.worst = worst(&new);
             let answered = |one: &&Reporting<'_>| one.2.now.figures.requests.answered;
@@ -211,6 +227,7 @@ impl RolloutTraffic {
                 busiest.filter(|one| answered(one) > groups.new.now.requests.answered / 2);
             groups.busiest = busiest.map(|one| Box::new(Single::of(one, Others::Agree)));
         }
+
         (groups, nodes)
     }
 }
@@ -227,12 +244,15 @@ impl Reported {
             Observed { figures: new.now, outcomes: now },
             Observed { figures: new.before, outcomes: before },
         );
+
         let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
         let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
         let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
+
         let same_stage = earlier.filter(|it| it.version == new.version);
         let was_deserted = same_stage.is_some_and(|it| it.figures.is_deserted);
         let is_deserted = was_deserted || self.rate < rate_before * DESERTED;
+
         let figures = NodeFigures {
             node: Some(node.clone()),
             uses_new: new.uses_new,
@@ -242,12 +262,14 @@ impl Reported {
             is_deserted,
             unmatched: unmatched + same_stage.map_or(0, |it| it.figures.unmatched),
         };
+
         let as_control = match same_stage {
             Some(stage) => stage.as_control.clone(),
             None => {
                 earlier.filter(|it| !it.figures.uses_new).map(|it| Box::new(it.figures.clone()))
             }
         };
+
         self.rules.insert(
             new.rule.clone(),
             Stage { at: self.at, version: new.version, rate_before, figures, as_control },
@@ -258,15 +280,18 @@ impl Reported {
 /// A node with its region and what it reports.
 type Reporting<'a> = (&'a NodeId, &'a str, &'a NodeFigures);
 
-/// The node where most is wrong, and what the others of its region say.
+/// Finds the node whose share of bad responses has risen most, and whether the other nodes of its
+/// region confirm the rise.
 fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
     let wrong = |now: &Figures, before: &Figures| now.wrong_share() - before.wrong_share();
     let of = |one: &Reporting<'_>| wrong(&one.2.now.figures, &one.2.before.figures);
     let found = new.iter().max_by(|one, other| of(one).total_cmp(&of(other)))?;
+
     let mut region = Group::default();
     for (_, _, figures) in new.iter().filter(|one| one.1 == found.1 && one.0 != found.0) {
         region.add(&figures.now.figures, &figures.before.figures);
     }
+
     let others = if of(found) < ODD || region.nodes < 2 {
         Others::Agree
     } else if region.now.requests.answered < FEW {
@@ -303,14 +328,17 @@ impl Group {
     }
 }
 
-/// Rules of which a node's figures are kept: those of two of the largest rollouts.
+/// The maximum number of rules whose figures are kept per node, enough for two rollouts of the
+/// largest size.
 const RULES: usize = 2 * limits::ROLLOUT_RULES;
-/// With fewer requests nothing is known of a version.
+/// The minimum number of requests for assessing a version.
 pub const FEW: u64 = 10;
-/// Where the share of bad responses has risen by less, a node is like all others.
+/// The rise in a node's share of bad responses at which the node may be an outlier.
 const ODD: f64 = 0.2;
-/// Nodes report one to two minutes from before a rollout, or less if the node or the rule is new.
+/// The longest period that a baseline covers. Nodes report one to two minutes, or less if the node
+/// or the rule is new.
 const MAX_BASELINE_SECONDS: f64 = 120.0;
-/// The weight of the newest summary in the rate of a node, and the part of it that a drain leaves at most.
+/// The weight of the newest summary in a node's smoothed request rate.
 const RATE_GAIN: f64 = 0.25;
+/// The share of its earlier request rate below which a node is deserted, as after a drain.
 const DESERTED: f64 = 0.4;

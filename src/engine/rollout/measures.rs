@@ -7,15 +7,16 @@ use super::evidence::Part;
 
 /// A share of all requests that must not rise.
 pub(super) struct Measure {
-    /// The part and the whole, by the measure of what is usual.
+    /// Counts the bad and the total requests in the first argument. The second argument is the
+    /// baseline.
     pub(super) count: fn(&Observed, &Observed) -> Part,
-    /// For people.
+    /// The measure's wording in messages.
     pub(super) what: &'static str,
-    /// So much may be added,
+    /// The tolerated absolute rise of the share.
     pub(super) more: f64,
-    /// and this part of what was there before.
+    /// A further tolerated rise, relative to the baseline's share.
     relative: f64,
-    /// What is tolerated if there is nothing to compare.
+    /// The tolerated share if there is no baseline.
     pub(super) alone: Option<f64>,
 }
 
@@ -34,7 +35,7 @@ const fn measure(
     Measure { count, what, more, relative, alone }
 }
 
-/// How requests ended.
+/// The measures for the outcomes of requests.
 pub(super) const ENDINGS: [Measure; 8] = [
     measure("requests failed", (0.01, 0.5), Some(0.05), |of, _| {
         (of.figures.requests.failed, of.figures.requests.answered)
@@ -60,13 +61,13 @@ pub(super) const ENDINGS: [Measure; 8] = [
     }),
 ];
 
-/// How long they took, each with the quantile that counts as usual.
+/// The measures for latency, each with the baseline's quantile that defines the usual latency.
 pub(super) const LATENCIES: [(Measure, f64); 2] = [
     (measure("the median", (0.2, 0.0), None, |of, usual| slow(of, usual, 0.5)), 0.5),
     (measure("the 95th percentile", (0.05, 0.0), None, |of, usual| slow(of, usual, 0.95)), 0.95),
 ];
 
-/// What the nodes refuse themselves.
+/// The measure for requests that the nodes refuse themselves.
 pub(super) const REFUSALS: Measure =
     measure("requests were refused", (0.1, 0.0), None, |of, _| with(of, Symptom::Refused));
 
@@ -78,15 +79,15 @@ fn with(of: &Observed, symptom: Symptom) -> Part {
     (of.outcomes[symptom], of.outcomes.requests)
 }
 
-/// Those that took much longer than usual: from the next bound of a bucket on, so that both histograms
-/// are cut at the same place.
+/// Counts the requests that took much longer than the baseline's `quantile`. The limit is rounded
+/// up to a bucket boundary, so that both histograms are cut at the same place.
 fn slow(of: &Observed, usual: &Observed, quantile: f64) -> Part {
     let expected = usual.figures.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
     let limit = (expected * SLOWER).max(expected + SLOWER_MS);
     (of.figures.latencies.above(limit), of.figures.latencies.count())
 }
 
-/// A request is slow if it took so many times what was usual,
+/// The factor by which a request must exceed the usual latency to be slow.
 const SLOWER: f64 = 2.0;
-/// and so many milliseconds more.
+/// The minimum number of milliseconds by which a slow request exceeds the usual latency.
 const SLOWER_MS: f64 = 2.0;

@@ -1,9 +1,10 @@
-//! Whether a new version of a rule goes on to more nodes, stays where it is, or is taken back.
+//! Decides whether a new version of a rule advances to more nodes, waits, or is reverted.
 //!
-//! Pure: what nodes report and the time come from outside, and nothing is remembered between two
-//! decisions, so that any orchestrator can make the next one. `figures` holds what nodes report,
-//! `comparison` judges one rule by the statistics of `evidence`, `stages` knows who is next,
-//! `decision` joins them.
+//! The functions are pure. Reports and the time are arguments, and no state is kept between
+//! decisions, so any orchestrator can make the next one.
+//!
+//! `figures` holds the nodes' reports, `comparison` assesses one rule with the statistics of
+//! `evidence`, `stages` chooses the next nodes, and `decision` combines the results.
 
 pub mod comparison;
 pub mod decision;

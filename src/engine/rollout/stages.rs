@@ -1,7 +1,7 @@
 //! Which nodes use the new version next.
 //!
-//! Goes by the nodes that are connected when a stage begins. A stage that would add none of them is
-//! passed over: it could say nothing new.
+//! The choice uses the nodes that are connected when a stage begins. A stage that would add none of
+//! them is skipped, because it would yield no new evidence.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +12,20 @@ use tradewind_model::rule::rollout::{Rollout, Scope, Stage, place};
 /// A connected node that takes part in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The node's name.
     pub node: NodeId,
-    /// Its region; empty where it has none.
+    /// The node's region, or an empty string if it has none.
     pub region: String,
-    /// Its requests in the last second or so.
+    /// The number of the node's requests in about the last second.
     pub requests: u64,
 }
 
-/// A stage that begins.
+/// The state of a rollout after it advances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// How many of the stages have begun then.
+    /// The number of stages that have begun after this step.
     pub begun: usize,
-    /// Who uses the new version then.
+    /// The nodes that use the new version after this step.
     pub scope: Scope,
 }
 
@@ -36,16 +36,19 @@ pub fn included(rollout: &str, scope: &Scope, members: &[Member]) -> usize {
 
 /// The next stage that adds a node; none after the last stage.
 ///
-/// If no stage of a new rollout has a node, one node takes their place. The nodes of a named region may be
-/// down, or not yet known to an orchestrator that has just started, and no version may skip all stages.
+/// If no stage of a new rollout selects any node, a single node is used instead, because no version
+/// may skip all stages. This happens when the nodes of a named region are down, or not yet known to
+/// an orchestrator that has just started.
 pub fn next(rollout: &Rollout, members: &[Member]) -> Option<Step> {
     let mut step = Step { begun: rollout.begun, scope: rollout.scope.clone() };
     let before = included(&rollout.id, &step.scope, members);
-    // Regions that are left belong to the stage that began with the first of them.
+
+    // A `Regions` stage repeats until it has added every region.
     let goes_on = rollout.begun.checked_sub(1).and_then(|at| rollout.stages.get(at));
     let goes_on = goes_on.filter(|stage| **stage == Stage::Regions).into_iter();
     let later = rollout.stages.iter().skip(rollout.begun);
     let numbered = goes_on.map(|stage| (0, stage)).chain((1..).zip(later));
+
     for (more, stage) in numbered {
         step.begun = rollout.begun + more;
         grow(&mut step.scope, stage, &rollout.id, members);
@@ -53,6 +56,7 @@ pub fn next(rollout: &Rollout, members: &[Member]) -> Option<Step> {
             return Some(step);
         }
     }
+
     if rollout.begun == 0 && step.begun > 0 && !members.is_empty() && before == 0 {
         grow(&mut step.scope, &Stage::Node, &rollout.id, members);
         return Some(step);
@@ -60,14 +64,15 @@ pub fn next(rollout: &Rollout, members: &[Member]) -> Option<Step> {
     None
 }
 
-/// Another node for a stage none of whose nodes is there.
+/// Adds another node to a stage whose nodes are all disconnected.
 pub fn replacement(rollout: &Rollout, members: &[Member]) -> Option<Step> {
     let mut scope = rollout.scope.clone();
     grow(&mut scope, &Stage::Node, &rollout.id, members);
     (scope != rollout.scope).then_some(Step { begun: rollout.begun, scope })
 }
 
-/// The same stage with one more node; none if it has it already.
+/// Adds `node` to the current stage. Returns `None` if the stage already names it, or cannot name
+/// more nodes.
 pub fn with_node(rollout: &Rollout, node: &NodeId) -> Option<Step> {
     let mut scope = rollout.scope.clone();
     let is_new = !scope.nodes.contains(node) && scope.nodes.len() < limits::SELECTORS;
@@ -85,7 +90,9 @@ fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
             if left.iter().any(|one| one.requests > 0) {
                 left.retain(|one| one.requests > 0);
             }
-            // Neither the busiest, with the most to lose, nor one that says nothing for long.
+
+            // The median node is chosen, because the busiest has the most to lose, and a quiet one
+            // yields evidence slowly.
             left.sort_by_key(|one| (one.requests, place(rollout, &one.node)));
             scope.nodes.extend(left.get(left.len() / 2).map(|one| one.node.clone()));
         }
@@ -93,6 +100,7 @@ fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
         Stage::Share(percent) => {
             let mut ranks: Vec<u64> = left().map(|one| place(rollout, &one.node)).collect();
             ranks.sort_unstable();
+
             let wanted = (members.len() * usize::from(*percent)).div_ceil(100);
             let missing = wanted.saturating_sub(members.len() - ranks.len());
             let last = missing.checked_sub(1).and_then(|at| ranks.get(at));

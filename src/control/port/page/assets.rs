@@ -1,4 +1,4 @@
-//! The files of the page, as they are in this folder; no build step changes them.
+//! The dashboard's static files, which are embedded from this folder without a build step.
 
 use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HeaderMap, IF_NONE_MATCH};
@@ -8,7 +8,7 @@ use tradewind_rules::filters::{Effect, KINDS};
 
 use crate::port::problem;
 
-/// The page itself, with a place for its tables.
+/// The dashboard's HTML, with a placeholder for the tables.
 const INDEX: &str = include_str!("index.html");
 /// The form that asks for the token.
 pub(super) const LOGIN: &str = include_str!("login.html");
@@ -40,33 +40,38 @@ pub fn content(name: &str) -> Option<&'static str> {
     FILES.iter().find(|file| file.0 == name).map(|file| file.1)
 }
 
-/// The page itself. It names all modules, so that a browser fetches them in one round trip.
+/// Builds the dashboard's HTML. It preloads all modules, so that a browser fetches them in one
+/// round trip.
 pub(super) fn index() -> String {
     let modules = FILES.iter().filter(|(name, _)| name.ends_with(".js"));
     let links =
         modules.map(|(name, _)| format!("<link rel=\"modulepreload\" href=\"page/{name}\">"));
+
     let kinds = KINDS.iter().filter_map(|kind| match kind.effect {
         Effect::Protects(_, label) => Some([kind.name, label]),
         Effect::Responds | Effect::Modifies => None,
     });
+
     INDEX
         .replace("<!-- filter kinds -->", &Value::from_iter(kinds).to_string())
         .replace("<!-- modules -->", &links.collect::<Vec<_>>().join("\n"))
 }
 
-/// `GET /page/{file}`. Browsers ask each time whether a file has changed: another release may serve
-/// the same address.
+/// Handles `GET /page/{file}`. Browsers must revalidate each time, because another release may
+/// serve the same URL.
 pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
     let Some(content) = uri.path().strip_prefix("/page/").and_then(content) else {
         let detail = format!("there is no file {}", uri.path());
         return problem::response(StatusCode::NOT_FOUND, "no_such_path", &detail);
     };
+
     let tag = format!("\"{}\"", &blake3::hash(content.as_bytes()).to_hex()[..16]);
     let cached = [(ETAG, tag.clone()), (CACHE_CONTROL, "no-cache".to_owned())];
     let known = headers.get_all(IF_NONE_MATCH).iter().filter_map(|tags| tags.to_str().ok());
     if known.flat_map(|tags| tags.split(',')).any(|known| known.trim().ends_with(&tag)) {
         return (StatusCode::NOT_MODIFIED, cached).into_response();
     }
+
     let kind = match uri.path().rsplit('.').next() {
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",

@@ -1,6 +1,6 @@
-//! The fleet's document over HTTP: once, and as server-sent events.
+//! Serves the fleet document, as a single response or as server-sent events.
 //!
-//! All readers get the same bytes; the document is not made without a reader.
+//! All readers receive the same bytes. The document is only built when there is a reader.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::{FleetDocument, Site};
 use crate::port::{background, event_stream, problem};
 use crate::wire::fleet::selection::Selection;
 
-/// The document as JSON text; made on a thread that may take its time.
+/// Builds the fleet document as JSON on a blocking thread.
 pub(super) async fn document(make: &FleetDocument, selection: Selection) -> Bytes {
     let make = make.clone();
     tokio::task::spawn_blocking(move || make(&selection)).await.unwrap_or_default()
@@ -39,6 +39,7 @@ pub(super) async fn fleet(
             );
         }
     };
+
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
     (headers, document(&site.document, selection).await).into_response()
 }
@@ -48,11 +49,13 @@ pub(super) async fn events(State(site): State<Site>) -> Response {
     background::spawn(async move {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
                 () = sender.closed() => return,
             }
+
             let text = document(&site.document, Selection::default()).await;
             for part in [Bytes::from_static(b"event: fleet\ndata: "), text, END] {
                 if sender.send(Ok(part)).await.is_err() {
@@ -61,9 +64,10 @@ pub(super) async fn events(State(site): State<Site>) -> Response {
             }
         }
     });
+
     event_stream::response(Body::from_stream(ReceiverStream::new(receiver)))
 }
 
 const END: Bytes = Bytes::from_static(b"\n\n");
-/// From one event to the next.
+/// The time between two events.
 const INTERVAL: Duration = Duration::from_secs(1);

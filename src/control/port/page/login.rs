@@ -1,6 +1,6 @@
-//! The form that asks for a token, and the cookie for who has one.
+//! The dashboard's login form, which exchanges a token for a session cookie.
 //!
-//! The token is in the body of a request, never in an address.
+//! The token is sent in the request body, never in a URL.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::{Site, assets, page};
 use crate::port::caller::Caller;
 use crate::port::problem;
 
-/// `GET /` without a login, and the response to a wrong token.
+/// Renders the login form, for `GET /` without a login and after a refused token.
 pub(super) fn form(refusal: Option<&str>) -> Response {
     let refusal = refusal.map(|text| format!("<p class=\"bad\" role=\"alert\">{text}</p>"));
     page(assets::LOGIN.replace("<!-- refusal -->", &refusal.unwrap_or_default()))
@@ -33,11 +33,13 @@ pub(super) async fn log_in(State(site): State<Site>, request: Request) -> Respon
         let detail = "the form is incomplete, or too large for a token";
         return problem::response(StatusCode::BAD_REQUEST, "bad_form", detail);
     };
+
     let request = Request::from_parts(head, ());
     if site.access.page_with_tls(&request).is_some() {
         let detail = "the token was sent in clear text: use https://, and replace the token";
         return problem::response(StatusCode::FORBIDDEN, "not_encrypted", detail);
     }
+
     match site.access.log_in(&request, token(&body).trim()) {
         Ok(cookie) if cookie.is_empty() => {
             (StatusCode::SEE_OTHER, [(LOCATION, "./")]).into_response()
@@ -59,7 +61,7 @@ pub(super) async fn log_out(State(site): State<Site>) -> Response {
     (StatusCode::SEE_OTHER, headers).into_response()
 }
 
-/// Who has logged in with a token of their own, and the button that ends it.
+/// Renders the reader's name and the logout button. Empty unless the reader has their own token.
 pub(super) fn session(reader: &Caller) -> String {
     let Caller::Known(identity) = reader else { return String::new() };
     let mut form = Markup(r#"<form method="post" action="logout">"#.to_owned());
@@ -76,5 +78,5 @@ fn token(form: &[u8]) -> String {
 
 /// The largest form: tokens are short.
 const FORM_BYTES: usize = 8 * 1_024;
-/// For the whole form.
+/// The timeout for receiving the whole form.
 const PATIENCE: Duration = Duration::from_secs(10);

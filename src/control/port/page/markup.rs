@@ -4,11 +4,11 @@
 
 use tradewind_model::text::invisible::is_invisible;
 
-/// HTML that grows.
+/// A buffer to which HTML is appended.
 pub(super) struct Markup(pub(super) String);
 
 impl Markup {
-    /// Text, never markup.
+    /// Appends escaped text.
     pub(super) fn text(&mut self, text: &str) {
         for c in text.chars() {
             match c {
@@ -23,14 +23,13 @@ impl Markup {
         }
     }
 
-    /// A paragraph of text.
     pub(super) fn paragraph(&mut self, text: &str) {
         self.0.push_str("<p>");
         self.text(text);
         self.0.push_str("</p>");
     }
 
-    /// A table with a title; nothing without rows.
+    /// Appends a table with a title, unless there are no rows.
     pub(super) fn table(
         &mut self,
         title: &str,
@@ -41,6 +40,7 @@ impl Markup {
         if rows.peek().is_none() {
             return;
         }
+
         self.0.push_str("<h2>");
         self.text(title);
         self.0.push_str("</h2><div class=\"scroll\"><table><tr>");
@@ -48,6 +48,7 @@ impl Markup {
             self.0.push_str("<th scope=\"col\">");
             self.text(head);
         }
+
         for row in rows {
             self.0.push_str("\n<tr>");
             for cell in row {
@@ -56,6 +57,7 @@ impl Markup {
                 self.0.push_str("</bdi>");
             }
         }
+
         self.0.push_str("</table></div>");
     }
 }

@@ -1,9 +1,11 @@
-//! The page that shows people the fleet, on each control port that speaks HTTP.
+//! The dashboard, which every HTTP control port serves.
 //!
-//! `index.html` and its scripts show the document of `GET /v1/fleet` (`events`); `plain` makes tables
-//! of the same document for browsers without JavaScript. `login` takes the cluster's token where the port
-//! has one. Invariant: nothing is loaded from elsewhere, and no script or style is inline; the
-//! policy in each response says so.
+//! `index.html` and its scripts show the document of `GET /v1/fleet`, which `events` serves.
+//! `plain` renders the same document as tables for browsers without JavaScript. `login` asks for a
+//! token if the port requires one.
+//!
+//! Invariant: nothing is loaded from other origins, and no script or style is inline. The content
+//! security policy of each response enforces this.
 
 pub mod assets;
 mod events;
@@ -29,7 +31,7 @@ use super::caller::{Caller, Right};
 use super::problem;
 use crate::wire::fleet::selection::Selection;
 
-/// Gives the document of `GET /v1/fleet` as JSON text.
+/// Builds the document of `GET /v1/fleet` as JSON.
 pub(crate) type FleetDocument = Arc<dyn Fn(&Selection) -> Bytes + Send + Sync>;
 
 #[derive(Clone)]
@@ -38,19 +40,21 @@ struct Site {
     document: FleetDocument,
 }
 
-/// The page's endpoints. They check the Host themselves, and only the fleet needs the token.
+/// Returns the dashboard's routes. They check `Host` themselves, and only the fleet's data requires
+/// a token.
 pub fn router(access: Access, document: FleetDocument) -> Router {
     let site = Site { access, document };
     let guarded = Router::new()
         .route("/v1/fleet", get(events::fleet))
         .route("/v1/fleet/events", get(events::events))
         .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
+
     Router::new()
         .merge(guarded)
         .route("/", get(index))
         .route("/page/{file}", get(assets::file))
         .route("/page/{folder}/{file}", get(assets::file))
-        // The address that is left after a wrong token.
+        // The browser stays on `/login` after a wrong token, so a GET must work too.
         .route("/login", post(login::log_in).get(async || Redirect::to("./")))
         .route("/logout", post(login::log_out))
         .method_not_allowed_fallback(problem::method_not_allowed)
@@ -58,11 +62,13 @@ pub fn router(access: Access, document: FleetDocument) -> Router {
         .with_state(site)
 }
 
+/// Checks the request's host, and adds security headers to the response.
 async fn guard(State(site): State<Site>, request: Request, next: Next) -> Response {
     let mut response = match site.access.check_host(&request) {
         Ok(()) => next.run(request).await,
         Err(problem) => refused(&problem),
     };
+
     for (name, value) in [
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -90,14 +96,17 @@ async fn index(State(site): State<Site>, request: Request) -> Response {
         return Redirect::temporary(&page).into_response();
     }
     let Some(reader) = site.access.reader(&request) else { return login::form(None) };
+
     let document = events::document(&site.document, Selection::default()).await;
     let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
+
     let index = assets::index().replace("data-rights", &rights(&reader));
     let index = index.replace("<!-- session -->", &login::session(&reader));
     page(index.replace("<!-- tables -->", &tables))
 }
 
-/// What the reader may do, for the scripts: buttons that would be refused are not shown.
+/// Renders the reader's rights as HTML attributes, so that the scripts can hide buttons that the
+/// reader may not use.
 fn rights(reader: &Caller) -> String {
     let has_all_hosts = reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty());
     let rights = [
@@ -107,6 +116,7 @@ fn rights(reader: &Caller) -> String {
         ("data-has-all-hosts ", has_all_hosts && reader.has(Right::Write)),
     ];
     let held: String = rights.iter().filter(|(_, has)| *has).map(|(name, _)| *name).collect();
+
     match reader {
         _ if !reader.has(Right::Write) => held,
         Caller::Known(identity) => {
@@ -117,7 +127,7 @@ fn rights(reader: &Caller) -> String {
     }
 }
 
-/// HTML that is not kept: it shows the state at this moment.
+/// Builds an HTML response that must not be cached, because it shows the current state.
 fn page(html: String) -> Response {
     ([(CACHE_CONTROL, "no-store")], Html(html)).into_response()
 }

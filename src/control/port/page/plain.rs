@@ -1,7 +1,7 @@
 //! The fleet's document as HTML tables, for browsers without JavaScript.
 //!
-//! Answers the same questions in the same order as the page. Invariant: text of the document is
-//! escaped (`Markup::text`), and its invisible characters are visible.
+//! The tables have the same topics and order as the dashboard. Invariant: all text from the
+//! document is escaped (`Markup::text`), and its invisible characters are made visible.
 
 use std::fmt::{Display, Write};
 
@@ -11,10 +11,10 @@ use crate::wire::fleet::document::traffic::Figures;
 use crate::wire::fleet::document::{FleetDocument, Source};
 use crate::wire::fleet::refusals::traffic_tone;
 
-/// All tables.
 pub(super) fn tables(document: &FleetDocument) -> String {
     let mut out = Markup(String::with_capacity(8 * 1_024));
     out.0.push_str("<div class=\"plain\">");
+
     let source = &document.source;
     let at = clock(document.at);
     let revision = document.position.revision;
@@ -22,6 +22,7 @@ pub(super) fn tables(document: &FleetDocument) -> String {
         "{} {}, revision {revision}, at {at} UTC, Tradewind {}",
         source.kind, source.name, source.program_version
     ));
+
     health(&mut out, document);
     refusals(&mut out, document);
     regions_out_of_service(&mut out, document);
@@ -35,6 +36,7 @@ pub(super) fn tables(document: &FleetDocument) -> String {
     certificates(&mut out, document);
     relays(&mut out, document);
     sources(&mut out, document);
+
     out.0.push_str("</div>");
     out.0
 }
@@ -44,15 +46,18 @@ fn health(out: &mut Markup, document: &FleetDocument) {
     let figures = figures(&document.traffic);
     let problems = list(&document.problems);
     let worst = problems.first().filter(|_| is_bad).map(|problem| &problem.text);
+
     let _ = write!(out.0, "<p class=\"verdict {}\">", tone(document));
     out.text(worst.unwrap_or(&figures));
     out.0.push_str("</p>");
+
     if is_bad {
         out.paragraph(&figures);
     }
     if let Some(detached) = &document.detached {
         out.paragraph(&format!("This node works without an orchestrator: {detached}."));
     }
+
     let rows = problems.iter().filter(|it| it.part_of.is_none()).map(|problem| {
         let since = problem.since.map(clock).unwrap_or_default();
         let next = problem.next.as_deref().filter(|next| !next.is_empty());
@@ -86,6 +91,7 @@ fn regions_out_of_service(out: &mut Markup, document: &FleetDocument) {
         };
         Some(vec![region.name.clone(), state, rate(region.figures.requests_per_second)])
     });
+
     let heads = ["region", "state", "requests/s that still arrive"];
     out.table("Regions out of service", &heads, rows);
 }
@@ -100,7 +106,7 @@ fn rollouts(out: &mut Markup, document: &FleetDocument) {
     out.table("Rollouts", &heading, rows);
 }
 
-/// `4210 requests/s, 0.02 % failed, 1.50 % refused, p99 38 ms`.
+/// Summarises traffic, such as `4210 requests/s, 0.02 % failed, 1.50 % refused, p99 38 ms`.
 fn figures(traffic: &Figures) -> String {
     match traffic.requests_per_second {
         None => "No traffic figures yet".to_owned(),
@@ -108,6 +114,7 @@ fn figures(traffic: &Figures) -> String {
         Some(rate) => {
             let failed = percent(traffic.failed_share);
             let mut figures = format!("{rate:.0} requests/s, {failed} failed");
+
             if traffic.abandoned_share.is_some() {
                 let _ = write!(figures, ", {} abandoned", percent(traffic.abandoned_share));
             }
@@ -117,6 +124,7 @@ fn figures(traffic: &Figures) -> String {
             if traffic.p99_ms.is_some() {
                 let _ = write!(figures, ", p99 {}", milliseconds(traffic.p99_ms));
             }
+
             figures
         }
     }
@@ -138,6 +146,7 @@ fn traffic(out: &mut Markup, document: &FleetDocument) {
     });
     let heads = ["from", "to target", "share", "latency", "failed", "state"];
     out.table("Where traffic goes", &heads, rows);
+
     let rows = list(&document.distances).iter().map(|distance| {
         vec![distance.from.clone(), distance.to.clone(), milliseconds(distance.rtt_ms)]
     });
@@ -150,6 +159,7 @@ fn changes(out: &mut Markup, document: &FleetDocument) {
             let to = rule.to.map_or("deleted".to_owned(), |to| to.to_string());
             format!("{} {} → {to}", rule.id, rule.from)
         });
+
         let mut reached = format!("{} of {} nodes", change.reached, change.nodes);
         if change.after_ms.is_some() {
             let _ = write!(reached, " after {}", milliseconds(change.after_ms));
@@ -157,6 +167,7 @@ fn changes(out: &mut Markup, document: &FleetDocument) {
         if change.rejected > 0 {
             let _ = write!(reached, ", rejected by {}", change.rejected);
         }
+
         vec![
             clock(change.commit.at),
             rules.collect::<Vec<_>>().join(", "),
@@ -165,6 +176,7 @@ fn changes(out: &mut Markup, document: &FleetDocument) {
             reached,
         ]
     });
+
     let heads = ["time (UTC)", "rules", "author", "message", "active on"];
     out.table("What changed in the last hour", &heads, rows);
 }
@@ -174,7 +186,8 @@ fn nodes(out: &mut Markup, document: &FleetDocument) {
     if total == 0 {
         out.paragraph(&format!("No nodes yet. {}", first_node(&document.source)));
     }
-    // A group has one row of its own, which stands for its healthy nodes.
+
+    // The live nodes of a group are left out, because the group has its own row.
     let listed = list(&document.nodes).iter().filter(|it| it.group.is_none() || it.state != "live");
     let rows = listed.map(|it| {
         cells(&[&it.region, &it.name, &it.state, &it.detail, &it.next, &it.program_version])
@@ -194,6 +207,7 @@ fn first_node(source: &Source) -> String {
         Some("token") => format!("tradewind node --data ./fra1 {identity} --token-file token"),
         _ => format!("tradewind node --data ./fra1 {identity}"),
     };
+
     format!("Start one on the orchestrator's machine: {command}")
 }
 
@@ -217,6 +231,7 @@ fn rules(out: &mut Markup, document: &FleetDocument) {
             _ if named.is_empty() => rule.action.clone(),
             _ => named.join(", "),
         };
+
         vec![
             format!("{} {}", rule.id, rule.version),
             format!("{} {}", rule.hosts.join(", "), rule.paths.join(", ")),
@@ -231,6 +246,7 @@ fn rules(out: &mut Markup, document: &FleetDocument) {
             list(&rule.labels).iter().map(label).collect::<Vec<_>>().join(", "),
         ]
     });
+
     let heads = [
         "rule",
         "matches",
@@ -258,6 +274,7 @@ fn cache(out: &mut Markup, document: &FleetDocument) {
         vec![rule.id.clone(), rate, percent(rule.figures.hit_share), cell(&reason)]
     });
     out.table("Cache", &["rule", "requests/s", "from cache", "not stored"], rows);
+
     let rows = list(&document.purges).iter().map(|purge| {
         let hosts = list(&purge.hosts).join(", ");
         cells(&[&date(purge.at), &hosts, &purge.kind, &purge.value, &purge.author])
@@ -271,6 +288,7 @@ fn certificates(out: &mut Markup, document: &FleetDocument) {
         row.extend([date(it.expires_at), date(it.next_attempt_at)]);
         row
     });
+
     let title = format!("Certificates: {}", cell(&document.certificates_total));
     let heads = ["name", "node", "state", "last error", "expires (UTC)", "next attempt (UTC)"];
     out.table(&title, &heads, rows);
@@ -308,7 +326,7 @@ fn list<T>(all: &[T]) -> &[T] {
     &all[..all.len().min(ROWS)]
 }
 
-/// A text or a number; empty where it is unknown.
+/// Formats an optional value as a table cell, which is empty for `None`.
 fn cell(value: &Option<impl Display>) -> String {
     value.as_ref().map(ToString::to_string).unwrap_or_default()
 }
@@ -329,13 +347,13 @@ fn milliseconds(ms: impl Into<Option<f64>>) -> String {
     ms.into().map_or_else(String::new, |ms| format!("{ms:.0} ms"))
 }
 
-/// The time of day in UTC: the server does not know the reader's time zone.
+/// Formats the time of day in UTC, because the server does not know the reader's time zone.
 fn clock(at: u64) -> String {
     let minutes = at / 60_000;
     format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60)
 }
 
-/// The date and time in UTC; empty where it is unknown.
+/// Formats a date and time in UTC. Returns an empty string for `None`.
 fn date(at: impl Into<Option<u64>>) -> String {
     let Some(at) = at.into() else { return String::new() };
     let seconds = i64::try_from(at / 1_000).unwrap_or_default();
@@ -343,7 +361,7 @@ fn date(at: impl Into<Option<u64>>) -> String {
     rfc_3339.replace('T', " ").chars().take("2000-01-01 00:00".len()).collect()
 }
 
-/// The most rows of one table.
+/// The maximum number of rows in a table.
 const ROWS: usize = 200;
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
-//! Requests between nodes prove that the sender has the cluster's token, and don't carry it.
+//! Signs requests between nodes, so that the sender proves that it has the cluster token without
+//! sending the token.
 //!
-//! HTTP Message Signatures (RFC 9421) with HMAC-SHA256 over the method, the receiver's address, the
-//! path with its query, and the digest of the body (RFC 9530). The key is derived from the token
-//! and a random challenge of the receiver, which `Accept-Signature` tells; each signature has a
-//! nonce that counts once. So a signature is of no use at another node, for another request, or a
-//! second time, and no clocks have to agree. Responses are not signed.
+//! These are HTTP Message Signatures (RFC 9421) with HMAC-SHA256. They cover the method, the
+//! receiver's address, the path with its query, and the digest of the body (RFC 9530). Responses
+//! are not signed.
+//!
+//! The key is derived from the token and from a random challenge, which the receiver sends in
+//! `Accept-Signature`. Each signature has a nonce that is accepted only once. A signature therefore
+//! cannot be replayed, or used at another node or for another request, and clocks need not agree.
 //!
 //! `signer` is the sender's part, `verifier` the receiver's.
 
@@ -27,11 +30,11 @@ words! {
     /// How nodes prove to each other that they have the cluster's token.
     #[derive(Default)]
     pub enum PeerAuth {
-        /// By signatures; by the token itself with peers of releases that know nothing else. Such a
-        /// peer can't be told from an attacker, who receives the token then.
+        /// Uses signatures, but sends the token itself to older peers that do not support them. An
+        /// attacker can pose as such a peer and obtain the token.
         #[default]
         Compatible = "compatible",
-        /// By signatures only: the token is never sent to a peer.
+        /// Uses only signatures, and never sends the token to a peer.
         Signed = "signed",
     }
 }
@@ -50,7 +53,7 @@ impl fmt::Display for PeerAuth {
     }
 }
 
-/// What a signature covers of a request.
+/// The parts of a request that a signature covers.
 struct Covered<'a> {
     method: &'a str,
     /// The receiver's address, as in Host.
@@ -59,7 +62,6 @@ struct Covered<'a> {
     target: &'a str,
     /// The value of Content-Digest.
     digest: &'a str,
-    /// The parameters of the signature.
     parameters: &'a str,
 }
 
@@ -74,7 +76,7 @@ impl Covered<'_> {
     }
 }
 
-/// The key for one challenge.
+/// Derives the signing key for a challenge.
 fn derive_key(token: &hmac::Key, challenge: &str) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(token, challenge.as_bytes()).as_ref())
 }
@@ -84,14 +86,14 @@ fn content_digest(body: &[u8]) -> String {
     format!("sha-256=:{}:", BASE64.encode(digest::digest(&digest::SHA256, body)))
 }
 
-/// The parameters of a signature, or of the request for one where there is no nonce yet.
+/// Formats the signature parameters. `nonce` is `None` for an `Accept-Signature` header.
 fn parameters(challenge: &str, nonce: Option<&str>) -> String {
     let nonce = nonce.map_or_else(String::new, |nonce| format!(";nonce=\"{nonce}\""));
     format!("{COMPONENTS};keyid=\"{challenge}\"{nonce}{ALGORITHM}")
 }
 
-/// Takes `parameters` apart: the challenge, and the nonce if there is one. They have to be written
-/// exactly as this program does.
+/// Parses signature parameters into the challenge and the optional nonce. Accepts only the exact
+/// format that `parameters` writes.
 fn parse_parameters(text: &str) -> Option<(&str, Option<&str>)> {
     let inside = text.strip_prefix(COMPONENTS)?.strip_prefix(";keyid=\"")?;
     let inside = inside.strip_suffix(ALGORITHM)?.strip_suffix('"')?;
@@ -99,6 +101,7 @@ fn parse_parameters(text: &str) -> Option<(&str, Option<&str>)> {
         Some((challenge, nonce)) => (challenge, Some(nonce)),
         None => (inside, None),
     };
+
     let is_word = |word: &str| {
         (1..=64).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
@@ -114,10 +117,9 @@ const COMPONENTS: &str = r#"("@method" "@authority" "@request-target" "content-d
 const ALGORITHM: &str = r#";alg="hmac-sha256";tag="tradewind-peer""#;
 /// The name of the one signature in each header.
 const LABEL: &str = "peer=";
-/// Tells what signatures a port takes.
+/// The response header that describes the signatures that a port accepts.
 pub(crate) const ACCEPT_SIGNATURE: &str = "accept-signature";
 const CONTENT_DIGEST: &str = "content-digest";
-/// Holds the signature itself.
 pub(crate) const SIGNATURE: &str = "signature";
 const SIGNATURE_INPUT: &str = "signature-input";
 

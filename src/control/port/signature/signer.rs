@@ -1,4 +1,4 @@
-//! The sender's part: signs requests, and remembers per peer how it wants to be convinced.
+//! Signs outgoing requests, and remembers which credentials each peer requires.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,7 @@ use super::{
 /// Authenticates requests to peers.
 #[derive(Clone)]
 pub struct Signer {
-    /// None without a token: then nothing is proved.
+    /// The cluster token's secrets. `None` if there is no token, so requests carry no credentials.
     secret: Option<Arc<Secret>>,
     mode: PeerAuth,
     peers: Arc<Mutex<HashMap<PeerAddr, (Credentials, Instant)>>>,
@@ -29,16 +29,17 @@ pub struct Signer {
 
 struct Secret {
     key: hmac::Key,
-    /// The token itself, for peers that only know that.
+    /// The token itself, for peers that do not support signatures.
     bearer: HeaderValue,
 }
 
-/// What convinces a peer.
+/// The credentials that a peer requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
-    /// Not known yet: the request asks for a challenge, and brings no body.
+    /// The peer's requirement is not known yet. The request is sent without its body, to obtain a
+    /// challenge.
     Unknown,
-    /// Nothing is needed.
+    /// The peer requires no credentials.
     Nothing,
     /// A signature for this challenge.
     Signature(String),
@@ -47,7 +48,8 @@ pub enum Credentials {
 }
 
 impl Signer {
-    /// With the value of an `Authorization` header that has the token.
+    /// Creates a signer. `bearer` is the `Authorization` header value that carries the cluster
+    /// token.
     pub fn new(bearer: Option<HeaderValue>, mode: PeerAuth) -> Signer {
         let secret = bearer.map(|bearer| {
             let token = bearer.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
@@ -56,11 +58,12 @@ impl Signer {
         Signer { secret, mode, peers: Arc::default() }
     }
 
-    /// What to send to this peer now.
+    /// Returns the credentials to use for the next request to `peer`.
     pub fn credentials(&self, peer: PeerAddr) -> Credentials {
         if self.secret.is_none() {
             return Credentials::Nothing;
         }
+
         let peers = self.peers.locked();
         match peers.get(&peer) {
             // A peer that wanted the token itself may have been upgraded since.
@@ -74,7 +77,7 @@ impl Signer {
         }
     }
 
-    /// Adds them to a request with this body.
+    /// Adds `credentials` to the headers of a request.
     pub fn apply(
         &self,
         credentials: &Credentials,
@@ -91,6 +94,7 @@ impl Signer {
             }
             Credentials::Signature(challenge) => challenge,
         };
+
         let parameters = parameters(challenge, Some(&random_word()));
         let digest = content_digest(body);
         let covered = Covered {
@@ -100,22 +104,25 @@ impl Signer {
             digest: &digest,
             parameters: &parameters,
         };
+
         let signature = hmac::sign(&derive_key(&secret.key, challenge), covered.base().as_bytes());
         let signature = format!("{LABEL}:{}:", BASE64.encode(signature));
+
         let values = [
             (CONTENT_DIGEST, digest),
             (SIGNATURE_INPUT, format!("{LABEL}{parameters}")),
             (SIGNATURE, signature),
         ];
         for (name, value) in values {
-            // All of it is ASCII that this module wrote.
+            // The conversion cannot fail, because this module writes only ASCII.
             if let Ok(value) = HeaderValue::try_from(value) {
                 headers.insert(name, value);
             }
         }
     }
 
-    /// Learns from a response. Returns whether the request has to be sent again.
+    /// Learns from a response which credentials the peer requires. Returns whether the request must
+    /// be sent again.
     pub fn learn(
         &self,
         peer: PeerAddr,
@@ -126,6 +133,7 @@ impl Signer {
         if self.secret.is_none() {
             return false;
         }
+
         let challenge = headers.get(ACCEPT_SIGNATURE).and_then(|value| {
             let (challenge, _) = parse_parameters(value.to_str().ok()?.strip_prefix(LABEL)?)?;
             Some(Credentials::Signature(challenge.to_owned()))
@@ -147,9 +155,11 @@ impl Signer {
                 return false;
             }
         };
+
         if next == *used {
             return false;
         }
+
         let sends_token = next == Credentials::Token;
         if self.remember(peer, next) && sends_token {
             tracing::warn!(
@@ -158,16 +168,19 @@ impl Signer {
                  its --peer-advertise"
             );
         }
+
         refused || *used == Credentials::Unknown
     }
 
-    /// Returns whether that is new, or was learnt long ago.
+    /// Stores the credentials that `peer` requires. Returns whether they have changed, or the old
+    /// entry had expired.
     fn remember(&self, peer: PeerAddr, credentials: Credentials) -> bool {
         let mut peers = self.peers.locked();
         let known = peers.get(&peer);
         if known.is_some_and(|(known, since)| *known == credentials && since.elapsed() <= RECHECK) {
             return false;
         }
+
         if peers.len() >= PEERS && known.is_none() {
             peers.clear();
         }
@@ -176,7 +189,7 @@ impl Signer {
     }
 }
 
-/// As the HTTP client writes it into Host.
+/// Formats a peer's address as the HTTP client writes it in `Host`.
 fn authority(peer: PeerAddr) -> String {
     match peer.0.port() {
         80 => peer.0.to_string().trim_end_matches(":80").to_owned(),
@@ -184,7 +197,7 @@ fn authority(peer: PeerAddr) -> String {
     }
 }
 
-/// How long a peer is taken for one that wants the token itself, or nothing.
+/// The time after which a peer that required the plain token, or no credentials, is probed again.
 const RECHECK: Duration = Duration::from_secs(600);
-/// Peers that are remembered; beyond that each is asked once more.
+/// The maximum number of remembered peers. At this limit, all peers are forgotten and probed again.
 const PEERS: usize = 1_024;

@@ -1,4 +1,4 @@
-//! The receiver's part: hands out challenges, and checks signatures.
+//! Issues challenges, and verifies the signatures of incoming requests.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ struct Challenge {
     used: HashSet<String>,
 }
 
-/// The digest that a verified signature covers; the body has to have it.
+/// The content digest that a verified signature covers. The request's body must match it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentDigest(String);
 
@@ -58,21 +58,23 @@ impl Verifier {
             challenges.swap(0, 1);
             challenges[0] = Challenge::new(&self.token);
         }
+
         let value = format!("{LABEL}{}", parameters(&challenges[0].word, None));
         HeaderValue::try_from(value).ok()
     }
 
-    /// The same for the response to a request that was signed for an older challenge.
+    /// Returns the value of `Accept-Signature` if the request was signed for an older challenge.
     pub(crate) fn next_challenge(&self, request: &HeaderMap) -> Option<HeaderValue> {
         let input = only(request, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
         let (used, _) = parse_parameters(input)?;
+
         let next = self.accept_signature()?;
         let is_same = next.to_str().is_ok_and(|next| next.contains(used));
         (!is_same).then_some(next)
     }
 
-    /// Checks a request that was sent to one of these addresses. None where it has no signature
-    /// that counts here and now.
+    /// Verifies the signature of a request. Returns `None` unless the signature is valid, unused,
+    /// and made for one of the `own` addresses.
     pub(crate) fn verify<B>(
         &self,
         request: &Request<B>,
@@ -85,10 +87,12 @@ impl Verifier {
         let signature = only(headers, SIGNATURE)?.strip_prefix(LABEL)?;
         let signature = BASE64.decode(signature.strip_prefix(':')?.strip_suffix(':')?).ok()?;
         let digest = only(headers, CONTENT_DIGEST)?;
+
         let authority = only(headers, HOST.as_str())?;
         if !names_own(authority, own) {
             return None;
         }
+
         let covered = Covered {
             method: request.method().as_str(),
             authority,
@@ -96,9 +100,11 @@ impl Verifier {
             digest,
             parameters,
         };
+
         let mut challenges = self.challenges.locked();
         let challenge = challenges.iter_mut().find(|known| known.word == challenge)?;
         hmac::verify(&challenge.key, covered.base().as_bytes(), &signature).ok()?;
+
         // Only senders with the token get here, so others can't fill the set.
         let is_new = challenge.used.len() < 2 * NONCES && challenge.used.insert(nonce.to_owned());
         is_new.then(|| ContentDigest(digest.to_owned()))
@@ -113,7 +119,7 @@ impl Challenge {
     }
 }
 
-/// The value of a header that is there exactly once.
+/// Returns the value of a header if the header occurs exactly once.
 fn only<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
@@ -129,7 +135,7 @@ pub(crate) fn names_own(authority: &str, own: &[SocketAddr]) -> bool {
     at.is_ok_and(|at| own.iter().any(|own| plain(*own) == plain(at)))
 }
 
-/// After that there is a new challenge; the one before it still counts.
+/// The time after which a challenge is replaced. The previous challenge stays valid.
 const LIFETIME: Duration = Duration::from_secs(600);
-/// Signatures for one challenge until there is a new one: 100 a second.
+/// The number of signatures after which a challenge is replaced early. It allows for 100 a second.
 const NONCES: usize = 60_000;

@@ -1,4 +1,5 @@
-//! The labels of a rule in the fleet document that show its levels and its sticky cookie.
+//! The labels in the fleet document that describe a rule's standby targets, region preferences and
+//! sticky cookie.
 
 use tradewind_engine::problems::level_problems::standbys_in_use;
 use tradewind_engine::traffic::overview::Overview;
@@ -9,12 +10,13 @@ use tradewind_model::text::plural::plural;
 
 use super::document::rules::Label;
 
-/// Entries of `balance.regions` that get a label, and names that a label lists.
+/// The maximum number of `balance.regions` entries that get a label, and of names in one label.
 const MAX_LISTED: usize = 4;
 
-/// The labels, each with a text for people; none for a rule without these settings.
+/// Builds a human-readable label for each of the rule's balancing settings.
 pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Label> {
     let mut labels = Vec::new();
+
     let used = || rule.targets().iter().filter(|target| target.weight > 0);
     let first = used().map(|target| target.priority).min();
     let standbys = used().filter(|target| Some(target.priority) > first).count();
@@ -24,21 +26,25 @@ pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Label
         let text = format!("{}, {state} in use", plural(standbys, "standby target"));
         labels.push(Label::with_text("standby", text, in_use > 0));
     }
+
     for entry in rule.region_preferences().iter().take(MAX_LISTED) {
         let is_only = rule.region_preferences().len() == 1;
         labels.push(Label::with_text("regions", describe(entry, is_only, rule), false));
     }
+
     if let Some(sticky) = rule.sticky() {
         labels.push(Label::with_text("sticky", format!("sticky cookie {}", sticky.cookie), false));
     }
+
     let leaving = used().filter(|target| target.leaving).count();
     if leaving > 0 {
         labels.push(Label::with_text("leaving", plural(leaving, "leaving target"), false));
     }
+
     labels
 }
 
-/// `nodes in fra, ams use own, then fra, ams; never iad`.
+/// Describes a region preference, such as `nodes in fra, ams use own, then fra, ams; never iad`.
 fn describe(entry: &RegionPreference, is_only: bool, rule: &Rule) -> String {
     let nodes = match (entry.from.is_empty(), is_only) {
         (true, true) => "nodes".to_owned(),
@@ -47,6 +53,7 @@ fn describe(entry: &RegionPreference, is_only: bool, rule: &Rule) -> String {
     };
     let step = |step: &Vec<RegionName>| list(step.iter().map(RegionName::as_str).collect());
     let steps: Vec<String> = entry.steps.iter().map(step).collect();
+
     let is_left_out = |region: &&str| {
         let allows = |node: &str| entry.step(node, region).is_some();
         if entry.from.is_empty() {
@@ -60,6 +67,7 @@ fn describe(entry: &RegionPreference, is_only: bool, rule: &Rule) -> String {
         regions.map(|it| if it.is_empty() { "targets without a region" } else { it }).collect();
     never.sort_unstable();
     never.dedup();
+
     let never = if never.is_empty() { String::new() } else { format!("; never {}", list(never)) };
     format!("{nodes} use {}{never}", steps.join(", then "))
 }

@@ -12,10 +12,10 @@ use super::document::rules::Label;
 use super::document::traffic::{Cache, CacheFigures, CachedRule, Unstored};
 use super::figures::{rate, rounded_share};
 
-/// Rules that are listed.
 const RULES_MAX: usize = 100;
 
-/// None if no node uses its cache. `seconds` is the time that the recent figures cover.
+/// Summarises the caches of all nodes, or returns `None` if no node uses its cache. `seconds` is
+/// the time that the recent figures cover.
 pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option<Cache> {
     let sums = traffic.recent_cache(now);
     let mut size = CacheSize::default();
@@ -23,6 +23,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
     if sums.total.total() == 0 && size.entries == 0 {
         return None;
     }
+
     let mut rules: Vec<_> = sums.rules.iter().collect();
     rules.sort_by_key(|(_, rule)| Reverse((rule.requests.hidden_failures, rule.requests.total())));
     let rules = rules.into_iter().take(RULES_MAX).map(|(id, rule)| CachedRule {
@@ -33,6 +34,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
             share: part(count, &rule.requests),
         }),
     });
+
     let CacheSize { bytes, limit_bytes, entries } = size;
     let figures = figures(&sums.total, seconds);
     Some(Cache { figures, rules: rules.collect(), bytes, limit_bytes, entries })
@@ -44,6 +46,7 @@ pub(super) fn label(rule: &Rule) -> Option<Label> {
         let (filter, conditions) = filter.parts();
         Some((!filter.settings::<CacheFilter>()?.off, conditions.is_empty()))
     });
+
     let text = match caches.collect::<Vec<_>>()[..] {
         [] => return None,
         [(true, true)] => "cache",

@@ -89,7 +89,7 @@ pub struct FleetDocument {
     pub maintenance: Option<Vec<String>>,
 }
 
-/// A document as a node passes it on: the fields that the node replaces, and all others unread.
+/// The fleet document as a node forwards it. Only the fields that the node replaces are parsed.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ForwardedDocument {

@@ -13,10 +13,11 @@ use super::document::changes::Change;
 use super::document::nodes::NodeEntry;
 use super::selection::Selection;
 
-/// What a document is made from.
+/// The inputs of a fleet document.
 pub struct FleetFacts<'a> {
     pub source: Source,
-    /// It is applied to `nodes` here, and has been applied to `rules` before.
+    /// The reader's selection. The writer applies it to `nodes`, whereas `rules` is already
+    /// filtered.
     pub selection: &'a Selection,
     pub cluster: String,
     pub position: Position,
@@ -25,31 +26,32 @@ pub struct FleetFacts<'a> {
     pub wall: WallTime,
     pub traffic: &'a FleetTraffic,
     pub overview: &'a Overview,
-    /// The rules to list; also those that the overview was made with.
+    /// The rules to list. `overview` was computed from the same rules.
     pub rules: &'a Rules,
     pub rules_total: usize,
     /// Rules that never match, each with the one that takes its requests.
     pub never_matching: &'a [(RuleId, RuleId)],
     pub problems: &'a [Finding],
-    /// Without `condition` and what follows from their traffic and their links.
+    /// The nodes, still without `condition` and the fields that derive from their traffic and
+    /// links.
     pub nodes: Vec<NodeEntry>,
     pub changes: Vec<Change>,
 }
 
 words! {
-    /// From where a node gets new rules.
+    /// The source from which a node receives new rules.
     pub enum Feed {
-        /// From an orchestrator.
+        /// The node follows an orchestrator's stream.
         Stream = "stream",
-        /// From other nodes, because its stream lags or has failed.
+        /// The node receives rules from other nodes, because its stream lags or has failed.
         Neighbour = "neighbour",
-        /// From nowhere.
+        /// The node receives no new rules.
         None = "none",
     }
 }
 
 impl FleetFacts<'_> {
-    /// Milliseconds since 1970.
+    /// Converts a moment to milliseconds since 1970.
     pub(super) fn wall_at(&self, moment: Moment) -> u64 {
         self.wall.0.saturating_sub(millis(self.now.since(moment)))
     }

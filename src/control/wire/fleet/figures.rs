@@ -10,11 +10,12 @@ use tradewind_model::reports::tunnels::Tunnels;
 use super::document::traffic::{Figures, PassedConnections};
 use super::facts::FleetFacts;
 
-/// Fewer failures get no colour.
+/// The minimum number of failures for an entry to be highlighted as failing.
 const MIN_FAILURES: u64 = 6;
 const FAILING_SHARE: f64 = 0.01;
 
-/// The figures of the answered and the abandoned requests of `seconds`, without their refusals.
+/// Computes the figures for the answered and abandoned requests of a window of `seconds`. The
+/// refused and rejected shares are left unset.
 pub(super) fn figures(
     requests: Requests,
     abandoned: u64,
@@ -23,6 +24,7 @@ pub(super) fn figures(
 ) -> Figures {
     let all = requests.answered.saturating_add(abandoned);
     let part = |count| rounded_share(count, all);
+
     Figures {
         traffic_unknown: false,
         requests_per_second: Some(rate(all, seconds)),
@@ -36,7 +38,8 @@ pub(super) fn figures(
     }
 }
 
-/// The connections that the listed rules pass through, added up by their rule or by their target.
+/// Sums the passthrough connections of the listed rules by `key`, which is their rule or their
+/// target.
 pub(super) fn connections<'a, K: Ord>(
     facts: &FleetFacts<'a>,
     key: impl Fn(&'a Tunnels) -> K,
@@ -56,7 +59,8 @@ pub(super) fn is_failing(failed: u64, all: u64) -> bool {
     failed >= MIN_FAILURES && share(failed, all) >= FAILING_SHARE
 }
 
-/// At most 1, although a stream may fail long after it was counted.
+/// Returns `count / all`, rounded. The share is capped at 1, because a stream may fail long after
+/// it was counted.
 pub(super) fn rounded_share(count: u64, all: u64) -> f64 {
     rounded(share(count, all).min(1.0), 1e5)
 }
@@ -75,7 +79,7 @@ pub(super) fn rate(count: u64, seconds: f64) -> f64 {
     rounded(count as f64 / seconds.max(0.1), 100.0)
 }
 
-/// Without digits that say nothing.
+/// Rounds `value` to a multiple of `1 / parts`.
 pub(super) fn rounded(value: f64, parts: f64) -> f64 {
     (value * parts).round() / parts
 }

@@ -11,10 +11,10 @@ use super::facts::FleetFacts;
 use super::figures::{quantile_ms, rate, rounded};
 use super::{cache, refusals};
 
-/// A chart needs no more points than these.
+/// The maximum number of points in a chart.
 const MAX_POINTS: u32 = 180;
 
-/// What the selection asks for; `null` where nothing was reported.
+/// Builds the history that the selection asks for. Steps without reports are `null`.
 pub(super) fn history(facts: &FleetFacts<'_>) -> History {
     let elapsed = millis(facts.now.since(Moment::START));
     let history = match facts.selection.timeline() {
@@ -31,6 +31,7 @@ fn of_fleet(facts: &FleetFacts<'_>) -> History {
         hour.iter().map(|step| step.and_then(|step| of(&step.requests, &step.latencies))).collect()
     };
     let details = facts.traffic.detailed_hour(facts.now);
+
     let mut history = History {
         step_ms: millis(STEP),
         requests_per_second: series(&|requests, _| Some(rate(requests.answered, seconds))),
@@ -46,21 +47,24 @@ fn of_fleet(facts: &FleetFacts<'_>) -> History {
             .collect(),
         ..History::default()
     };
+
     refusals::add_history(&mut history, &facts.traffic.refusal_hour(facts.now));
     history
 }
 
-/// The last `steps` steps before the step `end`.
+/// Builds the history of a rule or node for the `steps` steps before the step `end`.
 fn of_subject(facts: &FleetFacts<'_>, subject: &Subject, steps: u32, end: u64) -> History {
     let length = steps.div_ceil(MAX_POINTS);
     let end = u32::try_from(end).unwrap_or(u32::MAX);
     let intervals = facts.traffic.series(subject, end, length, steps / length);
+
     let series = |parts: f64, of: &dyn Fn(&Interval) -> Option<f32>| -> Vec<Option<f64>> {
         intervals.iter().map(|it| Some(rounded(of(it.as_ref()?)?.into(), parts))).collect()
     };
     let measured = |ms: f32| (ms > 0.0).then_some(ms);
     let by_outcome = ChartOutcome::ALL
         .map(|outcome| (outcome.as_str().to_owned(), series(1e3, &|it| Some(it.rate(outcome)))));
+
     History {
         step_ms: millis(STEP * length),
         requests_per_second: series(1e3, &|it| Some(it.total_rate())),

@@ -16,7 +16,7 @@ use super::document::FleetDocument;
 use super::document::inventory::{CertificateEntry, RelayEntry, SyncEntry};
 use super::document::rules::Tls;
 
-/// What these keys are made from.
+/// The inputs for the keys `sources`, `certificates`, `relays` and `rules[].tls`.
 pub struct Inventory<'a> {
     pub sources: &'a [SourceStatus],
     pub certificates: &'a CertificateStates,
@@ -30,17 +30,20 @@ pub struct Inventory<'a> {
 }
 
 impl Inventory<'_> {
-    /// Adds the keys to a fleet document.
+    /// Adds the sync sources, relays and certificates to a fleet document.
     pub fn add_to(&self, document: &mut FleetDocument) {
         let sources = self.sources.iter().take(MAX_ROWS);
         document.sources = Some(sources.map(|status| self.source(status)).collect());
         document.sources_total = Some(self.sources.len());
+
         document.relays = Some(self.relays.iter().take(MAX_ROWS).map(relay).collect());
         document.relays_total = Some(self.relays.len());
+
         let certificates = self.certificates.worst_first();
         document.certificates_total = Some(certificates.len());
         document.certificates =
             Some(certificates.into_iter().take(MAX_ROWS).map(certificate).collect());
+
         for row in &mut document.rules {
             row.tls = self.tls(&row.id);
         }
@@ -96,6 +99,7 @@ fn count_rules(ledger: &Ledger, prefix: &str) -> usize {
     let mut before = prefix.to_owned();
     before.pop();
     let before = before.trim_end_matches(['-', '.', '_']);
+
     let records = ledger.records_from(before, "").skip_while(|it| it.id.as_str() < prefix);
     let names = records.map_while(|it| Some((it.id.as_str().strip_prefix(prefix)?, it)));
     names.filter(|(name, record)| record.is_live_rule() && !name.starts_with(MARKER)).count()

@@ -13,11 +13,11 @@ use tradewind_model::protocol::report_details::Sighting;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 
-/// Which rows of the fleet table are asked for.
+/// The requested page of the node list.
 pub struct NodePage {
-    /// The last node of the page before.
+    /// The last node of the previous page.
     after: Option<NodeId>,
-    /// As many at most; none for a caller that does not know pages.
+    /// The maximum number of rows. `None` for a caller that does not use paging.
     size: Option<usize>,
 }
 
@@ -25,7 +25,6 @@ impl NodePage {
     /// All nodes at once.
     pub const ALL: NodePage = NodePage { after: None, size: None };
 
-    /// Whether no page came before it.
     pub fn is_first(&self) -> bool {
         self.after.is_none()
     }
@@ -48,6 +47,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
     let now = seen.now;
     let condition = node_state(follower, seen);
     let fed = seen.fed(follower, condition.state);
+
     proto::NodeStatus {
         fed_by: fed.map(|fed| fed.by.to_string()).unwrap_or_default(),
         sighting: fed
@@ -85,7 +85,8 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
     }
 }
 
-/// Rows of the fleet table, and where the next page begins; empty where there is none.
+/// Returns one page of the node list and the token of the next page. The token is empty on the last
+/// page.
 pub fn node_rows(
     followers: &Followers,
     page: &NodePage,
@@ -95,6 +96,7 @@ pub fn node_rows(
         let rows = followers.iter().map(|follower| node_status(follower, seen));
         return (shortened(rows.collect()), String::new());
     };
+
     let (mut rows, mut bytes): (Vec<proto::NodeStatus>, _) = (Vec::new(), 0);
     let mut left = followers.after(page.after.as_ref());
     while rows.len() < size && bytes < PAGE_BYTES {
@@ -103,16 +105,19 @@ pub fn node_rows(
         bytes += row.encoded_len();
         rows.push(row);
     }
+
     let last = rows.last().filter(|_| left.next().is_some());
     let token = last.map_or_else(String::new, |row| row.node.clone());
     (rows, token)
 }
 
-/// All rows, without their longer texts where many clients would refuse the message for its size.
+/// Drops the longer texts from the rows if the message would otherwise be too large for many
+/// clients.
 fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
     if rows.iter().map(Message::encoded_len).sum::<usize>() < ALL_BYTES {
         return rows;
     }
+
     for row in &mut rows {
         row.labels.clear();
         row.traffic_addresses.clear();
@@ -124,19 +129,21 @@ fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
     rows
 }
 
-/// How far a commit has come: every connected node has it in force, rejects some of it, or waits.
+/// Reports how far a commit has propagated. Each connected node has activated the commit, rejects
+/// part of it, or is still waiting for it.
 pub fn propagation_response(
     followers: &Followers,
     is_meant: impl Fn(&RejectedRule) -> bool,
     position: Position,
     seen: &Observation,
 ) -> proto::GetPropagationResponse {
-    // Nothing waits for a node that its group has lost.
+    // A commit is not expected to reach the lost nodes of a group.
     let is_expected = |node: &&Follower| {
         node.hello.group().is_none() || !seen.has_lost(node, node_state(node, seen).state)
     };
     let (connected, gone): (Vec<&Follower>, Vec<&Follower>) =
         followers.iter().filter(is_expected).partition(|node| node.confirms_commits(seen.now));
+
     let unconfirmed = followers.iter().filter_map(|node| node.fed(seen.now));
     let unconfirmed = unconfirmed.filter(|fed| {
         let reported = followers.propagation.active(&fed.sighting.node);
@@ -161,6 +168,7 @@ pub fn propagation_response(
     let Spread { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
     let waiting = willing.iter().filter(|node| reached.binary_search(node).is_err());
     let waiting: Vec<String> = waiting.map(ToString::to_string).collect();
+
     proto::GetPropagationResponse {
         position: Some((&position).into()),
         connected: count(connected.len()),
@@ -187,11 +195,12 @@ fn count(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// Rows on one page at most.
+/// The maximum number of rows on a page.
 const PAGE_ROWS: usize = 1_000;
-/// A page ends after so many bytes; a row is far smaller.
+/// The size at which a page ends. A single row is far smaller.
 const PAGE_BYTES: usize = 2 << 20;
-/// All rows in one message stay below 4 MiB, which is the limit of most gRPC clients.
+/// The size from which an unpaged list is shortened, to stay below the 4 MiB limit of most gRPC
+/// clients.
 const ALL_BYTES: usize = 7 << 19;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! What is known about the fleet, as the document of `GET /v1/fleet` and as gRPC `messages`.
 //!
-//! `document` has the types that writers and readers share. `writer` makes a document from `facts`,
-//! and each of the other files fills in one part of it. A `selection` asks for one list of it, and
-//! `region_drain` reads from it whether a region may be drained.
+//! `document` has the types that writers and readers share. `writer` builds a document from
+//! `facts`, and most other files fill in one part of the document. A `selection` requests a single
+//! list, and `region_drain` decides from the document whether a region may be drained.
 
 pub mod document;
 pub mod facts;

@@ -18,12 +18,13 @@ use super::refusals;
 /// The dashboard draws the nodes of a region one by one up to this number (`picture.js`).
 const MAX_SMALL_REGION: usize = 12;
 
-/// The nodes that are listed, and how many the selection includes.
+/// Returns the nodes to list, and the total number of nodes that match the selection.
 pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<NodeEntry>, usize) {
     let traffic: BTreeMap<&str, _> =
         facts.traffic.nodes(facts.now).map(|(node, it)| (node.as_str(), it)).collect();
     let small = regions.iter().filter(|region| region.nodes <= MAX_SMALL_REGION);
     let small: BTreeSet<&String> = small.map(|region| &region.name).collect();
+
     let is_selected =
         |row: &&NodeEntry| facts.selection.includes(row.name.as_str(), || search_text(row));
     let mut rows: Vec<&NodeEntry> = facts.nodes.iter().filter(is_selected).collect();
@@ -31,11 +32,13 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
         let is_in_large_region = !small.contains(&row.region);
         (!row.needs_attention, row.state == "live", is_in_large_region, &row.region, &row.name)
     });
+
     let entries = rows.iter().map(|row| {
         let is_there =
             !matches!(&*row.state, "gone" | "shut_down" | "unknown") || row.fed_by.is_some();
         let heard = traffic.get(&*row.name).filter(|_| is_there);
         let names = || neighbours(row).iter().map(|link| link.name.clone()).collect();
+
         NodeEntry {
             requests_per_second: heard
                 .map(|it| rate(it.requests.answered, it.window.as_secs_f64())),
@@ -49,6 +52,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
             ..NodeEntry::clone(row)
         }
     });
+
     (facts.selection.first_nodes(entries), rows.len())
 }
 
@@ -61,14 +65,16 @@ fn condition(row: &NodeEntry) -> &str {
     }
 }
 
-/// The brackets let a search select exactly one region.
+/// Returns the text that a search for nodes matches. The region is in brackets, so that a search
+/// can select exactly one region.
 fn search_text(row: &NodeEntry) -> String {
     let NodeEntry { name, region, program_version, .. } = row;
     let group = row.group.as_deref().unwrap_or_default();
     format!("{name} [{region}] {group} {} {program_version}", condition(row)).to_lowercase()
 }
 
-/// A node that has stopped keeps its last report, but not its neighbours.
+/// Returns the neighbours that a node has reported. A stopped node has none, although its last
+/// report is kept.
 fn neighbours(row: &NodeEntry) -> &[NeighbourLink] {
     match &row.reported_links {
         Some((_, links)) if row.feed.as_deref() != Some(Feed::None.as_str()) => &links.neighbours,
@@ -78,6 +84,7 @@ fn neighbours(row: &NodeEntry) -> &[NeighbourLink] {
 
 fn links(row: &NodeEntry, facts: &FleetFacts<'_>) -> Option<Links> {
     let (at, links) = row.reported_links.as_ref()?;
+
     let neighbours = links.neighbours.iter().map(|link| {
         let known = facts.nodes.iter().find(|other| other.name.as_str() == link.name);
         NeighbourEntry {
@@ -88,6 +95,7 @@ fn links(row: &NodeEntry, facts: &FleetFacts<'_>) -> Option<Links> {
             condition: known.map(|other| condition(other).to_owned()),
         }
     });
+
     let targets = links.targets.iter().map(|link| LatencyEntry {
         url: link.url.clone(),
         latency_ms: rounded_ms(link.latency),
@@ -95,6 +103,7 @@ fn links(row: &NodeEntry, facts: &FleetFacts<'_>) -> Option<Links> {
         source: link.source.clone(),
         handicap: link.handicap.clone(),
     });
+
     Some(Links {
         at: facts.wall_at(*at),
         neighbours: neighbours.collect(),
@@ -116,6 +125,7 @@ pub(super) fn regions(
 ) -> Vec<RegionEntry> {
     let region_of: BTreeMap<&str, &String> =
         facts.nodes.iter().map(|node| (node.name.as_str(), &node.region)).collect();
+
     let mut regions: BTreeMap<&str, RegionEntry> = BTreeMap::new();
     for node in &facts.nodes {
         let region = regions.entry(&node.region).or_default();
@@ -127,9 +137,11 @@ pub(super) fn regions(
             *region.links.entry((*other).clone()).or_default() += 1;
         }
     }
+
     let known = &facts.overview.regions;
     let reporting: BTreeSet<&str> =
         facts.traffic.nodes(facts.now).map(|(_, it)| it.region.as_str()).collect();
+
     let listed = regions.into_iter().map(|(name, region)| {
         let (requests, latencies) = known.get(name).cloned().unwrap_or_default();
         let mut figures =
@@ -142,7 +154,7 @@ pub(super) fn regions(
     listed.collect()
 }
 
-/// The shortest round trip between each two regions.
+/// Returns the shortest round-trip time for each pair of regions.
 pub(super) fn distances(traffic: &FleetTraffic, now: Moment) -> Vec<Distance> {
     let mut shortest: BTreeMap<(&str, &str), Duration> = BTreeMap::new();
     for (_, node) in traffic.nodes(now).filter(|(_, node)| !node.region.is_empty()) {
@@ -151,6 +163,7 @@ pub(super) fn distances(traffic: &FleetTraffic, now: Moment) -> Vec<Distance> {
             *held = (*held).min(*rtt);
         }
     }
+
     let listed = shortest.into_iter().map(|((from, to), rtt)| Distance {
         from: from.to_owned(),
         to: to.to_owned(),
@@ -166,6 +179,7 @@ pub(super) fn detours(facts: &FleetFacts<'_>) -> Vec<Detour> {
         facts.traffic.nodes(facts.now).map(|(node, _)| node.as_str()).collect();
     let running = facts.nodes.iter().filter(|node| reporting.contains(&*node.name));
     let links = running.filter_map(|node| Some((&*node.region, &*node.reported_links.as_ref()?.1)));
+
     let detour = |((from, to), link): ((&str, &str), &DetourLink)| Detour {
         from: from.to_owned(),
         to: to.to_owned(),

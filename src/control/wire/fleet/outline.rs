@@ -1,8 +1,8 @@
-//! What a node keeps of the fleet's document while nobody reads it: the changes and the list of nodes. It
-//! shows them when it has lost its orchestrator.
+//! The outline of the fleet document: its changes and its list of nodes. A node keeps the outline
+//! even while nobody reads the document, and shows it after losing its orchestrator.
 //!
-//! Nodes ask by metadata of `GetFleet`. An orchestrator up to 0.4.0 ignores that and sends the whole
-//! document, which can be read as an outline, too.
+//! Nodes request the outline through the metadata of `GetFleet`. Orchestrators up to 0.4.0 ignore
+//! that metadata and send the whole document, which also parses as an outline.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ pub enum Wanted {
     Outline(Hashes),
 }
 
-/// Of the changes, and of the nodes.
+/// The hash of an outline's changes, and the hash of its nodes.
 pub type Hashes = [u32; 2];
 
-/// A part is missing if the receiver has it already.
+/// The changes and nodes of the fleet document. A part is `None` if the receiver already has it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outline {
@@ -73,6 +73,7 @@ impl Outline {
             let [a, b, c, d, ..] = *blake3::hash(part.to_string().as_bytes()).as_bytes();
             u32::from_le_bytes([a, b, c, d])
         };
+
         Outline {
             hashes: [&changes, &json!(nodes)].map(hash),
             changes: Some(changes),
@@ -80,7 +81,7 @@ impl Outline {
         }
     }
 
-    /// What a node with these hashes lacks.
+    /// Returns the parts of the outline that a node with these hashes lacks.
     pub fn beyond(&self, [changes, nodes]: Hashes) -> Outline {
         Outline {
             changes: self.changes.as_ref().filter(|_| changes != self.hashes[0]).cloned(),
@@ -89,7 +90,7 @@ impl Outline {
         }
     }
 
-    /// Takes the parts that a response of `GetFleet` has.
+    /// Replaces the parts that a `GetFleet` response contains, and keeps the others.
     pub fn update(&mut self, response: &str) {
         let Ok(Outline { changes, nodes, hashes }) = serde_json::from_str(response) else { return };
         *self = Outline {

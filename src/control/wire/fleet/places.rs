@@ -13,10 +13,11 @@ use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::figures::{figures, rounded_share};
 
-/// The nodes that are listed besides the regions.
+/// The maximum number of nodes that are listed after the regions.
 const MAX_NODES: usize = 50;
 
-/// All regions, and then the nodes with the most failures, or else the most unsuccessful requests.
+/// Lists a rule's figures for all regions, and then for the worst nodes. Nodes are ranked by
+/// failures, then by all unsuccessful requests.
 pub(super) fn origins(id: &RuleId, facts: &FleetFacts<'_>, seconds: f64) -> Vec<Origin> {
     let by_node = facts.traffic.recent_origins(id, facts.now);
     let mut regions: BTreeMap<&str, Outcomes> = BTreeMap::new();
@@ -26,6 +27,7 @@ pub(super) fn origins(id: &RuleId, facts: &FleetFacts<'_>, seconds: f64) -> Vec<
         regions.entry(&traffic.region).or_default().add(outcomes);
         nodes.push((node, &traffic.region, outcomes));
     }
+
     nodes.sort_by_key(|(.., it)| Reverse((it[Symptom::Failed], it.symptoms.iter().sum::<u64>())));
     let regions = regions.iter().map(|(region, sums)| origin(None, region, sums, seconds));
     let nodes = nodes.iter().map(|(node, region, own)| origin(Some(node), region, own, seconds));
@@ -42,7 +44,8 @@ fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64
     Origin { region: region.to_owned(), node: node.map(NodeId::to_string), figures }
 }
 
-/// Those that most nodes have found come first.
+/// Lists what a rule's bad requests have in common. For each outcome, the traits that most nodes
+/// report come first.
 pub(super) fn traits(id: &RuleId, facts: &FleetFacts<'_>) -> Vec<Trait> {
     let mut votes: BTreeMap<_, usize> = BTreeMap::new();
     for place in facts
@@ -52,6 +55,7 @@ pub(super) fn traits(id: &RuleId, facts: &FleetFacts<'_>) -> Vec<Trait> {
     {
         *votes.entry((place.symptom, place.dimension, &place.value)).or_default() += 1;
     }
+
     let mut votes = Vec::from_iter(votes);
     votes.sort_by_key(|((symptom, ..), nodes)| (*symptom, Reverse(*nodes)));
     let traits = votes.into_iter().map(|((symptom, dimension, value), _)| Trait {

@@ -1,4 +1,4 @@
-//! Pools and `home` in the rows of rules in the fleet's document.
+//! The keys `home`, `pool` and `pools` of a rule in the fleet document.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,13 @@ use tradewind_model::rule::{Action, Rule, TargetAddress};
 
 use super::document::rules::{PoolEntry, PoolSource, RuleEntry};
 
-/// Rules that are listed for one pool.
+/// The maximum number of contributing rules that are listed for a pool.
 const MAX_SOURCES: usize = 16;
-/// Targets that are named for one of these rules.
+/// The maximum number of targets that are listed for each contributing rule.
 const MAX_URLS: usize = 8;
 
-/// Adds `home`, `pool` for a rule that adds to one, and `pools` for a joined rule that uses some.
+/// Sets a row's `home`, its `pool` if the rule adds to a pool, and its `pools` if the rule has been
+/// joined with pools.
 pub(super) fn add_to_row(row: &mut RuleEntry, rule: &Rule) {
     row.home = rule.home.as_ref().map(|home| home.region.to_string());
     if let Action::Pool(pool) = &rule.action {
@@ -25,7 +26,7 @@ pub(super) fn add_to_row(row: &mut RuleEntry, rule: &Rule) {
     }
 }
 
-/// The targets that a rule has from one pool, by the rule that added them.
+/// Lists the targets that a rule takes from one pool, grouped by the rule that added them.
 fn used_pool(rule: &Rule, name: &PoolName) -> PoolEntry {
     let mut sources: BTreeMap<&RuleId, Vec<&TargetAddress>> = BTreeMap::new();
     for (index, target) in rule.targets().iter().enumerate() {
@@ -33,6 +34,7 @@ fn used_pool(rule: &Rule, name: &PoolName) -> PoolEntry {
             sources.entry(added_by).or_default().push(&target.address);
         }
     }
+
     let total: usize = sources.values().map(Vec::len).sum();
     let source = |(id, addresses): (&RuleId, Vec<&TargetAddress>)| {
         let urls: Vec<String> = addresses.iter().take(MAX_URLS).map(ToString::to_string).collect();

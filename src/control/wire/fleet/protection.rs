@@ -32,7 +32,7 @@ const MAX_FILTERS: usize = 100;
 #[derive(Default)]
 pub struct SiteSummary {
     index: SiteIndex,
-    /// The sites by the host patterns for which they are the oldest one at some node.
+    /// Indexes each site only under the host patterns for which it is the oldest site at some node.
     oldest: SiteIndex,
     sites: BTreeMap<RuleId, Site>,
 }
@@ -44,8 +44,8 @@ struct Site {
 }
 
 impl SiteSummary {
-    /// Summarizes these sites, each with the time of its creation. `rules` are all that sites can affect; they
-    /// are read only if there is a site.
+    /// Summarises `sites`, which come with their creation times. `rules` lists all rules that a
+    /// site can affect, and is only read if there is a site.
     pub fn new<'r>(
         sites: impl Iterator<Item = (WallTime, &'r RuleId, &'r Rule)>,
         rules: impl Iterator<Item = impl Borrow<(Scope, Ports)>>,
@@ -54,14 +54,18 @@ impl SiteSummary {
         if listed.is_empty() {
             return SiteSummary::default();
         }
+
         listed.sort_by_key(|(created, id, site)| (Ports::of(site) == Ports::Every, *created, *id));
         let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of(site)));
         let index = SiteIndex::new(scopes());
         let oldest = oldest_sites(scopes().zip(listed.iter().map(|(.., site)| Ports::of(site))));
+
         let site =
             |rule: &Rule| Site { rule: rule.clone(), ports: Ports::of(rule), rules_affected: 0 };
         let mut sites: BTreeMap<RuleId, Site> =
             listed.into_iter().map(|(_, id, rule)| (id.clone(), site(rule))).collect();
+
+        // Count the rules that each site affects.
         for rule in rules {
             let (scope, ports) = rule.borrow();
             for (id, _) in index.sites_of(scope) {
@@ -70,6 +74,7 @@ impl SiteSummary {
                 }
             }
         }
+
         SiteSummary { index, oldest, sites }
     }
 
@@ -89,6 +94,7 @@ impl SiteSummary {
                 Extent::Partial
             }
         };
+
         let sites = self
             .index
             .sites_of(scope)
@@ -102,19 +108,22 @@ impl SiteSummary {
         self.index.covers(site, scope)
     }
 
-    /// Adds the keys to the rows in `rules` of a fleet document that was made of these rules.
+    /// Adds sites, protection and filters to each rule of a fleet document. The document must have
+    /// been built from `rules`.
     pub fn add_to(&self, document: &mut FleetDocument, rules: &Rules, selection: &Selection) {
         for row in &mut document.rules {
             let id = RuleId::parse(&row.id);
             let Some((id, (_, rule))) = id.and_then(|id| rules.get_key_value(&id)) else {
                 continue;
             };
+
             if rule.action == Action::Site {
                 row.rules_affected = Some(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
+
             let scope = Scope::of(rule);
             let sites = match rule.action {
-                // These take no requests.
+                // These rules handle no requests, so no site applies to them.
                 Action::Drain(_) | Action::Pool(_) | Action::Site => Vec::new(),
                 _ => self.sites_of(&scope, &Ports::of(rule)),
             };
@@ -122,6 +131,7 @@ impl SiteSummary {
             if !matches!(rule.action, Action::Maintenance(_)) {
                 row.sites = sites.iter().take(MAX_LISTED).map(|(id, _)| id.to_string()).collect();
             }
+
             let mut levels = vec![(&**rule, Extent::Whole)];
             levels.extend(sites.iter().map(|(id, extent)| (&self.sites[*id].rule, *extent)));
             let entry = |it: Applied<'_>| match it.level.checked_sub(1).map(|index| sites[index].0)
@@ -135,6 +145,7 @@ impl SiteSummary {
                     entry
                 }
             };
+
             let applied = || applied_filters(&levels).filter(|it| can_match(it.filter, rule));
             let protecting = applied().filter(|it| it.filter.parts().0.protects());
             row.protection = protecting.take(MAX_LISTED).map(entry).collect();
@@ -147,8 +158,8 @@ impl SiteSummary {
     }
 }
 
-/// Indexes sites, which come in the order of their age, without the host patterns that an older one has at
-/// all of their nodes and at the same ports.
+/// Indexes `sites`, which must be sorted oldest first. A site's host pattern is left out if an
+/// older site has that pattern at the same ports and at all of the site's nodes.
 fn oldest_sites(sites: impl Iterator<Item = ((RuleId, Scope), Ports)>) -> SiteIndex {
     let mut taken: BTreeMap<(Option<HostPattern>, Ports), Vec<NodeSelector>> = BTreeMap::new();
     SiteIndex::new(sites.filter_map(|((id, site), ports)| {
@@ -160,6 +171,7 @@ fn oldest_sites(sites: impl Iterator<Item = ((RuleId, Scope), Ports)>) -> SiteIn
                 own.push(pattern.cloned());
             }
         }
+
         (!own.is_empty())
             .then(|| (id, Scope { hosts: own.into_iter().flatten().collect(), ..site }))
     }))
@@ -175,7 +187,7 @@ fn includes(outer: &NodeSelector, inner: &NodeSelector) -> bool {
     }
 }
 
-/// A filter in the words that `explain` uses.
+/// Describes a filter in the same words as `explain`.
 fn entry(applied: &Applied<'_>, from: &RuleId, has_all_hosts: bool) -> FilterEntry {
     let Applied { filter, replaced_headers, .. } = applied;
     let (kind, mut text) = filters::describe(filter);
@@ -202,7 +214,8 @@ fn can_match(filter: &Filter, rule: &Rule) -> bool {
     may_match(when) && filters::only_denied(settings).is_none_or(may_match)
 }
 
-/// False only if the paths or the schemes exclude each other. Protection ignores the case of paths.
+/// Whether one request could match both alternatives. Returns false only if their paths or schemes
+/// exclude each other. Like protection, it ignores the case of paths.
 fn may_both_hold(one: &Alternative, other: &Alternative) -> bool {
     use PathMatch::{Exact, Prefix};
     let includes = |outer: &PathMatch, inner: &PathMatch| match (outer, inner) {
@@ -214,6 +227,7 @@ fn may_both_hold(one: &Alternative, other: &Alternative) -> bool {
         }
         _ => true,
     };
+
     let paths = one.path.as_ref().zip(other.path.as_ref());
     paths.is_none_or(|(one, other)| includes(one, other) || includes(other, one))
         && one.scheme.zip(other.scheme).is_none_or(|(one, other)| one == other)

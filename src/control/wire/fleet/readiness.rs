@@ -7,7 +7,7 @@ use tradewind_model::moment::Moment;
 use super::document::FleetDocument;
 use super::document::nodes::{Drained, NotReady};
 
-/// Adds these keys to a document that `fleet_document` has made.
+/// Adds `drained` and `notReady` to the regions of a document from `fleet_document`.
 pub fn add_readiness(
     document: &mut FleetDocument,
     drains: &[DrainedRegion],
@@ -25,6 +25,7 @@ pub fn add_readiness(
                 ..Drained::default()
             });
         }
+
         // The causes of a region are in the order of their importance.
         if let Some(causes) = not_ready.get(name)
             && let Some(cause) = causes.keys().next()

@@ -11,17 +11,16 @@ use super::document::FleetDocument;
 use super::document::traffic::{Figures, History, Refusal};
 use super::figures::{is_failing, rate, rounded, rounded_share};
 
-/// Reasons that are listed.
 const REASONS_MAX: usize = 50;
 
 /// Refusals that every public site has: the 401 before a sign-in, and scanners.
 const USUAL_CAUSES: [&str; 3] = ["no_credentials", "no_rule", "bad_request"];
-/// From this share of other refusals on, the headline is a warning.
+/// The share of requests with unusual refusals at which the headline becomes a warning.
 const WARNING_SHARE: f64 = 0.5;
-/// From this share of refusals of any cause on, the headline is not green.
+/// The share of refused requests, whatever the cause, at which the headline stops being green.
 const NEARLY_ALL_SHARE: f64 = 0.95;
 
-/// The colour of the fleet's traffic, whatever its problems are.
+/// Chooses the headline's colour from the traffic alone, ignoring the fleet's problems.
 pub(crate) fn traffic_tone(document: &FleetDocument) -> &'static str {
     let requests = document.traffic.requests_per_second.unwrap_or_default();
     let unusual = document.refusals.iter().filter(|it| !USUAL_CAUSES.contains(&it.cause.as_str()));
@@ -74,6 +73,7 @@ pub(super) fn add_history(history: &mut History, hour: &[Option<&RefusalStep>]) 
     if hour.iter().all(Option::is_none) {
         return;
     }
+
     let series = |value: &dyn Fn(&RefusalStep) -> Option<f64>| -> Vec<Option<f64>> {
         hour.iter().map(|step| step.and_then(value)).collect()
     };

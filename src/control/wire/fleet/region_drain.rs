@@ -1,11 +1,11 @@
-//! The regions of a fleet and which of them are in service, to refuse drains that are mistakes.
+//! Checks a region drain against the state of the fleet, in order to refuse mistakes.
 
 use tradewind_rules::schema::problems::closest;
 
 use super::document::FleetDocument;
 use super::document::nodes::NodeEntry;
 
-/// Why a region is not drained. Nothing was written.
+/// The reason why a region drain was refused. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}; {evidence}")]
 pub struct DrainRefused {
@@ -13,7 +13,7 @@ pub struct DrainRefused {
     pub evidence: String,
 }
 
-/// The regions of a fleet. Nodes without a region form the one with the empty name.
+/// The regions of a fleet. Nodes without a region are grouped under the empty name.
 pub struct Regions(Vec<Region>);
 
 struct Region {
@@ -36,6 +36,7 @@ impl Regions {
             // With a `ready` rule, the draining nodes are among those that are not ready.
             let not_ready = region.not_ready.as_ref().map_or(0, |not_ready| not_ready.nodes);
             let out_of_service = stopped + not_ready.max(draining.count());
+
             Region {
                 name: name.to_owned(),
                 is_drained: drained.iter().any(|other| other.eq_ignore_ascii_case(name)),
@@ -52,6 +53,7 @@ impl Regions {
         if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(wanted)) {
             return Ok(name);
         }
+
         let hint = closest(wanted, &names).map(|name| format!(" (did you mean {name}?)"));
         let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         let cause = format!("no node is in region {wanted}{}", hint.unwrap_or_default());
@@ -66,6 +68,7 @@ impl Regions {
         if own.iter().any(|region| region.is_drained) || others.iter().any(serves) {
             return Ok(());
         }
+
         let states = others.iter().map(|region| {
             let state = if region.is_drained { "is drained" } else { "has no ready node" };
             format!("{} {state}", region.name)
@@ -73,6 +76,7 @@ impl Regions {
         let states: Vec<String> = states.collect();
         let evidence =
             if states.is_empty() { "there is no other region".into() } else { states.join(", ") };
+
         let cause = format!("{name} is the last region in service, so it was not drained");
         Err(DrainRefused { cause, evidence })
     }

@@ -26,9 +26,9 @@ use super::figures::{connections, figures, rounded, rounded_share};
 use super::targets::Targets;
 use super::{balance, cache, places, pools, refusals};
 
-/// Hosts, paths and targets of one rule.
+/// The maximum number of hosts, paths and targets that are listed for a rule.
 const NAMES: usize = 20;
-/// Attempts from which on the share of a set is more than chance.
+/// The minimum number of attempts for a set's actual share to be meaningful.
 const CANARY_REQUESTS: u64 = 50;
 
 pub(super) fn rules(
@@ -43,6 +43,8 @@ pub(super) fn rules(
     let connections = connections(facts, |tunnels| &tunnels.rule);
     let never: BTreeMap<&RuleId, &RuleId> =
         facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
+
+    // Rules with problems come first, followed by those with the most failures and requests.
     let failing: BTreeSet<&RuleId> = facts
         .problems
         .iter()
@@ -56,10 +58,13 @@ pub(super) fn rules(
         let failed = sums.get(id).map_or(0, |sums| sums.requests.failed);
         (!failing.contains(id), Reverse((failed, answered)), *id)
     });
-    // Summaries name the busiest rules only: silence says nothing where others are left out.
+
+    // Nodes report only their busiest rules. A missing rule is therefore known to be idle only if
+    // the reports cover nearly all requests.
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
     let is_complete = share(named, facts.overview.requests.answered) > 0.98
         && !facts.traffic.has_waiting_rules(facts.now);
+
     let listed = rows.into_iter().map(|(id, (version, rule))| {
         let left = unanswered.rules.get(id).copied();
         let own = sums.get(id).or(left.and(Some(&none)));
@@ -69,11 +74,13 @@ pub(super) fn rules(
         figures.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
             rounded_share(*rejected, own.requests.answered + left.unwrap_or(0))
         });
+
         let site = refusals::site_figures(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         if let Some(site) = site {
             figures = Figures { p99_ms: figures.p99_ms, ..site };
         }
+
         let mut labels = Vec::new();
         // Readiness checks are not counted, and drains and pools take no requests.
         let is_counted =
@@ -92,6 +99,7 @@ pub(super) fn rules(
         labels.extend(canary(id, rule, facts.overview, targets));
         labels.extend(balance::labels(id, rule, facts.overview));
         labels.extend(cache::label(rule));
+
         let connections = connections.get(id).copied();
         RuleEntry {
             version: version.get(),
@@ -101,10 +109,11 @@ pub(super) fn rules(
             ..described(id, rule, facts, targets, seconds)
         }
     });
+
     facts.selection.first_rules(listed)
 }
 
-/// What a rule matches and does, and its details if it alone was asked for.
+/// Describes what a rule matches and does. Adds details if the selection asks for this rule alone.
 fn described(
     id: &RuleId,
     rule: &Rule,
@@ -127,6 +136,7 @@ fn described(
         hedges: hedges(id, rule, facts),
         ..RuleEntry::default()
     };
+
     pools::add_to_row(&mut row, rule);
     if facts.selection.is_of_rules() && facts.selection.is_detailed() {
         row.origins = places::origins(id, facts, seconds);
@@ -135,7 +145,8 @@ fn described(
     row
 }
 
-/// What a search finds a rule by, in lower case. It has nothing that a reader may not see.
+/// Returns the lower-case text that a search for rules matches. It contains nothing that a reader
+/// may not see.
 pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     let mut parts = vec![id.to_string(), action(rule).to_owned()];
     parts.extend_from_slice(&RuleExtensions::of(rule).ports);
@@ -144,6 +155,7 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     parts.extend(rule.targets().iter().map(|target| target.address.to_string()));
     parts.extend(rule.pool_names().map(|name| name.as_str().to_owned()));
     parts.extend(rule.listed_filters().map(|filter| filters::describe(filter).0.to_owned()));
+
     if let Action::Pool(pool) = &rule.action {
         parts.push(pool.name.as_str().to_owned());
         parts.extend(pool.targets.iter().map(|target| target.address.to_string()));
@@ -151,17 +163,19 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     parts.join(" ").to_lowercase()
 }
 
-/// Present for a rule that has had late requests, or has `retry.hedge` itself.
+/// Returns a rule's hedging counts, if the rule has had late requests or sets `retry.hedge` itself.
 fn hedges(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> Option<Hedges> {
     let is_on = RuleExtensions::of(rule).hedge == Some(true) && rule.action != Action::Site;
     let counts = facts.traffic.recent_hedges(id, facts.now).or(is_on.then(HedgeCounts::default));
     counts.map(|HedgeCounts([won, lost, withheld])| Hedges { won, lost, withheld })
 }
 
-/// The smallest set of a rule that divides its traffic: the share that it should have, and has.
+/// Builds the `canary` label of a rule that splits its traffic. The label shows the intended and
+/// the actual share of the smallest set.
 fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) -> Option<Label> {
     let used = rule.targets();
     let mut sums: BTreeMap<_, (u64, u64, Vec<&TargetAddress>)> = BTreeMap::new();
+
     // Standbys and leaving targets have no share while all is well.
     let rank = |target: &Target| (target.leaving, target.priority);
     let first = used.iter().filter(|target| target.weight > 0).map(rank).min()?;
@@ -173,6 +187,7 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
         set.1 += overview.shares.get(&key).copied().unwrap_or_default();
         set.2.push(&target.address);
     }
+
     let [weights, attempts] =
         [0, 1].map(|of| sums.values().map(|set| if of == 0 { set.0 } else { set.1 }).sum::<u64>());
     let (weight, got, addresses) = sums.into_values().min_by_key(|set| set.0)?;
@@ -180,6 +195,7 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
     if wanted > 0.4 {
         return None;
     }
+
     let mut label = Label { wanted: Some(rounded(wanted, 1e4)), ..Label::new("canary") };
     if attempts >= CANARY_REQUESTS {
         label.actual = Some(rounded(share(got, attempts), 1e4));
@@ -190,8 +206,8 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
     Some(label)
 }
 
-/// `POST /api`, `= /exact`, `~ regex`, with the headers and the scheme that it needs; none where all
-/// match.
+/// Describes a match alternative, such as `POST /api`, `= /exact` or `~ regex`, followed by its
+/// other conditions. Returns `None` if it matches every request.
 fn path(alternative: &Alternative) -> Option<String> {
     let mut parts = alternative.methods.clone();
     parts.extend(match &alternative.path {
@@ -200,9 +216,11 @@ fn path(alternative: &Alternative) -> Option<String> {
         Some(PathMatch::Regex(path)) => Some(format!("~ {path}")),
         None => None,
     });
+
     parts.extend(alternative.headers.iter().map(|(name, value)| format!("{name}: {value}")));
     parts.extend(alternative.query.iter().map(|(name, value)| format!("?{name}={value}")));
     parts.extend(alternative.scheme.map(|scheme| format!("over {}", scheme.as_str())));
+
     if let Some(further) = &alternative.further {
         let first = |(party, word)| Some(format!("{word} {}", further.networks(party).next()?));
         let named = [(Party::Client, "from"), (Party::Peer, "through")].map(first);
@@ -210,6 +228,7 @@ fn path(alternative: &Alternative) -> Option<String> {
         parts.extend(named.into_iter().flatten());
         parts.extend((more > 0).then(|| format!("and {more} more conditions")));
     }
+
     (!parts.is_empty()).then(|| parts.join(" "))
 }
 
@@ -231,8 +250,8 @@ fn redirect(rule: &Rule) -> Option<RedirectEntry> {
     Some(RedirectEntry { status: redirect.status, to: destination(redirect) })
 }
 
-/// Where a redirect leads, with what it keeps of the request as in a `template`:
-/// `https://{host}{path}`.
+/// Describes the destination of a redirect. Parts that are taken from the request appear as
+/// placeholders, as in `https://{host}{path}`.
 fn destination(redirect: &Redirect) -> String {
     let templates = redirect.templates.as_deref();
     let host = templates.and_then(|templates| templates.host.as_deref()).map(filters::shown);
@@ -242,6 +261,7 @@ fn destination(redirect: &Redirect) -> String {
         || redirect.host.is_some()
         || host.is_some()
         || redirect.port.is_some();
+
     let mut url =
         redirect.scheme.as_ref().map_or_else(String::new, |scheme| format!("{scheme}://"));
     if is_elsewhere {
@@ -250,6 +270,7 @@ fn destination(redirect: &Redirect) -> String {
     if let Some(port) = redirect.port.filter(|port| *port != REQUESTED_PORT) {
         url.push_str(&format!(":{port}"));
     }
+
     url.push_str(match &redirect.path {
         None => path.unwrap_or("{path}"),
         Some(PathRewrite::Whole(path) | PathRewrite::Prefix(path)) => path,

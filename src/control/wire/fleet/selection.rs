@@ -1,6 +1,7 @@
 //! One list of the fleet document, searched and sorted: `GET /v1/fleet?list=rules&search=shop`.
 //!
-//! The whole document lists only some rules, nodes and targets of a large fleet. A selection reaches all.
+//! The whole document lists only some of the rules, nodes and targets of a large fleet. A selection
+//! can find any of them.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -17,10 +18,11 @@ use super::document::nodes::NodeEntry;
 use super::document::rules::RuleEntry;
 use super::document::traffic::{Flow, History, TargetEntry};
 
-/// The entries that one response lists by default, and with `limit`.
+/// The number of entries that a response lists by default.
 pub const MAX_LISTED: usize = 200;
+/// The largest `limit` that a reader may set.
 pub const MAX_LIMIT: u32 = 50_000;
-/// The words of `TargetState`.
+/// The names of the variants of `TargetState`.
 pub const TARGET_STATES: [&str; 5] = ["ok", "draining", "slow", "ejected", "unreachable"];
 const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "rejected", "p99"];
 const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "failed", "p99"];
@@ -28,7 +30,8 @@ const TARGET_ORDERS: &[&str] = &["name", "region", "state", "requests", "failed"
 /// The periods of a history, in steps of ten seconds.
 const PERIODS: [(&str, u32); 4] = [("15m", 90), ("1h", 360), ("6h", 2_160), ("24h", 8_640)];
 
-/// What a reader asks for; by default the whole document. `GetFleetRequest` describes the fields.
+/// The part of the fleet document that a reader requests, by default all of it. `GetFleetRequest`
+/// describes the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
 pub struct Selection {
@@ -38,7 +41,7 @@ pub struct Selection {
     pub sort: String,
     pub period: String,
     pub rule: String,
-    /// Empty for the targets without a region.
+    /// Filters targets by region. An empty string selects the targets without a region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     pub state: String,
@@ -86,7 +89,7 @@ enum SortKey<'a> {
 }
 
 impl Selection {
-    /// Checks what a reader has sent, and brings it into its normal form.
+    /// Validates and normalises the selection.
     pub fn checked(self) -> Result<Selection, InvalidSelection> {
         let orders = match &*self.list {
             "" => return Ok(Selection::default()),
@@ -95,6 +98,7 @@ impl Selection {
             "targets" => TARGET_ORDERS,
             _ => return Err(InvalidSelection::List),
         };
+
         if !self.sort.is_empty() && !orders.contains(&self.order()) {
             return Err(InvalidSelection::Sort(orders));
         }
@@ -107,10 +111,12 @@ impl Selection {
         if self.limit > MAX_LIMIT {
             return Err(InvalidSelection::Limit);
         }
+
         let has_filter = !self.rule.is_empty() || self.region.is_some() || !self.state.is_empty();
         if !self.is_of_targets() && (has_filter || self.limit > 0) {
             return Err(InvalidSelection::OnlyForTargets);
         }
+
         Ok(Selection { search: self.search.trim().to_lowercase(), ..self })
     }
 
@@ -145,12 +151,13 @@ impl Selection {
             && (self.state.is_empty() || self.state == state)
     }
 
-    /// Whether it asks for one entry with its details.
+    /// Whether the selection asks for a single entry with its details.
     pub fn is_detailed(&self) -> bool {
         !self.name.is_empty()
     }
 
-    /// Whether it includes the entry with this name, whose searchable `text` is in lower case.
+    /// Whether the selection includes the entry `name`. `text` returns the entry's search text in
+    /// lower case.
     pub fn includes<T: AsRef<str>>(&self, name: &str, text: impl FnOnce() -> T) -> bool {
         if self.is_detailed() {
             return name == self.name;
@@ -158,14 +165,15 @@ impl Selection {
         if self.search.is_empty() {
             return true;
         }
+
         // The host and the path of `shop.example/api` are separate words of a rule's text.
         let (host, path) = self.search.split_at(self.search.find('/').unwrap_or(0));
         let text = text();
         text.as_ref().contains(host) && text.as_ref().contains(path)
     }
 
-    /// Those of the `found` rules that can be listed: all `busy` ones, and the first others. This saves
-    /// decoding the rest, which have no figures to be sorted by.
+    /// Narrows the `found` rules to those that may be listed: all `busy` rules, and the first idle
+    /// rules by name. The other rules have no figures to sort by, so they need not be decoded.
     pub fn candidates<'a>(&self, found: &'a [RuleId], busy: &BTreeSet<&RuleId>) -> Vec<&'a RuleId> {
         let (mut chosen, mut idle): (Vec<_>, Vec<_>) =
             found.iter().partition(|id| busy.contains(id));
@@ -177,14 +185,16 @@ impl Selection {
         chosen
     }
 
-    /// The response, from a document that was made for this selection.
+    /// Extracts the response from a document that was built for this selection.
     pub fn response(&self, document: FleetDocument) -> Value {
         if self.is_whole() {
             return json!(document);
         }
+
         let FleetDocument { at, nodes, rules, targets, mut flows, history, .. } = document;
         let history = self.timeline().map(|_| history);
         let empty = FleetList { at, history, ..FleetList::default() };
+
         if self.is_of_rules() {
             json!(FleetList { total: document.rules_total, rules, targets, flows, ..empty })
         } else if self.is_of_targets() {
@@ -197,7 +207,7 @@ impl Selection {
         }
     }
 
-    /// The first of these rules in the requested order.
+    /// Sorts rules in the requested order, and applies the limit.
     pub(super) fn first_rules(&self, all: impl Iterator<Item = RuleEntry>) -> Vec<RuleEntry> {
         self.first(all, |rule| match self.order() {
             "requests" => SortKey::Number(rule.figures.requests_per_second),
@@ -209,7 +219,7 @@ impl Selection {
         })
     }
 
-    /// The first of these nodes in the requested order.
+    /// Sorts nodes in the requested order, and applies the limit.
     pub(super) fn first_nodes(&self, all: impl Iterator<Item = NodeEntry>) -> Vec<NodeEntry> {
         self.first(all, |node| match self.order() {
             "region" => SortKey::Text(&node.region),
@@ -222,7 +232,7 @@ impl Selection {
         })
     }
 
-    /// The first of these targets in the requested order, each with what it is paired with.
+    /// Sorts targets in the requested order, and applies the limit. Each target keeps its `T`.
     pub(super) fn first_targets<T>(
         &self,
         all: impl Iterator<Item = (T, TargetEntry)>,
@@ -242,6 +252,7 @@ impl Selection {
         if self.sort.is_empty() {
             return all.take(limit).collect();
         }
+
         let mut all: Vec<T> = all.collect();
         all.sort_by(|one, other| {
             let ascending = key(one).partial_cmp(&key(other)).unwrap_or(Ordering::Equal);

@@ -18,10 +18,11 @@ use super::document::traffic::{
 use super::facts::FleetFacts;
 use super::figures::{connections, is_failing, quantile_ms, rate, rounded, rounded_ms};
 
-/// The targets that the whole document lists.
+/// The maximum number of targets in the whole document.
 const TARGETS: usize = 300;
-/// The rules that are named for a target in a list, and for one that is asked for alone.
+/// The maximum number of rules that are named for each target of a list.
 const USERS_IN_LIST: usize = 3;
+/// The maximum number of rules that are named for a target that is requested alone.
 const USERS_IN_DETAIL: usize = 200;
 
 type Known<'a> = (&'a TargetAddress, &'a TargetOverview);
@@ -31,16 +32,18 @@ type Reasons<'a> = BTreeMap<&'a TargetAddress, (String, Option<Moment>)>;
 /// The targets in the document: flows and rules name them by their index.
 pub(super) struct Targets<'a> {
     pub(super) entries: Vec<TargetEntry>,
-    /// How many the selection includes.
+    /// The total number of targets that match the selection.
     pub(super) total: usize,
     pub(super) indexes: BTreeMap<&'a TargetAddress, usize>,
 }
 
 impl<'a> Targets<'a> {
-    /// Those that the selection asks for. Otherwise those in trouble and the busiest, by region.
+    /// Chooses the targets that the selection asks for. Without a selection of targets, chooses the
+    /// faulty and the busiest targets, sorted by region.
     pub(super) fn choose(facts: &FleetFacts<'a>, seconds: f64) -> Targets<'a> {
         let FleetFacts { overview, selection, .. } = *facts;
         let faults = reasons(facts);
+
         let mut known: Vec<Known<'a>> = overview.targets.iter().collect();
         known.retain(|(_, of)| selection.includes_target(&of.region, of.state.as_str()));
         known.sort_by_cached_key(|(address, of)| {
@@ -48,11 +51,13 @@ impl<'a> Targets<'a> {
             let is_fine = of.state <= TargetState::Draining && !faults.contains_key(address);
             (!is_down, is_fine, Reverse(of.attempts.total()))
         });
+
         let mut total = known.len();
         if !selection.is_of_targets() {
             known.truncate(TARGETS);
             known.sort_by_key(|(address, of)| (&of.region, *address));
         }
+
         let mut listed = entries(&known, &faults, facts, seconds);
         if selection.is_of_targets() {
             listed.retain(|(_, entry)| selection.includes(&entry.url, || search_text(entry)));
@@ -60,11 +65,13 @@ impl<'a> Targets<'a> {
             listed = selection.first_targets(listed.into_iter());
             add_details(&mut listed, facts, seconds);
         }
+
         if selection.is_of_targets() || selection.is_detailed() {
             for (_, entry) in &mut listed {
                 entry.replicas = replicas(&entry.url, facts);
             }
         }
+
         let indexes = listed.iter().enumerate().map(|(at, (address, _))| (*address, at)).collect();
         Targets { entries: listed.into_iter().map(|(_, entry)| entry).collect(), total, indexes }
     }
@@ -75,6 +82,7 @@ fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
     let hanging = hanging(overview, traffic, rules, now).into_iter().map(|(address, since)| {
         (address, ("does not answer before clients give up".to_owned(), Some(since)))
     });
+
     let troubled = troubled_rules(traffic, rules, now);
     let faults = faults(overview, traffic, rules, now).into_iter().map(|(address, mut fault)| {
         // Rules have health checks of their own, so a shared target may be fine for the others.
@@ -87,6 +95,7 @@ fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
         }
         (address, (fault.text, fault.since))
     });
+
     hanging.chain(faults).collect()
 }
 
@@ -103,10 +112,12 @@ fn entries<'a>(
             all.push(latencies);
         }
     }
+
     let connections = connections(facts, |tunnels| &tunnels.url);
     let entry = |&(address, of): &Known<'a>| {
         let mut latencies = Latencies::default();
         from_regions[address].iter().for_each(|more| latencies += more);
+
         let (attempts, fault) = (of.attempts.total(), faults.get(address));
         let url = address.to_string();
         let entry = TargetEntry {
@@ -126,6 +137,7 @@ fn entries<'a>(
         };
         (address, entry)
     };
+
     known.iter().map(entry).collect()
 }
 
@@ -134,8 +146,8 @@ fn search_text(target: &TargetEntry) -> String {
     format!("{url} {region} {state} {}", target.fault.as_deref().unwrap_or_default()).to_lowercase()
 }
 
-/// Adds the rules of each target, those in trouble and then the busiest first, and for a single one
-/// the estimates of nodes.
+/// Adds the rules that use each target, failing rules first and then the busiest. If a single
+/// target is requested, also adds the nodes' latency estimates.
 fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<'_>, seconds: f64) {
     let mut users: BTreeMap<&TargetAddress, BTreeMap<&RuleId, u64>> =
         listed.iter().map(|(address, _)| (*address, BTreeMap::new())).collect();
@@ -148,6 +160,7 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
             rules.insert(id, attempts);
         }
     }
+
     let is_detailed = facts.selection.is_detailed();
     let mut all_troubled = troubled_rules(facts.traffic, facts.rules, facts.now);
     for (address, entry) in listed {
@@ -155,6 +168,7 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
         let troubled = all_troubled.remove(*address).unwrap_or_default();
         rules.sort_by_key(|(id, attempts)| Reverse((troubled.contains(**id), **attempts)));
         rules.truncate(if is_detailed { USERS_IN_DETAIL } else { USERS_IN_LIST });
+
         let user = |(id, attempts): (&&RuleId, &u64)| TargetUser {
             rule: id.to_string(),
             requests_per_second: rate(*attempts, seconds),
@@ -175,7 +189,8 @@ fn replicas(url: &str, facts: &FleetFacts<'_>) -> Vec<ReplicaEntry> {
     entries.collect()
 }
 
-/// For each region, the median of what its nodes expect of a target. They know it without requests too.
+/// Returns each region's median latency estimate for a target. Nodes have an estimate even without
+/// requests.
 fn estimates(url: &str, facts: &FleetFacts<'_>) -> BTreeMap<String, f64> {
     let mut by_region: BTreeMap<&String, Vec<_>> = BTreeMap::new();
     for node in &facts.nodes {
@@ -185,6 +200,7 @@ fn estimates(url: &str, facts: &FleetFacts<'_>) -> BTreeMap<String, f64> {
             by_region.entry(&node.region).or_default().push(link.latency);
         }
     }
+
     let medians = by_region.into_iter().map(|(region, mut latencies)| {
         latencies.sort();
         (region.clone(), rounded_ms(latencies[latencies.len() / 2]))
@@ -192,7 +208,7 @@ fn estimates(url: &str, facts: &FleetFacts<'_>) -> BTreeMap<String, f64> {
     medians.collect()
 }
 
-/// These also cover the targets that are not listed.
+/// Summarises the targets of each region, including targets that the document does not list.
 pub(super) fn region_targets(overview: &Overview, seconds: f64) -> Vec<RegionTargets> {
     let mut sums: BTreeMap<&str, (BTreeMap<&str, usize>, u64)> = BTreeMap::new();
     for target in overview.targets.values() {
@@ -200,6 +216,7 @@ pub(super) fn region_targets(overview: &Overview, seconds: f64) -> Vec<RegionTar
         *states.entry(target.state.as_str()).or_default() += 1;
         *attempts += target.attempts.total();
     }
+
     let listed = sums.into_iter().map(|(region, (states, attempts))| RegionTargets {
         region: region.to_owned(),
         states: states.into_iter().map(|(state, count)| (state.to_owned(), count)).collect(),
@@ -217,6 +234,7 @@ pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) ->
     for ((region, _), (attempts, _)) in &overview.flows {
         *totals.entry(region).or_default() += attempts.total();
     }
+
     let listed = overview.flows.iter().filter_map(|((region, address), (attempts, latencies))| {
         let target = *targets.indexes.get(address)?;
         let total = totals.get(region.as_str()).copied().unwrap_or_default();
@@ -234,7 +252,8 @@ pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) ->
     listed.collect()
 }
 
-/// These also cover the targets that are not listed.
+/// Sums the traffic between each pair of regions, including targets that the document does not
+/// list.
 pub(super) fn region_flows(overview: &Overview, seconds: f64) -> Vec<RegionFlow> {
     let mut sums: BTreeMap<(&str, &str), Attempts> = BTreeMap::new();
     for ((from, address), (attempts, _)) in &overview.flows {
@@ -242,6 +261,7 @@ pub(super) fn region_flows(overview: &Overview, seconds: f64) -> Vec<RegionFlow>
             sums.entry((from, &target.region)).or_default().add(*attempts);
         }
     }
+
     let listed = sums.into_iter().map(|((from, to), attempts)| RegionFlow {
         from: from.to_owned(),
         to: to.to_owned(),

@@ -1,7 +1,7 @@
 //! Makes the part of the fleet document that orchestrators and nodes have in common.
 //!
-//! Fields that they do not know are absent. Invariant: the number of entries is bounded, whatever
-//! the size of the fleet, and `nodesTotal` and `rulesTotal` say how many there are.
+//! Fields that the writing process does not know are absent. Invariant: the number of entries is
+//! bounded, whatever the size of the fleet. `nodesTotal` and `rulesTotal` give the full counts.
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_model::moment::millis;
@@ -17,12 +17,12 @@ use super::selection::MAX_LISTED;
 use super::targets::{Targets, flows, region_flows, region_targets};
 use super::{cache, nodes, refusals, rules};
 
-/// The document.
 pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let FleetFacts { overview, traffic, now, problems, position, .. } = facts;
     let seconds = overview.covered.as_secs_f64();
     let targets = Targets::choose(&facts, seconds);
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
+
     let unanswered = traffic.recent_unanswered(now);
     let abandoned = unanswered.regions.values().sum();
     let mut totals = figures(overview.requests, abandoned, &overview.latencies, seconds);
@@ -30,8 +30,10 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     if traffic.nodes(now).next().is_none() {
         totals = Figures::default();
     }
+
     let regions = nodes::regions(&facts, &unanswered.regions, seconds);
     let (nodes, nodes_total) = nodes::nodes(&facts, &regions);
+
     let document = FleetDocument {
         version: 1,
         at: facts.wall.0,
@@ -68,6 +70,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         changes: facts.changes,
         ..FleetDocument::default()
     };
+
     FleetDocument { traffic_tone: Some(refusals::traffic_tone(&document).to_owned()), ..document }
 }
 

@@ -1,8 +1,8 @@
 //! The JSON of the peer port: digests, replies, neighbours, relays and latency info.
 //!
-//! Not the configuration itself, which is rules. Binary fields are base64 (RFC 4648, padded).
-//! Unknown keys are ignored, so that releases can differ within a fleet; known keys are read
-//! strictly. Apart from `status`, the JSON types are private: layers above see model types only.
+//! Rule documents are handled elsewhere. Binary fields are base64 (RFC 4648, padded). Unknown keys
+//! are ignored, so that a fleet can mix releases, while known keys are parsed strictly. Apart from
+//! `status`, the JSON types are private, and higher layers see only model types.
 
 mod details;
 mod digest;

@@ -1,8 +1,8 @@
-//! The body of a peer's answer to a pull: messages behind their lengths, read as they arrive.
+//! The body of a pull response: length-delimited messages, which are decoded as they arrive.
 //!
-//! Nobody above sees parts: the decoder gives whole deltas. Invariant: the decoder holds at most
-//! one frame, what was fed since the last `next`, and one unfinished delta, and gives no more
-//! frames of a kind than an honest answer has. After an error it gives nothing more.
+//! The decoder reassembles deltas, so callers never see their parts. Invariant: it holds at most
+//! one frame, the bytes fed since the last `next`, and one unfinished delta. It returns no more
+//! frames of each kind than a valid response has, and no frames after an error.
 
 use bytes::{Buf, BytesMut};
 use prost::Message;
@@ -22,7 +22,7 @@ pub fn encode_pull_frame(frame: &PullFrame, out: &mut BytesMut) {
     pull_frame_chunks(frame).for_each(|chunk| out.unsplit(chunk));
 }
 
-/// The messages of a frame one by one, for bodies that are streamed: each at most about
+/// Encodes a frame message by message, for streamed bodies. Each message has at most about
 /// `limits::FRAME_BYTES`.
 pub fn pull_frame_chunks(frame: &PullFrame) -> impl Iterator<Item = BytesMut> + '_ {
     let single = match frame {
@@ -36,6 +36,7 @@ pub fn pull_frame_chunks(frame: &PullFrame) -> impl Iterator<Item = BytesMut> + 
         PullFrame::Delta(delta) => Some(delta_to_parts(delta).map(Kind::Part)),
         _ => None,
     };
+
     single.into_iter().chain(parts.into_iter().flatten()).map(|kind| {
         let message = proto::PullFrame { kind: Some(kind) };
         let mut chunk = BytesMut::with_capacity(message.encoded_len() + 4);
@@ -46,7 +47,7 @@ pub fn pull_frame_chunks(frame: &PullFrame) -> impl Iterator<Item = BytesMut> + 
     })
 }
 
-/// Reads the body of an answer, whatever chunks it arrives in.
+/// Decodes the body of a pull response from chunks of any size.
 #[derive(Debug, Default)]
 pub struct PullDecoder {
     buffer: BytesMut,
@@ -55,7 +56,7 @@ pub struct PullDecoder {
     failed: Option<WireError>,
 }
 
-/// How many frames of each kind were given.
+/// The number of frames of each kind that the decoder has returned.
 #[derive(Debug, Default)]
 struct Given {
     links: usize,
@@ -65,12 +66,11 @@ struct Given {
 }
 
 impl PullDecoder {
-    /// A decoder at the beginning of a body.
     pub fn new() -> PullDecoder {
         PullDecoder::default()
     }
 
-    /// Takes the next bytes of the body. Call `next` until it gives `None` before feeding more.
+    /// Adds the next bytes of the body. Call `next` until it returns `None` before feeding more.
     pub fn feed(&mut self, bytes: &[u8]) {
         if self.failed.is_none() {
             self.buffer.extend_from_slice(bytes);
@@ -83,6 +83,7 @@ impl PullDecoder {
         if let Some(error) = self.failed {
             return Err(error);
         }
+
         let outcome = self.read();
         if let Err(error) = outcome {
             self.failed = Some(error);
@@ -92,7 +93,7 @@ impl PullDecoder {
         outcome
     }
 
-    /// Whether the body may end here.
+    /// Checks that the body has ended after a complete frame.
     pub fn finish(&self) -> Result<(), WireError> {
         match self.failed {
             Some(error) => Err(error),
@@ -106,10 +107,12 @@ impl PullDecoder {
             if self.buffer.len() < start + length {
                 return Ok(None);
             }
+
             self.buffer.advance(start);
             let frame = self.buffer.split_to(length).freeze();
             let message =
                 proto::PullFrame::decode(frame).map_err(|_| WireError::Undecodable("frame"))?;
+
             if let Some(frame) = self.take(message)? {
                 self.given.count(&frame)?;
                 return Ok(Some(frame));
@@ -121,7 +124,7 @@ impl PullDecoder {
     fn take(&mut self, message: proto::PullFrame) -> Result<Option<PullFrame>, WireError> {
         let between_parts = !self.assembly.is_empty();
         let frame = match message.kind {
-            // A kind from a later release: skipped, like every unknown field.
+            // A kind from a later release is skipped, like every unknown field.
             None => return Ok(None),
             Some(Kind::Part(part)) => {
                 return Ok(self.assembly.push(&part)?.map(PullFrame::Delta));
@@ -137,7 +140,7 @@ impl PullDecoder {
 }
 
 impl Given {
-    /// One more; an error beyond what an answer may have.
+    /// Counts a frame. Fails if the response has too many frames of its kind.
     fn count(&mut self, frame: &PullFrame) -> Result<(), WireError> {
         let (given, most, name) = match frame {
             PullFrame::Link(_) => (&mut self.links, limits::KEY_LINKS, "links"),
@@ -151,7 +154,8 @@ impl Given {
     }
 }
 
-/// Where the frame begins and how long it is, once its length has arrived.
+/// Parses the length prefix into the frame's offset and length. Returns `None` while the prefix is
+/// incomplete.
 fn frame_length(bytes: &[u8]) -> Result<Option<(usize, usize)>, WireError> {
     let mut length = 0usize;
     for (at, byte) in bytes.iter().take(LENGTH_BYTES).enumerate() {
@@ -165,10 +169,12 @@ fn frame_length(bytes: &[u8]) -> Result<Option<(usize, usize)>, WireError> {
             };
         }
     }
+
     if bytes.len() >= LENGTH_BYTES { Err(WireError::TooLarge("frame")) } else { Ok(None) }
 }
 
-/// A varint of four bytes reaches 256 MiB: far above the longest frame.
+/// The maximum size of a length prefix. Four varint bytes allow 256 MiB, far more than the longest
+/// frame.
 const LENGTH_BYTES: usize = 4;
 
 #[cfg(test)]

@@ -11,18 +11,17 @@ use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::rule_to_proto;
 
-/// What a write made.
+/// The result of a write that a node has forwarded to an orchestrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedResult {
-    /// The commit it went into.
+    /// The position of the commit that contains the write.
     pub position: Position,
     /// Each rule's version now, and whether it changed.
     pub rules: Vec<(RuleId, Version, bool)>,
-    /// What the orchestrator warns of.
     pub warnings: Vec<Warning>,
 }
 
-/// The request that stands for these writes.
+/// Builds the `ApplyRules` request that forwards `writes`.
 pub fn apply_request(
     writes: &[Intent],
     write_id: &WriteId,
@@ -45,7 +44,6 @@ pub fn apply_request(
     Ok(proto::ApplyRulesRequest { writes, write_id: write_id.as_str().to_owned(), dry_run: false })
 }
 
-/// What the orchestrator answered.
 pub fn read_apply(answer: &proto::ApplyRulesResponse) -> Result<ForwardedResult, WireError> {
     let position = field::required(answer.position.as_ref(), "position")?;
     let rules = answer
@@ -56,11 +54,13 @@ pub fn read_apply(answer: &proto::ApplyRulesResponse) -> Result<ForwardedResult,
             Ok((field::rule_id(&one.id)?, field::version(one.version)?, changed))
         })
         .collect::<Result<_, _>>()?;
+
     let mut warnings = Vec::new();
     for one in &answer.results {
         for text in &one.warnings {
             warnings.push((field::rule_id(&one.id)?, field::reason(text.clone())));
         }
     }
+
     Ok(ForwardedResult { position: Position::try_from(position)?, rules, warnings })
 }

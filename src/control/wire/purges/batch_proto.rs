@@ -1,4 +1,4 @@
-//! Batches of purges as bytes, and positions in a URL.
+//! Encodes batches of purges as bytes, and purge positions as a query parameter.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use tradewind_proto::convert::{decode, encode};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
-/// Bytes of an encoded update: a page may exceed `MAX_BATCH_BYTES` by one batch.
+/// The maximum size of an encoded update. A page may exceed `MAX_BATCH_BYTES` by one batch.
 pub const MAX_UPDATE_BYTES: usize = 3 * MAX_BATCH_BYTES;
 
-/// An update as the body of a response.
+/// Encodes an update for a response body.
 pub fn encode_update(update: &PurgeUpdate) -> Vec<u8> {
     encode::<proto::PurgeUpdate>(update)
 }
@@ -20,7 +20,7 @@ pub fn decode_update(bytes: &[u8]) -> Result<PurgeUpdate, WireError> {
     decode::<proto::PurgeUpdate, _>(bytes, "purges")
 }
 
-/// A batch as a record of a file.
+/// Encodes a batch for storage in a file.
 pub fn encode_batch(batch: &PurgeBatch) -> Vec<u8> {
     encode::<proto::PurgeBatch>(batch)
 }
@@ -29,7 +29,7 @@ pub fn decode_batch(bytes: &[u8]) -> Result<Arc<PurgeBatch>, WireError> {
     decode::<proto::PurgeBatch, _>(bytes, "batch")
 }
 
-/// Positions as the value of `since`: `LOG:NUMBER`, separated by commas.
+/// Formats positions for the query parameter `since`, as comma-separated `LOG:NUMBER` pairs.
 pub fn positions_text(positions: &PurgePositions) -> String {
     let parts: Vec<String> = positions.iter().map(|(log, at)| format!("{log}:{at}")).collect();
     parts.join(",")
@@ -40,6 +40,7 @@ pub fn parse_positions(text: &str) -> Option<PurgePositions> {
     if parts().count() > MAX_LOGS {
         return None;
     }
+
     let position = |part: &str| {
         let (log, number) = part.split_once(':')?;
         Some((LogId::parse(log)?, field::number(number.parse().ok()?, "since").ok()?))

@@ -1,5 +1,5 @@
-//! Purges as people and programs ask for them (`request`), as they are answered and listed (`response`),
-//! and as they travel between nodes and orchestrators (`batch_proto`).
+//! The wire formats of cache purges: `request` parses requests, `response` builds responses and
+//! lists, and `batch_proto` encodes the batches that nodes and orchestrators exchange.
 
 pub mod request;
 pub mod response;

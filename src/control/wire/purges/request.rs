@@ -19,9 +19,9 @@ use tradewind_proto::{field, message, v1 as proto};
 use tradewind_routing::matching::matcher;
 use tradewind_rules::schema::text::host_pattern;
 
-/// Bytes of a request.
 pub const MAX_REQUEST_BYTES: usize = 1 << 20;
-/// The longest wait, which ends before the timeouts of the command and of the peer port do.
+/// The longest time that a purge may wait for nodes. It is below the timeouts of the command and of
+/// the peer port.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 const DEFAULT_WAIT: Duration = Duration::from_secs(20);
 /// What browsers percent-encode in a path and in a query, besides non-ASCII characters (WHATWG URL).
@@ -42,7 +42,7 @@ pub struct PurgeFields {
     pub author: String,
 }
 
-// `parse` checks the texts, with better messages.
+// The strings are not validated here, because `parse` does so with better messages.
 message!(PurgeFields as proto::PurgeRequest {
     urls = AsIs,
     hosts = AsIs,
@@ -58,13 +58,13 @@ message!(PurgeFields as proto::PurgeRequest {
 /// A valid request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PurgeRequest {
-    /// Invariant: 1 to `MAX_PURGES`.
+    /// Invariant: there are between 1 and `MAX_PURGES` purges.
     pub purges: Vec<Purge>,
-    /// How long to wait for the nodes; none does not wait.
+    /// How long to wait for the nodes to apply the purges. `None` means not to wait.
     pub wait: Option<Duration>,
 }
 
-/// Why a request is not valid, with the next step. Nothing was purged.
+/// The reason why a purge request is invalid, with advice on how to correct it. Nothing was purged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidPurge(String);
@@ -80,12 +80,14 @@ impl PurgeFields {
         }
         scopes.extend(self.all.then_some(PurgeScope::All));
         self.check_combination(scopes.len())?;
+
         let hosts = self.host_patterns()?;
         let mut covered: Vec<_> = scopes.into_iter().map(|scope| (hosts.clone(), scope)).collect();
         for url in &self.urls {
             let (host, scope) = url_scope(url)?;
             covered.push((vec![host], scope));
         }
+
         let author = field::beginning(&self.author, limits::WORD_BYTES);
         let purges = covered.into_iter().map(|(hosts, scope)| Purge {
             hosts,
@@ -97,7 +99,8 @@ impl PurgeFields {
         Ok(PurgeRequest { purges: purges.collect(), wait: wait(self.wait, self.timeout_ms)? })
     }
 
-    /// `scopes` is the number of purges that need `hosts`.
+    /// Checks that the request's fields fit together and are within their limits. `scopes` is the
+    /// number of purges that need `hosts`.
     fn check_combination(&self, scopes: usize) -> Result<(), InvalidPurge> {
         if scopes + self.urls.len() > MAX_PURGES {
             return invalid(format!(
@@ -105,6 +108,7 @@ impl PurgeFields {
                  common prefix or tag"
             ));
         }
+
         match (scopes, self.hosts.len()) {
             (0, 0) if self.urls.is_empty() => {
                 invalid("nothing to purge: give a URL, or a host with a prefix, a tag or `all`")
@@ -118,6 +122,7 @@ impl PurgeFields {
         }
     }
 
+    /// Parses `hosts`. Returns an empty list, which means every host, if one of them is `*`.
     fn host_patterns(&self) -> Result<Vec<HostPattern>, InvalidPurge> {
         let named = self.hosts.iter().filter(|host| *host != "*");
         let patterns = named.map(|host| read_host(host)).collect::<Result<Vec<_>, _>>()?;
@@ -141,18 +146,20 @@ impl PurgeRequest {
             let fields = PurgeFields::from_wire(&message, "purge");
             return fields.map_err(|error| InvalidPurge(error.to_string()))?.parse();
         }
+
         let proto::PurgeRequest { urls, hosts, prefixes, tags, all, timeout_ms, .. } = message;
         let has_others = all || [urls, hosts, prefixes, tags].iter().any(|list| !list.is_empty());
         if has_others || message.forwarded.len() > MAX_PURGES {
             return invalid(format!("`forwarded` has up to {MAX_PURGES} purges, and stands alone"));
         }
+
         match Vec::from_wire(&message.forwarded, "forwarded") {
             Ok(purges) => Ok(PurgeRequest { purges, wait: wait(message.wait, timeout_ms)? }),
             Err(error) => invalid(format!("a forwarded purge is not valid: {error}")),
         }
     }
 
-    /// The message with which a node passes it on to an orchestrator.
+    /// Builds the message with which a node forwards the request to an orchestrator.
     pub fn forwarded(&self) -> proto::PurgeRequest {
         let timeout = self.wait.unwrap_or_default().as_millis();
         proto::PurgeRequest {
@@ -183,6 +190,7 @@ fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
              https://, which purge the same"
         ));
     };
+
     // Clients do not send the fragment.
     let rest = rest.split_once('#').map_or(rest, |(sent, _)| sent);
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -191,11 +199,13 @@ fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
         Some((host, port)) if port.parse::<u16>().is_ok() => host,
         _ => authority,
     };
+
     if path.ends_with('*') {
         return invalid(format!(
             "{url:?}: a URL has no wildcards; purge a prefix to cover everything below a path"
         ));
     }
+
     let path = read_path(path)?;
     let query = utf8_percent_encode(query, ENCODED).to_string();
     check_length(path.len() + 1 + query.len())?;
@@ -210,6 +220,7 @@ fn prefix_scope(prefix: &str) -> Result<PurgeScope, InvalidPurge> {
              no wildcard"
         ));
     }
+
     let path = read_path(prefix)?;
     check_length(path.len())?;
     Ok(match path.trim_end_matches('/') {
@@ -230,13 +241,14 @@ fn read_host(host: &str) -> Result<HostPattern, InvalidPurge> {
     host_pattern(host).map_err(|flaw| InvalidPurge(format!("invalid host: {}", flaw.detail)))
 }
 
-/// A path that begins with a slash, in the form in which routing compares it.
+/// Normalises an absolute path into the form in which routing compares it.
 fn read_path(path: &str) -> Result<String, InvalidPurge> {
     let encoded = utf8_percent_encode(path, ENCODED).to_string();
     let normal = matcher::normal(&encoded);
     if normal.split('/').any(|segment| segment == "..") {
         return invalid(format!("{path:?} has a segment \"..\", which nodes refuse: resolve it"));
     }
+
     let segments: Vec<&str> = normal.split('/').filter(|segment| *segment != ".").collect();
     let end = if normal.ends_with("/.") { "/" } else { "" };
     Ok(format!("{}{end}", segments.join("/")))

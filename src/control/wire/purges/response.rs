@@ -14,18 +14,19 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge::Scope;
 
-/// Purges in `tradewind purge --list` and `GET /v1/purges`.
+/// The number of purges that `tradewind purge --list` and `GET /v1/purges` show.
 pub const LISTED_PURGES: usize = 100;
-/// Purges in the document of the dashboard.
+/// The number of purges that the dashboard shows.
 pub const DASHBOARD_PURGES: usize = 20;
-/// Characters of a path or a tag in a list. The dashboard gets its list every second.
+/// The length at which a listed path or tag is cut, because the dashboard receives the list every
+/// second.
 const MAX_LISTED_CHARACTERS: usize = 300;
 
-/// What became of a request to purge.
+/// The result of a purge request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Purged {
     pub receipt: Receipt,
-    /// Only if the caller has waited.
+    /// How far the purge has spread. Set only if the caller has waited.
     pub progress: Option<Progress>,
     /// Why the purges may cover less than the caller expects.
     pub warnings: Vec<String>,
@@ -41,6 +42,7 @@ impl Purged {
             absent: progress.absent.count,
             absent_nodes: progress.absent.names,
         });
+
         let Receipt { log, number } = self.receipt;
         proto::PurgeResponse { log: log.to_string(), number, progress, warnings: self.warnings }
     }
@@ -54,6 +56,7 @@ impl Purged {
             absent: NodeNames { count: progress.absent, names: progress.absent_nodes },
             by_neighbours: false,
         });
+
         Ok(Purged {
             receipt: Receipt { log, number: message.number },
             progress,
@@ -65,6 +68,7 @@ impl Purged {
     pub fn json(&self) -> Value {
         let mut body =
             json!({ "log": self.receipt.log.to_string(), "number": self.receipt.number });
+
         if let Some(progress) = &self.progress {
             body["progress"] = json!({
                 "complete": progress.is_complete(),
@@ -77,6 +81,7 @@ impl Purged {
                 "byNeighbours": progress.by_neighbours,
             });
         }
+
         if !self.warnings.is_empty() {
             body["warnings"] = json!(self.warnings);
         }
@@ -84,7 +89,8 @@ impl Purged {
     }
 }
 
-/// A warning if the token of the request, whose purges all have the same limit, covers only some rules.
+/// Returns a warning if the request's token covers only some rules. All `purges` must have the same
+/// limit.
 pub fn limit_warnings(purges: &[Purge]) -> Vec<String> {
     let limited = purges.first().filter(|purge| !purge.rule_prefixes.is_empty());
     let warning = |purge: &Purge| {
@@ -119,11 +125,13 @@ pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse
         {
             url.replace_range(query.., "?...");
         }
+
         if let Some(Scope::Url(text) | Scope::Prefix(text) | Scope::Tag(text)) = &mut purge.scope
             && let Some((end, _)) = text.char_indices().nth(MAX_LISTED_CHARACTERS)
         {
             text.replace_range(end.., "...");
         }
+
         proto::ListedPurge {
             purge: Some(purge),
             time_ms: batch.time.0,
@@ -140,7 +148,7 @@ pub fn list_json(logs: &PurgeLogs, count: usize) -> Vec<PurgeEntry> {
     listed_json(&list_message(logs, count))
 }
 
-/// The same from a message.
+/// Converts a gRPC list of purges to the entries of a JSON array.
 pub fn listed_json(message: &proto::ListPurgesResponse) -> Vec<PurgeEntry> {
     let rows = message.purges.iter().filter_map(|listed| {
         let purge = listed.purge.as_ref()?;
@@ -150,6 +158,7 @@ pub fn listed_json(message: &proto::ListPurgesResponse) -> Vec<PurgeEntry> {
             Some(Scope::Tag(tag)) => ("tag", tag.as_str()),
             None => ("all", ""),
         };
+
         Some(PurgeEntry {
             at: listed.time_ms,
             hosts: purge.hosts.clone(),

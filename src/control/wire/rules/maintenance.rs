@@ -7,7 +7,7 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 
 pub const EVERY_HOST: &str = "*";
 pub const DEFAULT_BODY: &str = "Down for maintenance.\n";
-/// Bytes of a rule id.
+/// The maximum length of a rule id.
 const ID_BYTES: usize = 128;
 
 /// The rule that answers all requests for a host with this response.
@@ -27,26 +27,30 @@ pub fn without_hosts(id: &str, data: &Value, hosts: &[String]) -> Result<Option<
     if rest.is_empty() {
         return Ok(None);
     }
+
     let mut data = data.clone();
     data["match"]["hosts"] = json!(rest);
     rule_data_from_json(id, &data).map(|rule| Some(rule.data))
 }
 
-/// Whether a host that somebody has typed is this host of a rule.
+/// Whether a host that a user has typed equals a rule's host, ignoring case and a trailing dot.
 pub fn same_host(typed: &str, host: &str) -> bool {
     typed.trim_end_matches('.').eq_ignore_ascii_case(host)
 }
 
-/// The id of the rule for a host. Whoever finds it in a list should see what it is for.
+/// Derives the id of a host's maintenance rule. The id contains the host, so that it is
+/// recognisable in a list.
 fn rule_id(host: &str) -> String {
     let host = if host == EVERY_HOST { "every-host" } else { host };
     let host = host.trim_end_matches('.').to_ascii_lowercase().replace("*.", "any.");
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-_".contains(c);
     let host: String = host.chars().map(|c| if is_allowed(c) { c } else { '-' }).collect();
+
     let id = format!("maintenance-{}", host.trim_matches('-'));
     if id.len() <= ID_BYTES {
         return id;
     }
+
     let hash = blake3::hash(host.as_bytes()).to_hex();
     format!("{}-{}", &id[..ID_BYTES - 17], &hash[..16])
 }

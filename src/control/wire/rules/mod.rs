@@ -1,5 +1,5 @@
-//! Reads from the bytes of rules what the engine needs to know, without compiling them.
-//! `maintenance` also writes the rules of that action.
+//! Extracts the facts that the engine needs from encoded rules, without compiling them.
+//! `maintenance` also builds maintenance rules.
 
 pub mod maintenance;
 pub mod readiness;

@@ -1,5 +1,5 @@
-//! Reads from the bytes of rules what the control plane knows about readiness, without compiling
-//! anything: `ready` rules, the rules that they name, and drains.
+//! Extracts `ready` rules, the rules that they require, and drains from encoded rules, without
+//! compiling them.
 
 use std::collections::BTreeMap;
 
@@ -29,17 +29,18 @@ pub struct NoHealthCheck {
 /// The newest version of a rule, if it is a `ready` rule.
 pub fn ready_rule(id: &RuleId, data: &Bytes) -> Option<ReadyRule> {
     let data = newest(data);
-    // Most rules are recognised by their outermost fields, without decoding.
+    // The top-level fields rule out most rules, which saves decoding them.
     let mut fields = rule_data().fields(&data);
     if !fields.any(|(field, _)| field.is_ok_and(|field| field.name == "ready")) {
         return None;
     }
+
     let decoded = proto::RuleData::decode(&data[..]).ok()?;
     let rules = decoded.ready?.rules.iter().filter_map(|id| RuleId::parse(id)).collect();
     Some(ReadyRule { id: id.clone(), nodes: selector(decoded.nodes), rules })
 }
 
-/// A rule that a `ready` rule names. In a rollout, both versions need health checks.
+/// Reads a rule that a `ready` rule requires. During a rollout, both versions need health checks.
 pub fn required_rule(data: &Bytes) -> RequiredRule {
     let decode = |data: &Bytes| proto::RuleData::decode(&data[..]).unwrap_or_default();
     let is_checked = |data: &Bytes| decode(data).health.is_some_and(|it| it.active.is_some());
@@ -70,8 +71,9 @@ pub fn check_health_checks(
     let is_changed = |id: &RuleId| written.get(id).is_some_and(|data| *data != held(id).as_ref());
     let new_ready = written.iter().filter_map(|(id, data)| ready_rule(id, (*data)?));
     let kept_ready = held_ready.iter().filter(|ready| !written.contains_key(&ready.id)).cloned();
+
     for ready in new_ready.chain(kept_ready) {
-        // A fault that this write does not touch must not block it.
+        // An existing fault must not block a write that changes neither rule.
         for id in ready.rules.iter().filter(|id| is_changed(&ready.id) || is_changed(id)) {
             let data = written.get(id).map_or_else(|| held(id), |data| data.map(newest));
             if data.is_some_and(|data| !required_rule(&data).has_health_check) {

@@ -1,4 +1,4 @@
-//! Reads from the bytes of a rule which regions it reaches over relays, without compiling anything.
+//! Extracts from an encoded rule which regions it reaches through relays, without compiling it.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,7 @@ pub fn relay_use(rule: &RuleId, data: &Bytes) -> Option<RelayUse> {
     let data = proto::RuleData::decode(newest(data)).ok()?;
     let relayed = data.targets.into_iter().filter(|it| it.via == "region" && it.weight != Some(0));
     let regions: BTreeSet<String> = relayed.map(|target| target.region).collect();
+
     let proto::NodeSelector { regions: own_regions, labels } = data.nodes.unwrap_or_default();
     let preferences = region_preferences(data.balance.unwrap_or_default());
     let nodes = NodeSelector { regions: own_regions, labels };

@@ -25,8 +25,10 @@ pub fn rule_scope(data: &[u8]) -> Option<Scope> {
         .map(scope)
 }
 
-/// The hosts that have rules before and after a write. A rule in `written` without data is deleted.
-/// `held` needs the written rules, and one that remains for each host of interest.
+/// Determines which hosts have rules before and after a write. `None` in `written` deletes a rule.
+///
+/// `held` must contain the current data of the written rules, and one remaining rule for each host
+/// of interest.
 pub fn served_hosts(
     held: impl Iterator<Item = (RuleId, Bytes)>,
     written: &BTreeMap<&RuleId, Option<&Bytes>>,
@@ -37,9 +39,11 @@ pub fn served_hosts(
         rules.extend(versions(&data));
     }
     remaining.extend(written.values().flatten().map(|data| newest(data)));
-    // The rules of other ports get none of the requests that are left behind.
+
+    // Rules on other ports cannot receive the requests of the replaced rules.
     let changed: BTreeSet<_> = replaced.iter().map(|data| ports_of(data)).collect();
     remaining.retain(|data| changed.iter().any(|ports| ports.overlaps(&ports_of(data))));
+
     let scopes = |rules: Vec<Bytes>| rules.into_iter().filter_map(|data| rule_scope(&data));
     ServedHosts::new(scopes(replaced), scopes(remaining))
 }
@@ -51,6 +55,7 @@ fn decode(data: &[u8]) -> Option<proto::RuleData> {
 fn scope(rule: proto::RuleData) -> Scope {
     let (hosts, nodes) = (rule.r#match.unwrap_or_default().hosts, rule.nodes.unwrap_or_default());
     let nodes = NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
+
     if rule.filters.iter().flat_map(|filter| &filter.tcp).any(|tcp| !tcp.terminate_tls) {
         return Scope::of_plain_tcp(nodes);
     }

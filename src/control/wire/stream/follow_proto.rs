@@ -1,7 +1,7 @@
 //! The messages of the node's stream as protobuf, in both directions.
 //!
-//! One thing said may be several messages: deltas travel in parts, long lists in pieces. Each
-//! stream has one reader per direction, which holds the parts of at most one unfinished delta.
+//! One model message may become several protobuf messages, because deltas and long lists are split.
+//! Each stream has one reader per direction, which holds the parts of at most one unfinished delta.
 
 use bytes::Bytes;
 use prost::Message;
@@ -22,7 +22,7 @@ use tradewind_proto::{field, v1 as proto};
 use super::{orchestrator_url, traffic_proto};
 use crate::wire::delta_parts::{DeltaAssembly, delta_to_parts};
 
-/// What a node says, as messages of its stream; never none.
+/// Converts a node's message to one or more protobuf messages.
 pub fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
     use follow_request::Kind;
     let kinds = match said {
@@ -41,10 +41,11 @@ pub fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
         FromNode::Usage(reports) => vec![Kind::Usage(reports.to_wire())],
         FromNode::Purges(update) => vec![Kind::Purges(update.to_wire())],
     };
+
     kinds.into_iter().map(|kind| proto::FollowRequest { kind: Some(kind) }).collect()
 }
 
-/// What the orchestrator says, as messages of its stream; never none.
+/// Converts an orchestrator's message to one or more protobuf messages.
 pub fn follow_responses(said: &FromOrchestrator) -> Vec<proto::FollowResponse> {
     use follow_response::Kind;
     let kinds = match said {
@@ -75,29 +76,29 @@ pub fn follow_responses(said: &FromOrchestrator) -> Vec<proto::FollowResponse> {
         }
         FromOrchestrator::Relays(relays) => vec![Kind::Relays(relays.to_wire())],
     };
+
     kinds
         .into_iter()
         .map(|kind| proto::FollowResponse { kind: Some(kind), summary_budget: None })
         .collect()
 }
 
-/// What a node says of itself, as bytes for the orchestrator's store.
+/// Encodes a node's hello for the orchestrator's store.
 pub fn encode_hello(hello: &Hello) -> Vec<u8> {
     proto::Hello::from(hello).encode_to_vec()
 }
 
-/// What a node said of itself, from its bytes.
 pub fn decode_hello(bytes: &[u8]) -> Result<Hello, WireError> {
     decode::<proto::Hello, _>(bytes, "hello")
 }
 
-/// What the orchestrator says, as the bytes of its stream; never none.
+/// Encodes an orchestrator's message as one or more gRPC frames.
 pub fn follow_frames(said: &FromOrchestrator) -> Vec<Bytes> {
     let messages = follow_responses(said);
     messages.iter().map(grpc_frame).collect()
 }
 
-/// An order to leave service or to return, as bytes of the stream.
+/// Encodes an order to drain or undrain as a gRPC frame.
 pub fn drain_frame(order: proto::DrainOrder) -> Bytes {
     grpc_frame(&proto::FollowResponse {
         kind: Some(follow_response::Kind::DrainOrder(order)),
@@ -105,18 +106,17 @@ pub fn drain_frame(order: proto::DrainOrder) -> Bytes {
     })
 }
 
-/// A node's budget of summaries, as bytes of the stream.
+/// Encodes a node's budget for traffic summaries as a gRPC frame.
 pub fn budget_frame(budget: SummaryBudget) -> Bytes {
     grpc_frame(&proto::FollowResponse { kind: None, summary_budget: Some(budget.to_wire()) })
 }
 
-/// The budget of summaries, if the message is one.
+/// Returns the budget for traffic summaries, if the message carries one.
 pub fn read_budget(message: &proto::FollowResponse) -> Option<SummaryBudget> {
     SummaryBudget::from_wire(message.summary_budget.as_ref()?, "summary_budget").ok()
 }
 
-/// A message as gRPC sends it: not compressed, with its length in front. One encoding serves all
-/// streams.
+/// Encodes a message as an uncompressed, length-prefixed gRPC frame, which all streams can share.
 fn grpc_frame(message: &proto::FollowResponse) -> Bytes {
     let length = message.encoded_len();
     let mut frame = Vec::with_capacity(PREFIX + length);
@@ -126,7 +126,7 @@ fn grpc_frame(message: &proto::FollowResponse) -> Bytes {
     Bytes::from(frame)
 }
 
-/// The parts of a delta as bytes of the stream, one by one.
+/// Encodes each part of a delta as a gRPC frame.
 pub fn delta_frames(delta: &Delta) -> impl Iterator<Item = Bytes> + '_ {
     delta_to_parts(delta).map(|part| {
         let kind = Some(follow_response::Kind::Part(part));
@@ -134,26 +134,26 @@ pub fn delta_frames(delta: &Delta) -> impl Iterator<Item = Bytes> + '_ {
     })
 }
 
-/// Bytes before each message of gRPC.
+/// The size of a gRPC frame's prefix: the compression flag and the length.
 const PREFIX: usize = 5;
 
-/// Reads what a node says; one per stream.
+/// Decodes the messages that a node sends on one stream.
 #[derive(Debug, Default)]
 pub struct NodeReader {
     assembly: DeltaAssembly,
-    /// The overrides of a hand-in that is continued.
+    /// The overrides received so far of a hand-in that spans several messages.
     handed_in: Vec<Override>,
 }
 
-/// Reads what the orchestrator says; one per stream.
+/// Decodes the messages that an orchestrator sends on one stream.
 #[derive(Debug, Default)]
 pub struct OrchestratorReader {
     assembly: DeltaAssembly,
 }
 
 impl NodeReader {
-    /// Takes the next message; `None` while a delta or a hand-in is under way, and for kinds not known
-    /// here.
+    /// Decodes the next message. Returns `None` while a delta or a hand-in is incomplete, and for
+    /// unknown kinds.
     pub fn push(&mut self, message: &proto::FollowRequest) -> Result<Option<FromNode>, WireError> {
         use follow_request::Kind;
         let said = match &message.kind {
@@ -170,6 +170,7 @@ impl NodeReader {
                 for offered in &hand_in.overrides {
                     self.handed_in.push(Override::try_from(offered)?);
                 }
+
                 if hand_in.continued {
                     return Ok(None);
                 }
@@ -191,7 +192,7 @@ impl NodeReader {
 }
 
 impl OrchestratorReader {
-    /// Takes the next message; `None` while a delta is under way, and for kinds not known here.
+    /// Decodes the next message. Returns `None` while a delta is incomplete, and for unknown kinds.
     pub fn push(
         &mut self,
         message: &proto::FollowResponse,
@@ -234,16 +235,19 @@ impl OrchestratorReader {
     }
 }
 
-/// Overrides in messages of at most `limits::FRAME_BYTES`, apart from a single larger one.
+/// Splits overrides into messages of at most `limits::FRAME_BYTES`. A larger override gets a
+/// message of its own.
 fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ {
     let mut rest = overrides;
     let mut begun = false;
     let belong_together = overrides.iter().any(|offered| !offered.requires.is_empty());
+
     std::iter::from_fn(move || {
         if begun && rest.is_empty() {
             return None;
         }
         begun = true;
+
         let mut bytes = 0;
         let fitting = rest.iter().take_while(|offered| {
             bytes += OVERRIDE_BYTES + offered.body.data().map_or(0, Bytes::len);
@@ -252,6 +256,7 @@ fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ 
         });
         let (some, after) = rest.split_at(fitting.count().max(1).min(rest.len()));
         rest = after;
+
         Some(proto::HandIn {
             overrides: some.iter().map(proto::Override::from).collect(),
             continued: belong_together && !rest.is_empty(),
@@ -259,9 +264,10 @@ fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ 
     })
 }
 
-/// With marks and reasons of at most 1.3 KiB each a message stays below a frame.
+/// The number of settled overrides in one message. Each takes at most 1.3 KiB for its mark and
+/// reason, so the message fits into a frame.
 const SETTLED_PER_MESSAGE: usize = 512;
-/// An override apart from its data: names, keys, signatures and certificate.
+/// The size of an override without its data: names, keys, signatures and certificate.
 const OVERRIDE_BYTES: usize = 768;
 
 #[cfg(test)]

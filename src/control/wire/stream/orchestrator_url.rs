@@ -1,14 +1,15 @@
-//! The gRPC URL of an orchestrator, as another process names it.
+//! Normalises the gRPC URLs of orchestrators that other processes send.
 //!
-//! Not the check of `--orchestrator`, which explains what is wrong. Invariant: one orchestrator
-//! under one address has one URL here, so that lists can be compared.
+//! `--orchestrator` is validated elsewhere, with error messages. Invariant: each address has
+//! exactly one canonical URL, so that lists can be compared.
 
 use std::net::{IpAddr, SocketAddr};
 
 use tradewind_model::limits;
 use tradewind_model::network::without_brackets;
 
-/// Reads a list of URLs. An address of a later form is no reason to do without the others.
+/// Normalises and deduplicates a list of URLs. Invalid URLs are skipped, because a later release
+/// may use new forms.
 pub fn read_list(urls: &[String]) -> Vec<String> {
     let mut read: Vec<String> = Vec::new();
     for url in urls.iter().take(limits::ORCHESTRATORS).filter_map(|url| canonical(url)) {
@@ -19,12 +20,13 @@ pub fn read_list(urls: &[String]) -> Vec<String> {
     read
 }
 
-/// `http://HOST:PORT` in lower case; none where the text is something else, or where nobody can
-/// connect to.
+/// Normalises a URL to `http://HOST:PORT` in lower case. Returns `None` for any other form, and for
+/// an address that cannot be connected to.
 pub fn canonical(url: &str) -> Option<String> {
     if url.len() > limits::WORD_BYTES {
         return None;
     }
+
     let uri = url.parse::<http::Uri>().ok()?;
     let authority = uri.authority().filter(|at| !at.as_str().contains('@'))?;
     let is_bare = uri.path_and_query().is_none_or(|rest| rest.as_str() == "/");
@@ -32,19 +34,20 @@ pub fn canonical(url: &str) -> Option<String> {
         "" => HTTP,
         port => port.strip_prefix(':')?.parse::<u16>().ok()?,
     };
+
     let host = authority.host().to_ascii_lowercase();
     let ip = without_brackets(&host).parse::<IpAddr>().ok();
     let reaches_nobody = ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast());
     if uri.scheme_str() != Some("http") || !is_bare || port == 0 || reaches_nobody {
         return None;
     }
+
     Some(match ip {
         Some(ip) => format!("http://{}", SocketAddr::new(ip, port)),
         None => format!("http://{host}:{port}"),
     })
 }
 
-/// The port of a URL without one.
 const HTTP: u16 = 80;
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Traffic summaries as protobuf messages of at most 2 KiB.
 //!
-//! What does not fit is left out from the end: the rules are in the order of their importance. Rules
-//! that are being rolled out come before them, up to three quarters of the room, and problems of
-//! authentication and of relays before those, up to half of it. Refusals and the cache follow
-//! the rollouts.
+//! The space is filled in this order, and entries that do not fit are left out:
+//!
+//! 1. Authentication and relay problems, up to half of the space.
+//! 2. Rollouts, up to three quarters of the space.
+//! 3. Certificate files, refusals and the cache.
+//! 4. Rules, in the order of their importance.
 
 use std::mem::take;
 
@@ -23,6 +25,7 @@ pub(crate) fn report_message(report: &TrafficReport) -> proto::TrafficSummary {
 
 /// A summary as a message, without the rules that don't fit.
 pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
+    // Take out the lists, and then put back as much of each as fits.
     let mut message: proto::TrafficSummary = summary.to_wire();
     let auth_problems = take(&mut message.auth_problems);
     let relay_problems = take(&mut message.relay_problems);
@@ -35,6 +38,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
     message.auth_problems = fitting_problems(auth_problems, &mut left);
     message.relay_problems = fitting_problems(relay_problems, &mut left);
+
     for figures in rollouts {
         let Some(rest) = left.checked_sub(figures.encoded_len() + ENTRY_BYTES) else { break };
         if rest < SUMMARY_BYTES / 4 {
@@ -43,9 +47,11 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         left = rest;
         message.rollouts.push(figures);
     }
+
     message.file_certificates = files.and_then(|files| fitting_files(files, &mut left));
     message.refusals = refusals.and_then(|refusals| fitting_refusals(refusals, &mut left));
     message.cache = cache.and_then(|cache| fitting_cache(cache, &mut left));
+
     for rule in rules {
         let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
         left = rest;
@@ -54,8 +60,8 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     message
 }
 
-/// The problems that leave half of a summary free, and at least the first one if there is room for
-/// it. Subtracts their size from the bytes that are `left`.
+/// Keeps as many problems as leave half of the summary free, but at least the first one if it fits.
+/// Subtracts their size from `left`.
 fn fitting_problems<M: Message>(problems: Vec<M>, left: &mut usize) -> Vec<M> {
     let mut fitting = Vec::new();
     for problem in problems {
@@ -69,8 +75,8 @@ fn fitting_problems<M: Message>(problems: Vec<M>, left: &mut usize) -> Vec<M> {
     fitting
 }
 
-/// The refusals. If they would leave less than a quarter of a summary free, only their totals and their
-/// first rule are sent. Subtracts their size from the bytes that are `left`.
+/// Fits the refusals into the summary, and subtracts their size from `left`. If they would leave
+/// less than a quarter of the summary free, only their totals and first rule are kept.
 fn fitting_refusals(
     mut refusals: proto::RefusalSummary,
     left: &mut usize,
@@ -85,7 +91,7 @@ fn fitting_refusals(
     Some(refusals)
 }
 
-/// As many names of certificate files as fit. Subtracts their size from the bytes that are `left`.
+/// Keeps as many names of certificate files as fit, and subtracts their size from `left`.
 fn fitting_files(
     files: proto::FileCertificates,
     left: &mut usize,
@@ -99,27 +105,31 @@ fn fitting_files(
             break;
         }
     }
+
     *left -= message.encoded_len() + FILES_OVERHEAD_BYTES;
     message.partial = files.partial || message.names.len() < files.names.len();
     Some(message)
 }
 
-/// The totals of the cache and its first rules. Subtracts their size from the bytes that are `left`.
+/// Keeps the cache's totals and its first rules, and subtracts their size from `left`.
 fn fitting_cache(mut cache: proto::CacheSummary, left: &mut usize) -> Option<proto::CacheSummary> {
     cache.rules = codecs::fitting(cache.rules.into_iter(), CACHED_RULES_BYTES.min(*left / 4));
     *left = left.checked_sub(cache.encoded_len() + 2 * codecs::ENTRY_BYTES)?;
     Some(cache)
 }
 
-/// A report as bytes for a neighbour. Earlier releases limit the size of the whole.
+/// Encodes a report for a neighbour. The outcomes must also fit into `SUMMARY_BYTES`, because
+/// earlier releases limit the whole message.
 pub fn encode(report: &TrafficReport) -> Vec<u8> {
     encode_within(report, SUMMARY_BYTES)
 }
 
-/// A report in at most so many bytes.
+/// Encodes a report, dropping outcomes and rules until it fits into `limit` bytes. Falls back to
+/// the summary alone.
 pub fn encode_within(report: &TrafficReport, limit: usize) -> Vec<u8> {
     let plain = message(&report.summary);
     let mut whole = proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..plain.clone() };
+
     while whole.encoded_len() > limit {
         if !whole.outcomes.as_mut().is_some_and(shorten) && whole.rules.pop().is_none() {
             return plain.encode_to_vec();
@@ -128,7 +138,8 @@ pub fn encode_within(report: &TrafficReport, limit: usize) -> Vec<u8> {
     whole.encode_to_vec()
 }
 
-/// Drops a quarter of the lists that only a node with many rules has, and returns whether it had any.
+/// Cuts a quarter off each list that grows with the number of rules. Returns whether the message
+/// became smaller.
 fn shorten(outcomes: &mut proto::OutcomeSummary) -> bool {
     let before = outcomes.encoded_len();
     outcomes.more_rules.truncate(outcomes.more_rules.len() * 3 / 4);
@@ -138,7 +149,7 @@ fn shorten(outcomes: &mut proto::OutcomeSummary) -> bool {
     outcomes.encoded_len() < before
 }
 
-/// Moves the rules for which the message of a summary has no room into its outcomes.
+/// Moves the rules that do not fit into the summary's message to `outcomes`.
 pub fn move_overflow(summary: &mut TrafficSummary, outcomes: &mut OutcomeSummary) {
     let fitting = message(summary);
     outcomes.more_rules = summary.rules.split_off(fitting.rules.len());
@@ -148,7 +159,6 @@ pub fn move_overflow(summary: &mut TrafficSummary, outcomes: &mut OutcomeSummary
     }
 }
 
-/// A report from these bytes.
 pub fn decode(bytes: &[u8]) -> Result<TrafficReport, WireError> {
     field::at_most(bytes.len(), MAX_SUMMARY_BYTES, "traffic")?;
     let message =
@@ -162,10 +172,11 @@ pub(crate) fn read_report(message: &proto::TrafficSummary) -> Result<TrafficRepo
     Ok(TrafficReport { summary: read(message)?, outcomes })
 }
 
-/// A summary from its message.
+/// Validates a summary, and redacts the client names that the sender has not redacted.
 pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, WireError> {
     let outcomes = message.outcomes.as_ref().map_or(0, |it| it.encoded_len() + 2 * ENTRY_BYTES);
     field::at_most(message.encoded_len(), SUMMARY_BYTES + outcomes, "traffic")?;
+
     let mut summary = TrafficSummary::from_wire(message, "traffic")?;
     for (refused, sent) in summary.refused.iter_mut().zip(&message.refused) {
         if !sent.redacted {
@@ -175,13 +186,13 @@ pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, Wi
     Ok(summary)
 }
 
-/// Of a whole summary.
+/// The maximum size of an encoded summary.
 const SUMMARY_BYTES: usize = 2 << 10;
-/// The tag and the length of one rule.
+/// The size of the tag and length prefix of one list entry.
 const ENTRY_BYTES: usize = 4;
-/// What the names of certificate files may take: about eight of them.
+/// The space for the names of certificate files, enough for about eight.
 const FILES_BYTES: usize = 256;
-/// The tag and the length of their message, and its field `partial`.
+/// The overhead of the `FileCertificates` message: its tag, its length and the field `partial`.
 const FILES_OVERHEAD_BYTES: usize = 6;
 /// The room for the rules of the cache. The first one is always sent.
 const CACHED_RULES_BYTES: usize = 320;

@@ -10,24 +10,22 @@ use tradewind_proto::convert::{self, Codec, Field};
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 
-/// Reports as bytes, for a peer.
 pub fn encode(reports: &[UsageReport]) -> Bytes {
     let reports = reports.iter().map(Field::to_wire).collect();
     proto::UsageReports { reports }.encode_to_vec().into()
 }
 
-/// Reports from the bytes of a peer.
 pub fn decode(bytes: &[u8]) -> Result<Vec<UsageReport>, WireError> {
     convert::decode::<proto::UsageReports, _>(bytes, "usage")
 }
 
-/// The levels of buckets at this time as bytes, for a peer or for the disk.
+/// Encodes the levels that rate limit buckets had at `time`, for a peer or for the disk.
 pub fn encode_levels(levels: &[BucketLevel], time: WallTime) -> Vec<u8> {
     let levels = levels.iter().map(Field::to_wire).collect();
     proto::BucketLevels { time_ms: time.0, levels }.encode_to_vec()
 }
 
-/// Reads the levels of buckets, and the time at which they were read.
+/// Decodes the levels of rate limit buckets, and the time at which they were taken.
 pub fn decode_levels(bytes: &[u8]) -> Result<(Vec<BucketLevel>, WallTime), WireError> {
     let message = proto::BucketLevels::decode(bytes);
     let message = message.map_err(|_| WireError::Undecodable("levels"))?;

@@ -1,6 +1,7 @@
-//! Nodes that get their rules from neighbours, as those report them.
+//! Tracks nodes that receive their rules from neighbours, using the sightings that these neighbours
+//! report.
 //!
-//! A sighting counts only while it is fresh, and newer than what the node has reported itself.
+//! A sighting applies only while it is fresh, and newer than the node's own reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,30 +19,30 @@ use crate::times::TIMES;
 /// The newest sighting of a node.
 #[derive(Clone, Debug)]
 pub struct Fed {
-    /// The node that has reported it.
+    /// The node that reported the sighting.
     pub by: NodeId,
-    /// As it was reported.
+    /// The sighting as it was reported.
     pub sighting: Sighting,
-    /// When the sighted node said it.
+    /// When the sighted node announced this state.
     pub at: Moment,
-    /// When it was first sighted at this position although there was a newer one.
+    /// When the node was first sighted at this position while a newer position existed.
     behind_since: Option<Moment>,
 }
 
 impl Fed {
-    /// Whether the node has said which rules it rejects.
+    /// Whether the sighting includes the list of rules that the node rejects.
     pub fn is_confirmed(&self) -> bool {
         self.sighting.rejected.is_some()
     }
 
-    /// Whether it talks to its neighbours, and yet does not get the newer rules.
+    /// Whether the node stays behind although it is in contact with its neighbours.
     pub fn is_stuck(&self) -> bool {
         self.behind_since.is_some_and(|since| self.at.since(since) > MAX_DELIVERY_TIME)
     }
 }
 
 impl Followers {
-    /// Takes the details of a node's report.
+    /// Records the details of a node's report, including its sightings of other nodes.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn report_details(
         &mut self,
@@ -58,18 +59,21 @@ impl Followers {
         if let Some(links) = details.links {
             reporter.links = Some((now, links));
         }
+
         for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
             let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
             let (at, position) = (now - sighting.age, sighting.position);
-            // The reports of a neighbour may be delayed too, so an earlier position is no news.
+            // A neighbour's reports may be delayed too, so an older sighting is ignored.
             let held = follower.sighted.as_ref().filter(|held| now.since(held.at) < SIGHTING_TTL);
             if held.is_some_and(|held| (held.sighting.position, held.at) > (position, at)) {
                 continue;
             }
+
             let since = held
                 .filter(|held| held.sighting.position == position)
                 .and_then(|held| held.behind_since);
             let behind_since = (position < head).then(|| since.unwrap_or(now));
+
             if sighting.rejected.is_some() {
                 self.propagation.reported(&sighting.node, position, Path::Peer, now);
             }
@@ -79,50 +83,53 @@ impl Followers {
 }
 
 impl Follower {
-    /// What neighbours know of it, if that is more than its own stream has brought.
+    /// Returns a fresh sighting of the node by a neighbour, if that is newer than the node's own
+    /// reports.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed(&self, now: Moment) -> Option<&Fed> {
         self.newer_sighting().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
     }
 
-    /// Whether it can be expected to say that a commit is in force, by itself or through neighbours.
+    /// Whether the node can be expected to confirm commits, on its own stream or through
+    /// neighbours.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn confirms_commits(&self, now: Moment) -> bool {
         self.stream.is_some() || self.fed(now).is_some_and(Fed::is_confirmed)
     }
 
-    /// Its last known revision.
+    /// The node's last known position.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn position(&self) -> Option<Position> {
         self.newer_sighting().map(|fed| fed.sighting.position).or(self.reported_position())
     }
 
-    /// The rules that it is last known to reject.
+    /// The rules that the node is last known to reject.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn rejected(&self) -> &[RejectedRule] {
         let sighted = self.newer_sighting().and_then(|fed| fed.sighting.rejected.as_deref());
         sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
     }
 
-    /// Whether it stays drained after a restart; none if its release cannot.
+    /// Whether the node stays drained after a restart. `None` if its release does not support that.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn keeps_drain(&self) -> Option<bool> {
         self.keeps_drain
     }
 
-    /// Its named ports; unknown before its first report.
+    /// The node's named ports, or `None` before its first report.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn ports(&self) -> Option<&[NamedPort]> {
         self.ports.as_deref()
     }
 
-    /// The neighbours and targets that it reported last, and when that was.
+    /// The neighbours and targets that the node reported last, with the time of that report.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn links(&self) -> Option<&(Moment, Arc<NodeLinks>)> {
         self.links.as_ref()
     }
 
-    /// Since when it reports that its stream lags, if that has lasted.
+    /// When the node began to report a lagging stream, if the lag has lasted at least
+    /// `MIN_REPORTED_LAG`.
     pub(crate) fn lags_since(&self) -> Option<Moment> {
         let last_report = self.last_seen?;
         self.lags_since.filter(|since| last_report.since(*since) >= MIN_REPORTED_LAG)
@@ -146,5 +153,5 @@ impl Follower {
 
 /// Neighbours deliver a revision within this time, also over several hops.
 const MAX_DELIVERY_TIME: Duration = Duration::from_secs(10);
-/// A shorter lag may be that of one large commit.
+/// The shortest lag that is reported as a problem. A single large commit can cause a shorter one.
 const MIN_REPORTED_LAG: Duration = Duration::from_secs(15);

@@ -10,7 +10,7 @@ use tradewind_proto::codecs::AsIs;
 use tradewind_proto::convert::Field;
 use tradewind_proto::{codecs, message, v1 as proto};
 
-/// The rules and the nodes that a problem lists.
+/// The maximum number of rules, and of nodes, that a problem lists.
 const MAX_LISTED: usize = 1_000;
 
 /// Something that needs attention.
@@ -154,7 +154,7 @@ codecs! {
 }
 
 impl ProblemEntry {
-    /// `wall_at` converts a moment to milliseconds since 1970.
+    /// Converts a finding to an entry. `wall_at` converts a moment to milliseconds since 1970.
     pub fn of(found: &Finding, wall_at: impl FnOnce(Moment) -> u64) -> ProblemEntry {
         let (subject, title) = headline(found).unzip();
         let clauses = |roles: &[Role]| {
@@ -165,6 +165,7 @@ impl ProblemEntry {
                 .map(|(_, clause)| clause.clone())
                 .collect()
         };
+
         ProblemEntry {
             urgency: Some(found.urgency.as_str().to_owned()),
             subject,
@@ -203,12 +204,13 @@ impl ProblemEntry {
         self.severity == "error"
     }
 
-    /// Releases up to 0.5.0 took every error for urgent.
+    /// Whether the problem has a high urgency. Releases up to 0.5.0 send no urgency, so all their
+    /// errors are urgent.
     pub fn is_urgent(&self) -> bool {
         self.urgency.as_deref().map_or(self.is_error(), |it| it == Urgency::High.as_str())
     }
 
-    /// Whether it is about this rule, alone or among others.
+    /// Whether the rule `id` is among the rules that the problem concerns.
     pub fn concerns_rule(&self, id: &str) -> bool {
         self.rules.iter().chain(&self.rule).any(|rule| rule == id)
     }
@@ -221,7 +223,8 @@ impl ProblemEntry {
         })
     }
 
-    /// As commands print it: with `null` for the fields that the fleet document leaves out.
+    /// Returns the JSON that commands print, which has `null` for fields that the fleet document
+    /// leaves out.
     pub fn with_nulls(&self) -> Value {
         let mut entry = json!(self);
         for key in ["node", "region", "rule", "target", "command", "revision", "since"] {

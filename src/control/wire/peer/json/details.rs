@@ -89,7 +89,8 @@ message!(DigestDetails as DetailsJson {
 });
 
 impl DetailsJson {
-    /// Takes the beacon of the message if it has a shorter form here.
+    /// Converts the details. In a short message, a `beacon` that matches `head` is moved into the
+    /// details in abbreviated form.
     pub(super) fn of(
         details: &DigestDetails,
         head: Option<&SignedHead>,
@@ -98,12 +99,13 @@ impl DetailsJson {
         let is_of_head =
             |it: &Beacon| head.is_some_and(|of| (of.head, of.key) == (it.head, it.key));
         let short = beacon.take_if(|beacon| details.is_short && is_of_head(beacon));
+
         let head_beacon =
             short.map(|it| HeadBeaconJson { tick: it.tick, signature: it.signature.to_wire() });
         DetailsJson { head_beacon, ..details.to_wire() }
     }
 
-    /// Restores the beacon of the message if it is here.
+    /// Parses the details. Restores `beacon` if the details carry its abbreviated form.
     pub(super) fn read(
         self,
         head: Option<&SignedHead>,

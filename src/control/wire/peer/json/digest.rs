@@ -1,7 +1,7 @@
 //! Digests and the replies to them.
 //!
-//! All but `from` and `versions` is optional: a plain peer knows no more than rule versions. Messages
-//! to a peer that is known to read short ones leave out what it can derive.
+//! All fields but `from` and `versions` are optional, because a plain peer knows only rule
+//! versions. If a peer is known to support short messages, fields that it can derive are left out.
 
 use std::collections::BTreeMap;
 
@@ -115,7 +115,6 @@ message!(DigestReply as ReplyJson {
     head, beacon, overrides, want = Limit(DIGEST_VERSIONS), newer, marks, orchestrator, purges
 });
 
-/// A digest as JSON.
 pub fn digest_to_json(digest: &Digest, details: &DigestDetails) -> Vec<u8> {
     let mut digest = digest.clone();
     digest.cluster.take_if(|_| details.is_short && digest.head.is_some());
@@ -123,11 +122,11 @@ pub fn digest_to_json(digest: &Digest, details: &DigestDetails) -> Vec<u8> {
     write(&MessageJson::<DigestJson> { body: digest.to_wire(), details })
 }
 
-/// A digest from JSON.
 pub fn digest_from_json(bytes: &[u8]) -> Result<(Digest, DigestDetails), WireError> {
     let json = read::<DigestJson>(bytes, "digest");
     let json = json.map_err(|error| wrong_required_field(bytes).unwrap_or(error))?;
     let mut digest = Digest::from_wire(&json, "digest")?;
+
     let details = read::<DetailsJson>(bytes, "digest")?;
     let details = details.read(digest.head.as_ref(), &mut digest.beacon)?;
     Ok((digest, details))
@@ -142,23 +141,26 @@ fn wrong_required_field(bytes: &[u8]) -> Option<WireError> {
         let Some(value) = value else { return Some(WireError::Missing(name)) };
         serde_json::from_str::<T>(value.get()).err().map(|_| WireError::Invalid(name))
     }
+
     let RequiredJson { from, versions } = serde_json::from_slice(bytes).ok()?;
     check::<String>("from", from).or_else(|| check::<BTreeMap<String, u64>>("versions", versions))
 }
 
-/// The reply to a digest as JSON.
+/// Encodes the reply to the digest `to`.
 pub fn reply_to_json(mut reply: DigestReply, details: &DigestDetails, to: &Digest) -> Vec<u8> {
     let same = details.is_short
         && (reply.head, reply.overrides, reply.purges) == (to.head, to.overrides, to.purges);
     let details = DetailsJson::of(details, reply.head.as_ref(), &mut reply.beacon);
+
     if same {
         (reply.head, reply.overrides, reply.purges) = (None, None, None);
     }
+
     let body = ShortReplyJson { reply: reply.to_wire(), agreement: AgreementJson { same } };
     write(&MessageJson { body, details })
 }
 
-/// The reply to a digest from JSON.
+/// Decodes the reply to the digest `to`, which supplies the fields that a short reply leaves out.
 pub fn reply_from_json(
     bytes: &[u8],
     to: &Digest,
@@ -167,6 +169,7 @@ pub fn reply_from_json(
     if read::<AgreementJson>(bytes, "reply")?.same {
         (reply.head, reply.overrides, reply.purges) = (to.head, to.overrides, to.purges);
     }
+
     let details = read::<DetailsJson>(bytes, "reply")?;
     let details = details.read(reply.head.as_ref(), &mut reply.beacon)?;
     Ok((reply, details))

@@ -1,7 +1,7 @@
-//! Latency info: what a node has measured, for peers that have not yet.
+//! The latencies that a node has measured, for peers that have no measurements yet.
 //!
-//! Nothing is judged here: numbers come through as they are, absurd ones included, and whoever
-//! uses them clamps. A number that JSON cannot hold is written as `null` and read as NaN.
+//! Numbers are not validated here, so the code that uses them must clamp them. A number that JSON
+//! cannot represent is written as `null` and read as NaN.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ struct AddressJson {
 }
 
 message!(LatencyInfoRow as RowJson {
-    // It is the key of the row.
+    // The target is the row's key in the JSON object.
     target: _,
     latency_ms,
     net_ms,
@@ -74,8 +74,8 @@ message!(LatencyInfoRow as RowJson {
     source,
 });
 
-/// Latency rows as JSON; at most `limits::LATENCY_ROWS`. `addresses` are those of targets whose
-/// addresses differ, and `handicaps` say what speaks against targets.
+/// Encodes at most `limits::LATENCY_ROWS` rows as JSON. `addresses` has the figures per address for
+/// targets whose addresses differ. `handicaps` describes what is wrong with each target.
 pub fn latency_info_to_json(
     rows: &[LatencyInfoRow],
     addresses: &BTreeMap<String, Vec<AddressLatency>>,
@@ -102,6 +102,7 @@ fn address_json(of: &AddressLatency) -> AddressJson {
 pub fn latency_info_from_json(bytes: &[u8]) -> Result<Vec<LatencyInfoRow>, WireError> {
     let json: TableJson = read(bytes, "latency info")?;
     field::at_most(json.targets.len(), limits::LATENCY_ROWS, "targets")?;
+
     let row = |(target, row)| {
         let target = field::word(target, "target")?;
         Ok(LatencyInfoRow { target, ..Field::from_wire(&row, "targets")? })

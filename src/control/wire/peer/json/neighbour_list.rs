@@ -1,7 +1,7 @@
 //! Neighbour lists, as shown to people and exchanged between peers.
 //!
-//! `since` is a wall clock for people, in milliseconds since the Unix epoch; the engine's own
-//! moments never leave the process.
+//! `since` is a wall-clock time for display, in milliseconds since the Unix epoch. The engine's own
+//! `Moment`s never leave the process.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,15 +18,14 @@ use super::parts::{read, write};
 /// One neighbour of some node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedNeighbour {
-    /// Who it is.
     pub card: PeerCard,
-    /// Where people reach it.
+    /// The URL at which people reach the neighbour.
     pub url: Option<String>,
-    /// Why it was chosen; none where the word is not known here.
+    /// Why the neighbour was chosen. `None` for a kind that this release does not know.
     pub kind: Option<NeighbourKind>,
     /// Smoothed round trip in milliseconds, once measured.
     pub rtt_ms: Option<f64>,
-    /// Since when it is a neighbour.
+    /// When the peer became a neighbour.
     pub since: Option<WallTime>,
 }
 
@@ -68,7 +67,6 @@ pub fn neighbour_list_to_json(list: &[ListedNeighbour]) -> Vec<u8> {
     write(&list.map(Field::to_wire).collect::<Vec<NeighbourJson>>())
 }
 
-/// A neighbour list from JSON.
 pub fn neighbour_list_from_json(bytes: &[u8]) -> Result<Vec<ListedNeighbour>, WireError> {
     let json: Vec<NeighbourJson> = read(bytes, "neighbour list")?;
     AtMost(limits::NEIGHBOUR_LIST).read(&json, "neighbours")

@@ -17,12 +17,11 @@ use tradewind_proto::convert::Codec;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, fields, message};
 
-/// A whole document as bytes.
 pub(super) fn write(json: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(json).expect("strings and numbers always serialise")
 }
 
-/// A whole document from bytes; `name` is what it should be.
+/// Parses a JSON document. `name` identifies the document in the error.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], name: &'static str) -> Result<T, WireError> {
     serde_json::from_slice(bytes).map_err(|_| WireError::Undecodable(name))
 }

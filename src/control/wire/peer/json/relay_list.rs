@@ -1,4 +1,4 @@
-//! The relays and parents that a node names to its neighbours.
+//! The lists of relays and parents that a node shares with its neighbours.
 
 use std::net::SocketAddr;
 
@@ -21,12 +21,11 @@ pub(super) struct RelayJson {
     detour_to: Vec<String>,
 }
 
-/// Relays as JSON.
 pub fn relay_list_to_json(relays: &[RelayNode]) -> Vec<u8> {
     relays_with_detours_to_json(relays, |_| Vec::new())
 }
 
-/// The same with the regions that the node reaches through each.
+/// Encodes relays as JSON, each with the regions that this node reaches through it.
 pub fn relays_with_detours_to_json(
     relays: &[RelayNode],
     detours_through: impl Fn(&RelayNode) -> Vec<String>,
@@ -40,12 +39,10 @@ pub fn relays_with_detours_to_json(
     write(&relays.iter().map(json).collect::<Vec<RelayJson>>())
 }
 
-/// Relays from JSON.
 pub fn relay_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> {
     list_from_json(bytes, limits::RELAYS)
 }
 
-/// Parents from JSON, which has the same form.
 pub fn parent_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> {
     list_from_json(bytes, limits::PARENTS)
 }
@@ -53,6 +50,7 @@ pub fn parent_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> 
 fn list_from_json(bytes: &[u8], limit: usize) -> Result<Vec<RelayNode>, WireError> {
     let json: Vec<RelayJson> = read(bytes, "relay list")?;
     field::at_most(json.len(), limit, "relays")?;
+
     let relay = |RelayJson { region, node, address, .. }| {
         let (region, node) = (field::word(region, "region")?, field::node_id(&node)?);
         Ok(RelayNode { region, node, address })

@@ -38,6 +38,7 @@ fn generated() -> Schemas {
     let settings = SchemaSettings::draft2020_12().with(|it| it.definitions_path = REFERENCE.into());
     let read = || settings.clone().for_deserialize().into_generator();
     let written = || settings.clone().for_serialize().into_generator();
+
     let mut all = Schemas::new();
     add::<MessageJson<ShortReplyJson>>("DigestReply", written(), &mut all);
     add::<MessageJson<DigestJson>>("Digest", read(), &mut all);
@@ -56,7 +57,7 @@ fn generated() -> Schemas {
     let rules = json_schema()["definitions"].to_string();
     let rules = rules.replace("#/definitions/", &format!("{REFERENCE}Rule"));
     let mut rules: Schemas = serde_json::from_str(&rules).unwrap();
-    // Those of rule files have keys that editors need.
+    // These two schemas describe rule files, and have keys that are meant for editors.
     rules.retain(|name, _| !matches!(&**name, "Rule" | "RuleUnderItsId"));
     let count = rules.len();
     all.extend(rules.into_iter().map(|(name, schema)| (format!("Rule{name}"), schema)));
@@ -64,7 +65,7 @@ fn generated() -> Schemas {
     all
 }
 
-/// Leaves out what tells a client nothing: Rust's number formats, and the defaults of absent fields.
+/// Removes keywords that are of no use to clients: Rust's number formats, defaults and examples.
 fn simplify(schema: &mut Value) {
     match schema {
         Value::Object(keywords) => {
