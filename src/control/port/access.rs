@@ -157,7 +157,7 @@ impl Access {
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let is_own = host.is_some_and(|host| names_own(host, &self.own_addresses(request)));
         AcceptSignature {
-            refused: is_own.then(|| verifier.accept_signature()).flatten(),
+            refused: if is_own { verifier.accept_signature() } else { None },
             accepted: verifier.next_challenge(request.headers()),
         }
     }
@@ -180,11 +180,14 @@ impl Access {
     /// Authenticates the caller, and checks that it has the right that the endpoint requires. The
     /// dashboard's endpoints also accept a login cookie.
     fn check_token<B>(&self, request: &Request<B>) -> Result<Caller, Box<ProblemDocument>> {
-        let (method, path) = (request.method(), request.uri().path());
+        let method = request.method();
+        let path = request.uri().path();
+
         // A browser sends the cookie with requests of other pages of the same host, too.
         let is_trusted = method.is_safe() || has_own_origin(request) == Some(true);
-        let counts = is_trusted && is_of_page(method, path);
-        let logged_in = || counts.then(|| self.token.logged_in(request.headers())).flatten();
+        let accepts_cookie = is_trusted && is_of_page(method, path);
+        let logged_in =
+            || if accepts_cookie { self.token.logged_in(request.headers()) } else { None };
 
         let caller = self.caller(request).or_else(|why| logged_in().ok_or(why));
         let caller = caller

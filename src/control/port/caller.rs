@@ -221,7 +221,9 @@ fn find(
 
 /// Whether `path` matches `pattern`, in which `{}` matches one segment.
 pub(super) fn matches_pattern(pattern: &str, path: &str) -> bool {
-    let (mut parts, mut found) = (pattern.split('/'), path.split('/'));
+    let mut parts = pattern.split('/');
+    let mut found = path.split('/');
+
     loop {
         match (parts.next(), found.next()) {
             (None, None) => return true,

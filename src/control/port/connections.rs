@@ -85,7 +85,9 @@ pub async fn serve(
         };
         let Some((stream, permit)) = next else { return };
 
-        let (router, tls, mut over) = (router.clone(), tls.clone(), ended.clone());
+        let router = router.clone();
+        let tls = tls.clone();
+        let mut over = ended.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = connection(stream, router, bounds, tls) => {}
@@ -145,7 +147,10 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
 
     let first_request = Arc::new(Notify::new());
     let received = first_request.clone();
-    let (tcp, is_exposed, is_tls) = (stream.tcp(), stream.is_exposed(), stream.is_tls());
+
+    let tcp = stream.tcp();
+    let is_exposed = stream.is_exposed();
+    let is_tls = stream.is_tls();
     let ends = tcp.local_addr().and_then(|local| Ok((local, tcp.peer_addr()?)));
     let has_certificate_files = tls.files.is_some();
     let addresses = ends.ok().map(|(local, remote)| Addresses {

@@ -18,16 +18,20 @@ pub enum Usual {
 
 /// Builds the response to a scrape. `metrics` must be Prometheus text.
 pub fn response(request: &HeaderMap, usual: Usual, metrics: String) -> Response {
-    let (kind, body) = match prefers_openmetrics(request, usual) {
-        true => ("application/openmetrics-text; version=1.0.0", to_openmetrics(&metrics)),
-        false => ("text/plain; version=0.0.4", metrics),
+    let (kind, body) = if prefers_openmetrics(request, usual) {
+        ("application/openmetrics-text; version=1.0.0", to_openmetrics(&metrics))
+    } else {
+        ("text/plain; version=0.0.4", metrics)
     };
+
     let headers = [(CONTENT_TYPE, format!("{kind}; charset=utf-8")), (VARY, "accept".to_owned())];
     (headers, body).into_response()
 }
 
 fn prefers_openmetrics(request: &HeaderMap, usual: Usual) -> bool {
-    let (mut text, mut openmetrics) = (0, 0);
+    let mut text = 0;
+    let mut openmetrics = 0;
+
     let ranges = request.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     for range in ranges.flat_map(|value| value.split(',')) {
         let mut parts = range.split(';').map(str::trim);

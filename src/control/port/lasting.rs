@@ -28,8 +28,7 @@ pub struct Lasting<B> {
 impl<B> Lasting<B> {
     /// Wraps a body. The caller must have just checked the reader's access.
     pub fn new(inner: B, may_read: MayRead, trailers: Option<HeaderMap>) -> Lasting<B> {
-        let (timer, checked, ended) = (None, Instant::now(), false);
-        Lasting { inner, may_read, trailers, timer, checked, ended }
+        Lasting { inner, may_read, trailers, timer: None, checked: Instant::now(), ended: false }
     }
 
     /// Whether the reader has lost access. Checks again only if a check is due.

@@ -36,12 +36,13 @@ impl OwnAddress {
 
     /// Returns the port's address for the peer of a connection whose local address is `local`.
     pub fn at(&self, local: IpAddr) -> Option<SocketAddr> {
+        if !self.varies() {
+            return Some(self.fixed());
+        }
+
         let local = local.to_canonical();
         let is_served = if local.is_ipv4() { !self.only_v6 } else { self.bound.is_ipv6() };
-        match self.varies() {
-            true => is_served.then(|| SocketAddr::new(local, self.bound.port())),
-            false => Some(self.fixed()),
-        }
+        is_served.then(|| SocketAddr::new(local, self.bound.port()))
     }
 
     /// Guesses the port's address when no peer is known. Prefers the address on the default route,

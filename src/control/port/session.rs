@@ -30,8 +30,10 @@ impl Sessions {
     /// times in seconds. `holder` is empty for the cluster token.
     pub(super) fn cookie(&self, holder: &str, now: u64, expires: u64, is_secure: bool) -> String {
         let end = expires.min(now + LIFETIME);
-        let (name, proof) = (&self.name, self.proof(end, holder).to_hex());
-        let (age, holder) = (end.saturating_sub(now), BASE64_URL_SAFE_NO_PAD.encode(holder));
+        let name = &self.name;
+        let proof = self.proof(end, holder).to_hex();
+        let age = end.saturating_sub(now);
+        let holder = BASE64_URL_SAFE_NO_PAD.encode(holder);
         let secure = if is_secure { "; Secure" } else { "" };
 
         format!(

@@ -239,7 +239,8 @@ impl Token {
             return Err("this token can only purge; the dashboard needs at least that of a reader");
         }
 
-        let (holder, expires) = (grant.identity.uri(), grant.expires.0 / 1_000);
+        let holder = grant.identity.uri();
+        let expires = grant.expires.0 / 1_000;
         Ok(sessions.cookie(&holder, now().as_secs(), expires, is_secure))
     }
 

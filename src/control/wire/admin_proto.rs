@@ -108,7 +108,8 @@ pub fn validate(
 ) -> proto::ValidateRulesResponse {
     let mut response = proto::ValidateRulesResponse::default();
     for (index, rule) in request.rules.into_iter().enumerate() {
-        let (id, at) = (rule.id.clone(), format!("/rules/{index}"));
+        let id = rule.id.clone();
+        let at = format!("/rules/{index}");
         let message = |problem: &Problem| proto::RuleProblem {
             id: field::reason(id.clone()),
             pointer: problem.pointer.clone(),
@@ -161,8 +162,8 @@ pub fn add_warnings(results: &mut [proto::RuleResult], warnings: Vec<Warning>) {
 }
 
 pub fn put_response(answer: &Answer) -> proto::PutRuleResponse {
-    let (result, position) = (answer.results.first().map(result_message), answer.position);
-    proto::PutRuleResponse { result, position: Some((&position).into()) }
+    let result = answer.results.first().map(result_message);
+    proto::PutRuleResponse { result, position: Some((&answer.position).into()) }
 }
 
 /// Encodes a remembered write for the store: its answer, followed by the fingerprint of its

@@ -46,7 +46,8 @@ pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
 /// Encodes a version of a rule together with its note, for the rule's history.
 pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     let mut bytes = encode_record(record);
-    let (author, message) = (note.author().to_owned(), note.message().to_owned());
+    let author = note.author().to_owned();
+    let message = note.message().to_owned();
     bytes.extend(NoteFields { author, message, origin: note.origin().to_wire() }.encode_to_vec());
     bytes
 }

@@ -53,9 +53,10 @@ impl Iterator for Cutter<'_> {
             take_within(&self.delta.branches[self.branches..], &mut left, |_| BRANCH_BYTES);
         self.branches += branches.len();
 
-        let records = match self.branches == self.delta.branches.len() {
-            true => take_within(&self.delta.records[self.records..], &mut left, |r| r.size()),
-            false => &[],
+        let records = if self.branches == self.delta.branches.len() {
+            take_within(&self.delta.records[self.records..], &mut left, |record| record.size())
+        } else {
+            &[]
         };
         self.records += records.len();
 
@@ -98,7 +99,8 @@ impl DeltaAssembly {
     /// Any error discards the parts received so far.
     pub(crate) fn push(&mut self, part: &proto::DeltaPart) -> Result<Option<Delta>, WireError> {
         let held = self.unfinished.take();
-        let (basis, to) = (basis(part)?, field::required(part.to.as_ref(), "to")?.try_into()?);
+        let basis = basis(part)?;
+        let to = field::required(part.to.as_ref(), "to")?.try_into()?;
 
         let mut unfinished = match held {
             None if part.index == 0 => {

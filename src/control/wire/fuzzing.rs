@@ -44,7 +44,9 @@ pub fn rule(bytes: &[u8]) -> bool {
         match rules_from_yaml_or_json(text) {
             Ok(rules) => {
                 found |= !rules.is_empty();
-                rules.iter().for_each(comes_back);
+                for rule in &rules {
+                    comes_back(rule);
+                }
             }
             Err(problems) => assert!(!problems.to_string().is_empty()),
         }
@@ -122,9 +124,14 @@ fn serves(id: &RuleId, rule: &Rule) {
     }
 
     assert!(table.remove(id).is_some());
-    let (scheme, host, path) = ("http", "shop.example.com", "/api/items");
-    let asked =
-        MatchInput { scheme, host, method: "GET", path, query: None, ..MatchInput::default() };
+    let asked = MatchInput {
+        scheme: "http",
+        host: "shop.example.com",
+        method: "GET",
+        path: "/api/items",
+        query: None,
+        ..MatchInput::default()
+    };
     assert!(table.first_match(&asked).is_none());
 }
 
@@ -189,7 +196,9 @@ fn json(bytes: &[u8]) -> bool {
         let again = latency_info_from_json(&written);
         let again = again.expect("rows");
         assert_eq!(again.len(), rows.len());
-        again.iter().zip(&rows).for_each(|(again, row)| same_row(again, row));
+        for (again, row) in again.iter().zip(&rows) {
+            same_row(again, row);
+        }
     }
 
     found

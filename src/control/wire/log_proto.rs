@@ -209,7 +209,8 @@ fn entry_to_proto(entry: &LogEntry) -> proto::LogEntry {
 }
 
 fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
-    let (mut assembly, mut delta) = (DeltaAssembly::default(), None);
+    let mut assembly = DeltaAssembly::default();
+    let mut delta = None;
     for part in &entry.delta {
         if delta.is_some() {
             return Err(WireError::OutOfOrder);
@@ -220,7 +221,8 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
         return Err(WireError::Truncated);
     }
 
-    let (records, none) = (records_of(delta.as_ref()), BTreeMap::new());
+    let records = records_of(delta.as_ref());
+    let none = BTreeMap::new();
     let filed = entry.filed.into_iter().map(|filed| filed_from_proto(filed, &records));
     let filed = filed.collect::<Result<_, _>>()?;
     let answers = entry.answers.into_iter().map(|answer| {
@@ -244,10 +246,11 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
 /// Converts a filed version. If the entry's delta has the same record, only the rule's id is
 /// written.
 fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
-    let is_there = records.get(&filed.record.id) == Some(&&filed.record);
-    let (rule, record) = match is_there {
-        true => (filed.record.id.as_str().to_owned(), Bytes::new()),
-        false => (String::new(), encode_noted(&filed.record, &CommitNote::default()).into()),
+    let is_in_delta = records.get(&filed.record.id) == Some(&&filed.record);
+    let (rule, record) = if is_in_delta {
+        (filed.record.id.as_str().to_owned(), Bytes::new())
+    } else {
+        (String::new(), encode_noted(&filed.record, &CommitNote::default()).into())
     };
 
     proto::LogFiled {
@@ -262,12 +265,11 @@ fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
 }
 
 fn filed_from_proto(filed: proto::LogFiled, records: &Records<'_>) -> Result<Filed, WireError> {
-    let record = match filed.record.is_empty() {
-        false => decode_noted(&filed.record)?.0,
-        true => {
-            let id = field::rule_id(&filed.rule)?;
-            (*records.get(&id).ok_or(WireError::Missing("record"))?).clone()
-        }
+    let record = if filed.record.is_empty() {
+        let id = field::rule_id(&filed.rule)?;
+        (*records.get(&id).ok_or(WireError::Missing("record"))?).clone()
+    } else {
+        decode_noted(&filed.record)?.0
     };
 
     let kind = usize::try_from(filed.kind).ok().and_then(|kind| FiledKind::ALL.get(kind));

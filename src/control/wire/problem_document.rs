@@ -71,8 +71,12 @@ impl ProblemDocument {
         detail: impl Into<String>,
     ) -> ProblemDocument {
         if self.errors.len() < limits::PROBLEM_ERRORS {
-            let (pointer, code, detail) = (pointer.into(), code.into(), detail.into());
-            self.errors.push(ProblemError { pointer, code, detail, hint: None });
+            self.errors.push(ProblemError {
+                pointer: pointer.into(),
+                code: code.into(),
+                detail: detail.into(),
+                hint: None,
+            });
         }
         self
     }

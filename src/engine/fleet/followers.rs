@@ -188,7 +188,8 @@ impl Followers {
     pub fn forget(&mut self, node: &NodeId) -> Forgetting {
         let forgetting = self.may_forget(node);
         if forgetting == Forgetting::Done {
-            if self.known.remove(node).is_some_and(|follower| follower.hello.is_relay()) {
+            let removed = self.known.remove(node);
+            if removed.is_some_and(|follower| follower.hello.is_relay()) {
                 self.add_former_relay(node.clone());
             }
             self.propagation.forget(node);
@@ -237,9 +238,13 @@ impl Followers {
             follower.replaced = Some(addresses(&follower.hello));
         }
 
-        (follower.hello, follower.stream, follower.via) = (hello, Some(stream), None);
-        (follower.last_seen, follower.opened) = (Some(now), Some(now));
-        (follower.lost, follower.shut_down) = (None, false);
+        follower.hello = hello;
+        follower.stream = Some(stream);
+        follower.via = None;
+        follower.last_seen = Some(now);
+        follower.opened = Some(now);
+        follower.lost = None;
+        follower.shut_down = false;
         Some((stream, is_new))
     }
 
@@ -261,7 +266,8 @@ impl Followers {
 
         let entry = self.hello(hello, now)?;
         if let Some(follower) = self.known.get_mut(&node) {
-            (follower.via, follower.opened) = (Some(via), Some(opened));
+            follower.via = Some(via);
+            follower.opened = Some(opened);
         }
         Some(entry)
     }
@@ -281,7 +287,8 @@ impl Followers {
 
         let current = report.active.is_some_and(|active| active >= head);
         follower.behind_since = if current { None } else { follower.behind_since.or(Some(now)) };
-        let (active, path) = (report.active, report.path);
+        let active = report.active;
+        let path = report.path;
         follower.since = follower.since.after(&report, now);
         follower.lags_since =
             (report.feed != FeedState::Live).then(|| follower.lags_since.unwrap_or(now));

@@ -102,7 +102,8 @@ pub fn with_revocations(
     }
 
     problems.extend(rejected.into_iter().map(|((id, version), shared)| {
-        let (at, why) = (names(&shared.nodes), &shared.why);
+        let at = names(&shared.nodes);
+        let why = &shared.why;
         let text = format!("rule {id} v{} is rejected at {at}: {why}", version.get());
         shared.problem(NodeState::Rejecting, &shared.nodes, text).with_rule(id.clone())
     }));
@@ -123,8 +124,10 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
         return only.clone();
     }
 
-    let (severity, kind, region) = (same[0].severity, same[0].kind, &same[0].region);
-    let region = region.clone().filter(|_| same.iter().all(|it| it.region == *region));
+    let first = &same[0];
+    let is_one_region = same.iter().all(|finding| finding.region == first.region);
+    let region = if is_one_region { first.region.clone() } else { None };
+
     let in_region = region.as_ref().map_or(String::new(), |region| format!(" in {region}"));
     let nodes: Vec<&str> = same.iter().flat_map(|it| &it.node).map(NodeId::as_str).collect();
     let text = format!("{}{in_region} {what}", named(&nodes, "nodes"));
@@ -134,7 +137,7 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
     );
 
     let since = same.iter().filter_map(|it| it.since).min();
-    Finding::new(severity, kind, text, next)
+    Finding::new(first.severity, first.kind, text, next)
         .with_region(region)
         .with_since(since)
         .with_nodes(same.iter().flat_map(|it| &it.node))
@@ -152,7 +155,9 @@ fn note_rejected<'a>(
     follower: &'a Follower,
     severity: Severity,
 ) {
-    let (since, format) = (follower.since.rejecting, follower.hello.rule_format);
+    let since = follower.since.rejecting;
+    let format = follower.hello.rule_format;
+
     for one in follower.rejected() {
         let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| Shared {
             nodes: Vec::new(),
@@ -173,7 +178,7 @@ fn of_one(follower: &Follower, mut found: Finding) -> Finding {
 
 impl Shared<'_> {
     fn problem(&self, state: NodeState, nodes: &[&Follower], text: String) -> Finding {
-        let only = Some(nodes).filter(|nodes| nodes.len() == 1).map(|nodes| nodes[0]);
+        let only = if let [node] = nodes { Some(*node) } else { None };
         Finding::new(self.severity, kind(state), text, self.next.clone())
             .with_nodes(nodes.iter().map(|follower| &follower.hello.node))
             .with_region(only.and_then(region_of))

@@ -114,8 +114,10 @@ impl Observation {
     /// behind.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed<'a>(&self, node: &'a Follower, state: NodeState) -> Option<&'a Fed> {
-        node.fed(self.now)
-            .filter(|_| matches!(state, NodeState::Gone | NodeState::Silent | NodeState::Behind))
+        match state {
+            NodeState::Gone | NodeState::Silent | NodeState::Behind => node.fed(self.now),
+            _ => None,
+        }
     }
 
     fn longest_silence(&self) -> Duration {
@@ -161,7 +163,9 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         found.extend(rejecting(follower));
     }
 
-    found.iter_mut().for_each(|it| it.next = next_step(follower, it.state, seen).text);
+    for condition in &mut found {
+        condition.next = next_step(follower, condition.state, seen).text;
+    }
     found
 }
 
@@ -248,7 +252,8 @@ impl Condition {
     }
 
     fn explain_feeding(&mut self, fed: &Fed, seen: &Observation) {
-        let (by, revision) = (&fed.by, fed.sighting.position.revision);
+        let by = &fed.by;
+        let revision = fed.sighting.position.revision;
         let doubt = match (fed.is_stuck(), fed.is_confirmed()) {
             (true, _) => format!(", but it does not get revision {}", seen.head.revision),
             (false, false) => " (unconfirmed: it does not say which rules it rejects)".to_owned(),

@@ -100,8 +100,12 @@ impl Propagation {
         }
 
         // A node's first report does not show when the position reached the node.
+        if first {
+            return None;
+        }
+
         let at = self.commits.binary_search_by_key(&active, |(head, _)| head.position()).ok()?;
-        self.commits[at].1.filter(|_| !first).map(|published| now.since(published))
+        self.commits[at].1.map(|published| now.since(published))
     }
 
     /// Forgets a node.
@@ -122,8 +126,9 @@ impl Propagation {
     ) -> Spread {
         // Commits that were published together share the time of their final head.
         let at = self.commits.partition_point(|(head, _)| head.position() < position);
-        let oldest = self.commits.front().is_some_and(|(head, _)| head.position() <= position);
-        let published = self.commits.get(at).filter(|_| oldest).and_then(|(_, moment)| *moment);
+        let is_recent = self.commits.front().is_some_and(|(head, _)| head.position() <= position);
+        let published =
+            if is_recent { self.commits.get(at).and_then(|(_, moment)| *moment) } else { None };
 
         let mut spread = Spread { timed: published.is_some(), ..Spread::default() };
         let mut times: Vec<(Duration, &NodeId)> = Vec::new();
@@ -150,7 +155,9 @@ impl Propagation {
             let index = (times.len() * percent).div_ceil(100).saturating_sub(1);
             times.get(index).map_or(Duration::ZERO, |(time, _)| *time)
         };
-        (spread.p50, spread.p99, spread.last) = (rank(50), rank(99), rank(100));
+        spread.p50 = rank(50);
+        spread.p99 = rank(99);
+        spread.last = rank(100);
         spread.last_node = times.last().map(|(_, node)| (*node).clone());
         spread
     }

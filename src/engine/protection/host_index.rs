@@ -30,7 +30,9 @@ impl<T: Clone> HostIndex<T> {
 
     /// Adds a value under each pattern of a rule.
     pub fn insert_rule(&mut self, rule: &Outline, value: T) {
-        rule.patterns().for_each(|pattern| self.insert(pattern, value.clone()));
+        for pattern in rule.patterns() {
+            self.insert(pattern, value.clone());
+        }
     }
 
     /// Returns the values of all patterns that cover `pattern`, including `pattern` itself.

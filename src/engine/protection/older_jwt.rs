@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::outline::Outline;
+
 use super::older_nodes::Held;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
@@ -40,23 +43,29 @@ pub fn refused_tokens<'a>(
             return None;
         }
 
-        let cause = if claim.contains('.') {
-            format!("does not look for the nested claim `{claim}`")
-        } else {
-            format!("refuses tokens whose `{claim}` has further words")
-        };
-
-        let (noun, nodes) = (outline.noun(), named(&nodes, "nodes"));
-        let text = format!(
-            "{noun} {id}: valid tokens can get a 401 at {nodes}, because the earlier release there \
-             {cause}"
-        );
-        let next = "update these nodes".to_owned();
-        let problem = Finding::new(Severity::Warning, ProblemKind::JwtOlderRelease, text, next);
-        Some(problem.with_rule(id.clone()))
+        Some(describe(id, outline, claim, &nodes))
     };
 
     rules.filter_map(problem).collect()
+}
+
+fn describe(id: &RuleId, outline: &Outline, claim: &str, nodes: &[&str]) -> Finding {
+    let cause = if claim.contains('.') {
+        format!("does not look for the nested claim `{claim}`")
+    } else {
+        format!("refuses tokens whose `{claim}` has further words")
+    };
+
+    let noun = outline.noun();
+    let nodes = named(nodes, "nodes");
+    let text = format!(
+        "{noun} {id}: valid tokens can get a 401 at {nodes}, because the earlier release there \
+         {cause}"
+    );
+
+    let next = "update these nodes".to_owned();
+    let problem = Finding::new(Severity::Warning, ProblemKind::JwtOlderRelease, text, next);
+    problem.with_rule(id.clone())
 }
 
 #[cfg(test)]

@@ -116,13 +116,12 @@ pub fn check_sites(
                 && !known.contains(&(host, &after[at].id))
             {
                 let nodes = nodes.iter().map(|node| node.hello.node.clone()).collect();
-                let (rule, older_site) = (after[at].id.clone(), Some(older.clone()));
                 return Err(NodesTooOld {
-                    rule,
+                    rule: after[at].id.clone(),
                     noun: "site",
                     feature: PROTECTS,
                     nodes,
-                    older_site,
+                    older_site: Some(older.clone()),
                 });
             }
         }

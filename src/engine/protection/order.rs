@@ -26,7 +26,8 @@ pub fn prerequisites<'a>(
     changes: &'a [RuleChange],
     earlier: &'a [RuleChange],
 ) -> Option<Vec<BTreeSet<&'a RuleId>>> {
-    let (mut protecting, mut changed) = (HostIndex::default(), HostIndex::default());
+    let mut protecting = HostIndex::default();
+    let mut changed = HostIndex::default();
     for change in changes.iter().chain(earlier) {
         if let Some(after) = change.tightened() {
             protecting.insert_rule(after, &change.id);
@@ -92,7 +93,9 @@ pub fn order_overrides(
 
     let mut held_protection = HostIndex::default();
     for change in &earlier {
-        change.after.iter().for_each(|after| held_protection.insert_rule(after, change.id.clone()));
+        if let Some(after) = &change.after {
+            held_protection.insert_rule(after, change.id.clone());
+        }
     }
 
     // Protection may be loosened only after earlier deletions of the rules that it covered.

@@ -26,7 +26,8 @@ pub(crate) fn ready(
 
     // A candidate that is not ready may block others, so repeat until nothing changes.
     let mut has_changed = true;
-    while std::mem::take(&mut has_changed) {
+    while has_changed {
+        has_changed = false;
         for (at, one) in candidates.iter().enumerate() {
             let is_met = |mark: &OverrideMark| {
                 let mut same_rule = by_id.get(&mark.id).into_iter().flatten();

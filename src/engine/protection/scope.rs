@@ -62,8 +62,9 @@ impl SiteIndex {
         let sites: Vec<(RuleId, Scope)> = sites.into_iter().collect();
         let mut by_host = HostIndex::default();
         for (index, (_, site)) in sites.iter().enumerate() {
-            site.patterns()
-                .for_each(|pattern| by_host.insert(pattern, (index, specificity(pattern))));
+            for pattern in site.patterns() {
+                by_host.insert(pattern, (index, specificity(pattern)));
+            }
         }
 
         SiteIndex { sites, by_host }
@@ -98,11 +99,15 @@ impl ServedHosts {
     ) -> ServedHosts {
         let mut served = ServedHosts::default();
         for rule in replaced {
-            rule.patterns().for_each(|pattern| served.replaced.insert(pattern, ()));
+            for pattern in rule.patterns() {
+                served.replaced.insert(pattern, ());
+            }
         }
 
         for rule in remaining {
-            rule.patterns().for_each(|pattern| served.remaining.insert(pattern, ()));
+            for pattern in rule.patterns() {
+                served.remaining.insert(pattern, ());
+            }
         }
         served
     }

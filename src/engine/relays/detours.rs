@@ -174,7 +174,9 @@ impl Detours {
         }
 
         // If the link is broken, the idle relays of the region are not reachable either.
-        troubled.iter().for_each(|region| directory.watch_region(region, now));
+        for region in &troubled {
+            directory.watch_region(region, now);
+        }
     }
 
     /// Records a request through a detour. The direct path keeps being probed, so that traffic can
@@ -238,7 +240,10 @@ impl Detours {
 
         let is_faster = detour.health.is_reached() && detour.saves(direct, 1.0);
         detour.faster_probes = if is_faster { detour.faster_probes.saturating_add(1) } else { 0 };
-        self.regions.get_mut(&id.region).into_iter().for_each(Destination::choose);
+
+        if let Some(destination) = self.regions.get_mut(&id.region) {
+            destination.choose();
+        }
     }
 
     /// Whether a detour is probed so often that the connection for its probes should be kept.
@@ -338,7 +343,9 @@ impl Destination {
     }
 
     fn require_probes_of_reserves(&mut self) {
-        self.detours.iter_mut().for_each(|detour| detour.needs_probe = !detour.is_taken);
+        for detour in &mut self.detours {
+            detour.needs_probe = !detour.is_taken;
+        }
     }
 
     fn give_up_silent_reserves(&mut self, now: Moment) {
@@ -392,7 +399,8 @@ impl Destination {
                 Some(mut detour) => {
                     // The relay must not change during a probe, because the result would be lost.
                     if detour.needs_other_relay && detour.health.has_rested(Duration::ZERO, now) {
-                        (detour.through, detour.needs_other_relay) = (any(), false);
+                        detour.through = any();
+                        detour.needs_other_relay = false;
                     }
                     detour
                 }
@@ -416,9 +424,10 @@ impl Destination {
     fn choose(&mut self) {
         let direct = self.direct;
         let is_worth_it = |detour: &Detour| {
-            let is_faster = match detour.is_taken {
-                true => detour.saves(direct, 0.5),
-                false => detour.faster_probes >= FASTER_PROBES,
+            let is_faster = if detour.is_taken {
+                detour.saves(direct, 0.5)
+            } else {
+                detour.faster_probes >= FASTER_PROBES
             };
             let is_shortcut = is_faster && direct.is_in_use && !detour.is_last_resort;
             detour.health.is_reached() && !detour.needs_probe && (direct.fails || is_shortcut)

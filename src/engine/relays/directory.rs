@@ -88,8 +88,15 @@ enum Source {
 impl RelayDirectory {
     /// An empty directory for this node.
     pub fn new(node: NodeId, region: String, seed: u64) -> RelayDirectory {
-        let (entries, rng) = (BTreeMap::new(), ChaCha8Rng::seed_from_u64(seed));
-        RelayDirectory { node, region, own_address: None, entries, removed: None, rng }
+        let rng = ChaCha8Rng::seed_from_u64(seed);
+        RelayDirectory {
+            node,
+            region,
+            own_address: None,
+            entries: BTreeMap::new(),
+            removed: None,
+            rng,
+        }
     }
 
     /// Records that this node is itself a relay at `address`.
@@ -141,7 +148,8 @@ impl RelayDirectory {
 
         for RelayNode { region, node, address } in hints {
             let id = RelayId { region, address };
-            let (mut useful, mut is_reached) = (0, false);
+            let mut useful = 0;
+            let mut is_reached = false;
             for entry in self.of_region(&id.region) {
                 useful += usize::from(is_hint(&entry) || entry.is_serving());
                 is_reached |= entry.node.as_ref() == Some(&node) && entry.health.is_reached();
@@ -279,7 +287,9 @@ impl RelayDirectory {
     /// Schedules frequent probes for all relays of a region, as if they received requests.
     pub(super) fn watch_region(&mut self, region: &str, now: Moment) {
         let entries = self.entries.iter_mut().filter(|(id, _)| id.region == region);
-        entries.for_each(|(_, entry)| entry.health.watch(now));
+        for (_, entry) in entries {
+            entry.health.watch(now);
+        }
     }
 
     /// Whether a relay is probed so often that the connection for its probes should be kept.
@@ -402,7 +412,9 @@ impl RelayDirectory {
 
         // Among unreachable relays, those that worked last are kept.
         remembered.sort_by_key(|(_, health)| (health.state(), Reverse(health.failure())));
-        let (mut kept, mut surplus) = (0, BTreeSet::new());
+
+        let mut kept = 0;
+        let mut surplus = BTreeSet::new();
         for (id, health) in remembered {
             let count = counts.entry(&id.region).or_default();
             // A relay that waits for its first probe may be the only one that works.

@@ -238,7 +238,8 @@ impl Health {
 
     fn fail(&mut self, cause: &'static str, now: Moment) {
         if matches!(self.reach, Reach::Reached { since } if now.since(since) >= STABLE_AFTER) {
-            (self.failures, self.relapses) = (0, 0);
+            self.failures = 0;
+            self.relapses = 0;
         }
 
         self.distrust();

@@ -33,13 +33,16 @@ impl AnnouncedRelays {
             let of_region = addresses.entry(&relay.region).or_default();
             let has_room =
                 of_region.len() < limits::PARENTS_PER_REGION && parents.len() < limits::PARENTS;
-            if has_room && of_region.insert(relay.address) {
-                let mut parent = relay.clone();
-                if *is_here && let Some(ip) = here {
-                    parent.address.set_ip(ip);
-                }
-                parents.push(parent);
+            if !has_room || of_region.contains(&relay.address) {
+                continue;
             }
+            of_region.insert(relay.address);
+
+            let mut parent = relay.clone();
+            if *is_here && let Some(ip) = here {
+                parent.address.set_ip(ip);
+            }
+            parents.push(parent);
         }
 
         parents.sort_by(|one, other| one.node.cmp(&other.node));

@@ -51,7 +51,9 @@ impl<'a> Comparison<'a> {
         let (new, old): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.uses_new);
         let mut fleet = sum(nodes.iter().map(|node| &node.before));
         if fleet.figures.requests.answered < PREFERRED {
-            old.iter().for_each(|node| fleet.add(&node.now));
+            for node in &old {
+                fleet.add(&node.now);
+            }
         }
         Comparison { new, old, fleet }
     }
@@ -74,14 +76,16 @@ impl<'a> Comparison<'a> {
         };
         let is = |node: &NodeFigures, one: &Single| node.node.as_ref() == Some(&one.node);
 
-        let (mut all, mut found) = (self.new.clone(), Verdict::Fine);
+        let mut all = self.new.clone();
+        let mut found = Verdict::Fine;
         if let Some(one) = worst.as_deref() {
             let (itself, others): (Vec<_>, Vec<_>) = all.iter().partition(|node| is(node, one));
             // The node was picked as the worst of all, so the evidence against it must be stronger.
             match (one.others, compare(&itself, one.node.as_str(), rules * all.len())) {
                 (Others::Disagree, _) => all = others,
                 (Others::Silent, Verdict::Worse(why) | Verdict::Unclear(why)) if !late => {
-                    (all, found) = (others, Verdict::Unclear(why))
+                    all = others;
+                    found = Verdict::Unclear(why);
                 }
                 (_, alone) => found = alone,
             }
@@ -114,13 +118,13 @@ impl<'a> Comparison<'a> {
             new.own.1 >= LEAST_TIMED && new.evidence(measure, &old) >= CLEAR
         })?;
 
-        let [now, before] =
-            [sum(new.iter().map(|it| &it.now)), sum(new.iter().map(|it| &it.before))]
-                .map(|it| it.figures.latencies);
+        let now = sum(new.iter().map(|node| &node.now)).figures.latencies;
+        let before = sum(new.iter().map(|node| &node.before)).figures.latencies;
         let [took, usual] =
             [now, before].map(|it| millis(it.quantile(*quantile).unwrap_or_default()));
 
-        let (what, at) = (measure.what, nodes(new.len()));
+        let what = measure.what;
+        let at = nodes(new.len());
         Some(format!(
             "{what} of {} requests was {took} at {at}; {usual} of {} before the rollout",
             now.count(),
@@ -164,7 +168,8 @@ impl<'a> Comparison<'a> {
             return Verdict::Fine;
         }
 
-        let (part, what) = (percent(share(own.0, own.1)), measure.what);
+        let part = percent(share(own.0, own.1));
+        let what = measure.what;
         let text = format!("{part} of {} {what} at {at}; {usual}", own.1);
         let is_enough = found >= CLEAR + (chances as f64).ln() && own.0 >= LEAST_PART;
         if is_enough { Verdict::Worse(text) } else { Verdict::Unclear(text) }
@@ -176,7 +181,8 @@ impl<'a> Comparison<'a> {
         let usual = |before: &Observed| (measure.count)(before, before);
         let of_fleet = usual(&self.fleet);
 
-        let (mut borrowing, mut pairs) = (Observed::default(), Vec::new());
+        let mut borrowing = Observed::default();
+        let mut pairs = Vec::new();
         for node in nodes {
             let (part, whole) = usual(&node.before);
             let difference = (share(part, whole) - share(of_fleet.0, of_fleet.1)).abs();
@@ -252,7 +258,9 @@ impl Counts {
 
 fn sum<'o>(all: impl Iterator<Item = &'o Observed>) -> Observed {
     let mut sum = Observed::default();
-    all.for_each(|one| sum.add(one));
+    for observed in all {
+        sum.add(observed);
+    }
     sum
 }
 

@@ -80,7 +80,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures
     }
     if included(&rollout.id, &rollout.scope, members) == 0 {
         // The stage's nodes may only have lost their streams for a moment.
-        let step = replacement(rollout, members).filter(|_| *elapsed >= ABSENCE);
+        let step = if *elapsed >= ABSENCE { replacement(rollout, members) } else { None };
         let waits = || Decision::Wait("its nodes are not connected".to_owned());
         return step.map_or_else(waits, Decision::Advance);
     }
@@ -110,7 +110,8 @@ fn judge_all(
         let is_timed = groups.old.nodes > 0 || *age < REMEMBERED;
         let found = match comparison.endings(groups, rules.len(), is_late) {
             worse @ Verdict::Worse(_) => worse,
-            other => comparison.slower().filter(|_| is_timed).map_or(other, Verdict::Worse),
+            other if is_timed => comparison.slower().map_or(other, Verdict::Worse),
+            other => other,
         };
 
         match found {
@@ -195,12 +196,10 @@ fn unfinished(
         return Some(Decision::Wait("no node has reported on this stage".to_owned()));
     }
 
-    if let Some(hangs) = rules
-        .iter()
-        .zip(nodes)
-        .find_map(|((rule, groups), nodes)| hangs(rule, groups, nodes, elapsed))
-    {
-        return Some(hangs);
+    let mut by_rule = rules.iter().zip(nodes);
+    let hanging = by_rule.find_map(|((rule, groups), nodes)| hangs(rule, groups, nodes, elapsed));
+    if hanging.is_some() {
+        return hanging;
     }
     if let Some(doubt) = doubt {
         return Some(Decision::Unclear(format!("more requests are needed to tell: {doubt}")));
@@ -229,7 +228,8 @@ fn hangs(
     elapsed: Duration,
 ) -> Option<Decision> {
     let per_response = |of: &Group| of.waiting as f64 / of.now.requests.answered.max(1) as f64;
-    let (own, control) = (per_response(new), per_response(old));
+    let own = per_response(new);
+    let control = per_response(old);
     if new.waiting < WAITING || own < control + PILE {
         return None;
     }

@@ -22,7 +22,8 @@ pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
 
     // A ternary search finds the most likely true share, which lies between the two observed
     // shares.
-    let (mut low, mut high) = (held, own.max(held));
+    let mut low = held;
+    let mut high = own.max(held);
     for _ in 0..STEPS {
         let third = (high - low) / 3.0;
         if within(low + third) < within(high - third) {

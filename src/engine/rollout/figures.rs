@@ -139,31 +139,27 @@ impl RolloutTraffic {
         let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
         let first = || Reported { at: now, rate, requests: 0, rules: BTreeMap::new() };
         let reported = self.nodes.entry(node.clone()).or_insert_with(first);
-        (reported.at, reported.requests) = (now, summary.total.answered);
+        reported.at = now;
+        reported.requests = summary.total.answered;
         reported.rate += (rate - reported.rate) * RATE_GAIN;
         if !reported.rules.is_empty() {
             reported.rules.retain(|_, stage| now.since(stage.at) < TIMES.traffic_retention);
         }
 
         for figures in &summary.rollouts {
-            if reported.rules.len() < RULES || reported.rules.contains_key(&figures.rule) {
-                let own = outcomes
-                    .iter()
-                    .flat_map(|it| &it.rollouts)
-                    .find(|(rule, _)| *rule == figures.rule);
-                let refusals = summary
-                    .refusals
-                    .iter()
-                    .flat_map(|it| &it.rules)
-                    .find(|it| it.rule == figures.rule);
-
-                reported.add(
-                    node,
-                    figures,
-                    refusals.map_or(0, |it| it.unmatched()),
-                    own.map(|(_, outcomes)| *outcomes).unwrap_or_default(),
-                );
+            if reported.rules.len() >= RULES && !reported.rules.contains_key(&figures.rule) {
+                continue;
             }
+
+            let mut all_outcomes = outcomes.iter().flat_map(|outcomes| &outcomes.rollouts);
+            let own_outcomes = all_outcomes.find(|(rule, _)| *rule == figures.rule);
+            let own_outcomes = own_outcomes.map(|(_, outcomes)| *outcomes).unwrap_or_default();
+
+            let mut all_refusals = summary.refusals.iter().flat_map(|refusals| &refusals.rules);
+            let own_refusals = all_refusals.find(|refusals| refusals.rule == figures.rule);
+            let unmatched = own_refusals.map_or(0, |refusals| refusals.unmatched());
+
+            reported.add(node, figures, unmatched, own_outcomes);
         }
     }
 
@@ -190,8 +186,12 @@ impl RolloutTraffic {
         version: Version,
         region: impl Fn(&NodeId, bool) -> Option<&'a str>,
     ) -> (Groups, Vec<NodeFigures>) {
-        let (mut groups, mut nodes) = (Groups::default(), Vec::new());
-        let (mut new, mut asked, mut former_control) = (Vec::new(), Vec::new(), Vec::new());
+        let mut groups = Groups::default();
+        let mut nodes = Vec::new();
+        let mut new = Vec::new();
+        let mut asked = Vec::new();
+        let mut former_control = Vec::new();
+
         for (node, reported) in &self.nodes {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
             let Some(Stage { figures, as_control, .. }) = stage else { continue };
@@ -240,10 +240,8 @@ impl Reported {
         unmatched: u64,
         [now, before]: [Outcomes; 2],
     ) {
-        let (now, before) = (
-            Observed { figures: new.now, outcomes: now },
-            Observed { figures: new.before, outcomes: before },
-        );
+        let now = Observed { figures: new.now, outcomes: now };
+        let before = Observed { figures: new.before, outcomes: before };
 
         let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
         let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
@@ -306,7 +304,8 @@ fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
 
 impl Single {
     fn of((node, _, figures): &Reporting<'_>, others: Others) -> Single {
-        let (now, before) = (figures.now.figures, figures.before.figures);
+        let now = figures.now.figures;
+        let before = figures.before.figures;
         Single { node: (*node).clone(), now, before, others }
     }
 }

@@ -75,11 +75,12 @@ pub fn replacement(rollout: &Rollout, members: &[Member]) -> Option<Step> {
 /// more nodes.
 pub fn with_node(rollout: &Rollout, node: &NodeId) -> Option<Step> {
     let mut scope = rollout.scope.clone();
-    let is_new = !scope.nodes.contains(node) && scope.nodes.len() < limits::SELECTORS;
-    is_new.then(|| {
-        scope.nodes.push(node.clone());
-        Step { begun: rollout.begun, scope }
-    })
+    if scope.nodes.contains(node) || scope.nodes.len() >= limits::SELECTORS {
+        return None;
+    }
+
+    scope.nodes.push(node.clone());
+    Some(Step { begun: rollout.begun, scope })
 }
 
 fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
@@ -109,7 +110,10 @@ fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
         Stage::Region(region) => scope.regions.push(region.clone()),
         Stage::Regions => {
             let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
-            left().for_each(|one| *sizes.entry(&one.region).or_default() += 1);
+            for member in left() {
+                *sizes.entry(&member.region).or_default() += 1;
+            }
+
             let smallest = sizes.into_iter().min_by_key(|(region, size)| (*size, *region));
             let region = smallest.map(|(region, _)| region.to_owned());
             scope.regions.extend(region);

@@ -45,7 +45,7 @@ fn health(out: &mut Markup, document: &FleetDocument) {
     let is_bad = document.healthy == Some(false);
     let figures = figures(&document.traffic);
     let problems = list(&document.problems);
-    let worst = problems.first().filter(|_| is_bad).map(|problem| &problem.text);
+    let worst = if is_bad { problems.first().map(|problem| &problem.text) } else { None };
 
     let _ = write!(out.0, "<p class=\"verdict {}\">", tone(document));
     out.text(worst.unwrap_or(&figures));

@@ -145,7 +145,8 @@ impl Signer {
             (None, _) if !refused => return false,
             (None, PeerAuth::Compatible) => Credentials::Token,
             (None, PeerAuth::Signed) => {
-                if self.remember(peer, Credentials::Unknown) {
+                let is_new = self.remember(peer, Credentials::Unknown);
+                if is_new {
                     tracing::warn!(
                         %peer,
                         "a peer takes no signature: it runs an older release, or does not know \
@@ -161,7 +162,8 @@ impl Signer {
         }
 
         let sends_token = next == Credentials::Token;
-        if self.remember(peer, next) && sends_token {
+        let is_new = self.remember(peer, next);
+        if is_new && sends_token {
             tracing::warn!(
                 %peer,
                 "sending the cluster token itself: the peer takes no signature; upgrade it, or set \

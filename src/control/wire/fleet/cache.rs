@@ -19,7 +19,9 @@ const RULES_MAX: usize = 100;
 pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option<Cache> {
     let sums = traffic.recent_cache(now);
     let mut size = CacheSize::default();
-    traffic.nodes(now).for_each(|(_, node)| size.add(node.cache_size));
+    for (_, node) in traffic.nodes(now) {
+        size.add(node.cache_size);
+    }
     if sums.total.total() == 0 && size.entries == 0 {
         return None;
     }

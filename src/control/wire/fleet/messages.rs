@@ -7,7 +7,7 @@ use tradewind_engine::fleet::propagation::Spread;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
-use tradewind_model::moment::millis;
+use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::report_details::Sighting;
 use tradewind_proto::convert::Field;
@@ -60,18 +60,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         program_version: hello.program_version,
         connected: follower.stream.is_some(),
         last_seen_ms_ago: millis(now.since(follower.last_seen.unwrap_or_default())),
-        report: follower.report.as_ref().map(|report| {
-            let mut message = report.to_wire();
-            message.keeps_drain = follower.keeps_drain();
-            message.ports =
-                follower.ports().unwrap_or_default().iter().map(ToString::to_string).collect();
-            if follower.is_contested(now) {
-                let own = std::mem::take(&mut message.alarm);
-                let between = if own.is_empty() { "" } else { "; " };
-                message.alarm = format!("{SAME_NAME}{between}{own}");
-            }
-            message
-        }),
+        report: report_message(follower, now),
         behind_ms: match fed {
             Some(fed) if fed.sighting.position >= seen.head => 0,
             _ => millis(follower.behind(seen.head, now)),
@@ -83,6 +72,20 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         relay_address: relay_address(follower).map(|it| it.to_string()).unwrap_or_default(),
         group: follower.hello.group().map(|group| group.name.to_string()).unwrap_or_default(),
     }
+}
+
+/// Converts a node's last report, and adds what only the orchestrator knows about the node.
+fn report_message(follower: &Follower, now: Moment) -> Option<proto::Report> {
+    let mut message: proto::Report = follower.report.as_ref()?.to_wire();
+    message.keeps_drain = follower.keeps_drain();
+    message.ports = follower.ports().unwrap_or_default().iter().map(ToString::to_string).collect();
+
+    if follower.is_contested(now) {
+        let own = std::mem::take(&mut message.alarm);
+        let between = if own.is_empty() { "" } else { "; " };
+        message.alarm = format!("{SAME_NAME}{between}{own}");
+    }
+    Some(message)
 }
 
 /// Returns one page of the node list and the token of the next page. The token is empty on the last
@@ -97,7 +100,8 @@ pub fn node_rows(
         return (shortened(rows.collect()), String::new());
     };
 
-    let (mut rows, mut bytes): (Vec<proto::NodeStatus>, _) = (Vec::new(), 0);
+    let mut rows: Vec<proto::NodeStatus> = Vec::new();
+    let mut bytes = 0;
     let mut left = followers.after(page.after.as_ref());
     while rows.len() < size && bytes < PAGE_BYTES {
         let Some(follower) = left.next() else { return (rows, String::new()) };
@@ -106,8 +110,11 @@ pub fn node_rows(
         rows.push(row);
     }
 
-    let last = rows.last().filter(|_| left.next().is_some());
-    let token = last.map_or_else(String::new, |row| row.node.clone());
+    let has_more = left.next().is_some();
+    let token = match rows.last() {
+        Some(last) if has_more => last.node.clone(),
+        _ => String::new(),
+    };
     (rows, token)
 }
 
@@ -121,7 +128,8 @@ fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
     for row in &mut rows {
         row.labels.clear();
         row.traffic_addresses.clear();
-        (row.detail, row.next) = (String::new(), String::new());
+        row.detail = String::new();
+        row.next = String::new();
         for rejected in row.report.iter_mut().flat_map(|report| &mut report.rejected) {
             rejected.why.clear();
         }

@@ -36,7 +36,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
     let entries = rows.iter().map(|row| {
         let is_there =
             !matches!(&*row.state, "gone" | "shut_down" | "unknown") || row.fed_by.is_some();
-        let heard = traffic.get(&*row.name).filter(|_| is_there);
+        let heard = if is_there { traffic.get(&*row.name) } else { None };
         let names = || neighbours(row).iter().map(|link| link.name.clone()).collect();
 
         NodeEntry {

@@ -84,8 +84,8 @@ impl Outline {
     /// Returns the parts of the outline that a node with these hashes lacks.
     pub fn beyond(&self, [changes, nodes]: Hashes) -> Outline {
         Outline {
-            changes: self.changes.as_ref().filter(|_| changes != self.hashes[0]).cloned(),
-            nodes: self.nodes.as_ref().filter(|_| nodes != self.hashes[1]).cloned(),
+            changes: if changes == self.hashes[0] { None } else { self.changes.clone() },
+            nodes: if nodes == self.hashes[1] { None } else { self.nodes.clone() },
             hashes: self.hashes,
         }
     }

@@ -48,11 +48,10 @@ fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64
 /// report come first.
 pub(super) fn traits(id: &RuleId, facts: &FleetFacts<'_>) -> Vec<Trait> {
     let mut votes: BTreeMap<_, usize> = BTreeMap::new();
-    for place in facts
-        .traffic
-        .places(id, facts.now)
-        .filter(|it| !matches!(it.dimension, Dimension::Client | Dimension::BrokenPath))
-    {
+    let places = facts.traffic.places(id, facts.now);
+    let places = places
+        .filter(|place| !matches!(place.dimension, Dimension::Client | Dimension::BrokenPath));
+    for place in places {
         *votes.entry((place.symptom, place.dimension, &place.value)).or_default() += 1;
     }
 

@@ -134,16 +134,9 @@ impl SiteSummary {
 
             let mut levels = vec![(&**rule, Extent::Whole)];
             levels.extend(sites.iter().map(|(id, extent)| (&self.sites[*id].rule, *extent)));
-            let entry = |it: Applied<'_>| match it.level.checked_sub(1).map(|index| sites[index].0)
-            {
-                None => entry(&it, id, true),
-                Some(site) => {
-                    let mut entry = entry(&it, site, self.has_all_hosts(site, &scope));
-                    if !self.sites[site].ports.includes(&Ports::of(rule)) {
-                        entry.text.push_str(", at some of its ports");
-                    }
-                    entry
-                }
+            let entry = |applied: Applied<'_>| match applied.level.checked_sub(1) {
+                None => entry(&applied, id, true),
+                Some(index) => self.site_entry(&applied, sites[index].0, rule, &scope),
             };
 
             let applied = || applied_filters(&levels).filter(|it| can_match(it.filter, rule));
@@ -155,6 +148,21 @@ impl SiteSummary {
                 row.filters = Some(all.into_iter().map(entry).collect());
             }
         }
+    }
+
+    /// Describes a filter that `rule` inherits from `site`.
+    fn site_entry(
+        &self,
+        applied: &Applied<'_>,
+        site: &RuleId,
+        rule: &Rule,
+        scope: &Scope,
+    ) -> FilterEntry {
+        let mut entry = entry(applied, site, self.has_all_hosts(site, scope));
+        if !self.sites[site].ports.includes(&Ports::of(rule)) {
+            entry.text.push_str(", at some of its ports");
+        }
+        entry
     }
 }
 

@@ -3,7 +3,7 @@
 use tradewind_rules::schema::problems::closest;
 
 use super::document::FleetDocument;
-use super::document::nodes::NodeEntry;
+use super::document::nodes::{NodeEntry, RegionEntry};
 
 /// The reason why a region drain was refused. Nothing was written.
 #[derive(Debug, thiserror::Error)]
@@ -26,22 +26,10 @@ struct Region {
 impl Regions {
     /// Reads a fleet document. `drained` are the names of the regions that have a drain rule.
     pub fn new(document: &FleetDocument, drained: &[String]) -> Regions {
-        let regions = document.regions.iter().map(|region| {
-            let name = region.name.as_str();
-            let nodes = || document.nodes.iter().filter(|node| node.region == name);
-            let is_stopped =
-                |node: &&NodeEntry| matches!(node.state.as_str(), "gone" | "silent" | "shut_down");
-            let stopped = nodes().filter(is_stopped).count();
-            let draining = nodes().filter(|node| !is_stopped(node) && node.draining);
-            // With a `ready` rule, the draining nodes are among those that are not ready.
-            let not_ready = region.not_ready.as_ref().map_or(0, |not_ready| not_ready.nodes);
-            let out_of_service = stopped + not_ready.max(draining.count());
-
-            Region {
-                name: name.to_owned(),
-                is_drained: drained.iter().any(|other| other.eq_ignore_ascii_case(name)),
-                has_ready_node: region.nodes > out_of_service,
-            }
+        let regions = document.regions.iter().map(|region| Region {
+            name: region.name.clone(),
+            is_drained: drained.iter().any(|name| name.eq_ignore_ascii_case(&region.name)),
+            has_ready_node: has_ready_node(region, &document.nodes),
         });
         Regions(regions.collect())
     }
@@ -80,6 +68,19 @@ impl Regions {
         let cause = format!("{name} is the last region in service, so it was not drained");
         Err(DrainRefused { cause, evidence })
     }
+}
+
+fn has_ready_node(region: &RegionEntry, all_nodes: &[NodeEntry]) -> bool {
+    let nodes = || all_nodes.iter().filter(|node| node.region == region.name);
+    let is_stopped =
+        |node: &&NodeEntry| matches!(node.state.as_str(), "gone" | "silent" | "shut_down");
+    let stopped = nodes().filter(is_stopped).count();
+    let draining = nodes().filter(|node| !is_stopped(node) && node.draining);
+
+    // With a `ready` rule, the draining nodes are among those that are not ready.
+    let not_ready = region.not_ready.as_ref().map_or(0, |not_ready| not_ready.nodes);
+    let out_of_service = stopped + not_ready.max(draining.count());
+    region.nodes > out_of_service
 }
 
 #[cfg(test)]

@@ -181,15 +181,15 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
     let first = used.iter().filter(|target| target.weight > 0).map(rank).min()?;
     let has_share = |target: &Target| target.weight > 0 && rank(target) == first;
     for (target, set) in used.iter().zip(sets::number(used)).filter(|(one, _)| has_share(one)) {
-        let set = sums.entry(set?).or_default();
-        set.0 += u64::from(target.weight);
+        let (weight, attempts, addresses) = sums.entry(set?).or_default();
+        *weight += u64::from(target.weight);
         let key = (id.clone(), target.address.clone());
-        set.1 += overview.shares.get(&key).copied().unwrap_or_default();
-        set.2.push(&target.address);
+        *attempts += overview.shares.get(&key).copied().unwrap_or_default();
+        addresses.push(&target.address);
     }
 
-    let [weights, attempts] =
-        [0, 1].map(|of| sums.values().map(|set| if of == 0 { set.0 } else { set.1 }).sum::<u64>());
+    let weights: u64 = sums.values().map(|(weight, ..)| weight).sum();
+    let attempts: u64 = sums.values().map(|(_, attempts, _)| attempts).sum();
     let (weight, got, addresses) = sums.into_values().min_by_key(|set| set.0)?;
     let wanted = share(weight, weights);
     if wanted > 0.4 {
@@ -256,7 +256,8 @@ fn destination(redirect: &Redirect) -> String {
     let templates = redirect.templates.as_deref();
     let host = templates.and_then(|templates| templates.host.as_deref()).map(filters::shown);
     let path = templates.and_then(|templates| templates.path.as_deref()).map(filters::shown);
-    let (host, path) = (host.as_deref(), path.as_deref());
+    let host = host.as_deref();
+    let path = path.as_deref();
     let is_elsewhere = redirect.scheme.is_some()
         || redirect.host.is_some()
         || host.is_some()

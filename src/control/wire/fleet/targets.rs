@@ -116,9 +116,12 @@ fn entries<'a>(
     let connections = connections(facts, |tunnels| &tunnels.url);
     let entry = |&(address, of): &Known<'a>| {
         let mut latencies = Latencies::default();
-        from_regions[address].iter().for_each(|more| latencies += more);
+        for more in &from_regions[address] {
+            latencies += more;
+        }
 
-        let (attempts, fault) = (of.attempts.total(), faults.get(address));
+        let attempts = of.attempts.total();
+        let fault = faults.get(address);
         let url = address.to_string();
         let entry = TargetEntry {
             connections: connections.get(&url).copied(),

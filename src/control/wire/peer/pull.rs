@@ -19,7 +19,9 @@ use crate::wire::delta_parts::{DeltaAssembly, delta_to_parts};
 
 /// Appends a frame; a delta becomes as many messages as it needs.
 pub fn encode_pull_frame(frame: &PullFrame, out: &mut BytesMut) {
-    pull_frame_chunks(frame).for_each(|chunk| out.unsplit(chunk));
+    for chunk in pull_frame_chunks(frame) {
+        out.unsplit(chunk);
+    }
 }
 
 /// Encodes a frame message by message, for streamed bodies. Each message has at most about

@@ -26,22 +26,22 @@ pub fn apply_request(
     writes: &[Intent],
     write_id: &WriteId,
 ) -> Result<proto::ApplyRulesRequest, Problems> {
-    let writes = writes
-        .iter()
-        .map(|write| {
-            let kind = match &write.body {
-                Body::Live(data) => rule_write::Kind::Put(rule_to_proto(&write.id, data)?),
-                Body::Retired => rule_write::Kind::Delete(write.id.to_string()),
-            };
-            Ok(proto::RuleWrite {
-                kind: Some(kind),
-                expected_version: write.expected,
-                version: write.version.map(Version::get),
-                renamed_from: String::new(),
-            })
-        })
-        .collect::<Result<_, _>>()?;
+    let writes = writes.iter().map(write_message).collect::<Result<_, _>>()?;
     Ok(proto::ApplyRulesRequest { writes, write_id: write_id.as_str().to_owned(), dry_run: false })
+}
+
+fn write_message(write: &Intent) -> Result<proto::RuleWrite, Problems> {
+    let kind = match &write.body {
+        Body::Live(data) => rule_write::Kind::Put(rule_to_proto(&write.id, data)?),
+        Body::Retired => rule_write::Kind::Delete(write.id.to_string()),
+    };
+
+    Ok(proto::RuleWrite {
+        kind: Some(kind),
+        expected_version: write.expected,
+        version: write.version.map(Version::get),
+        renamed_from: String::new(),
+    })
 }
 
 pub fn read_apply(answer: &proto::ApplyRulesResponse) -> Result<ForwardedResult, WireError> {

@@ -118,29 +118,30 @@ pub struct PurgeEntry {
 
 /// The newest purges as a message.
 pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse {
-    let listed = logs.recent(count).into_iter().map(|(batch, purge)| {
-        let mut purge = purge.to_wire();
-        if let Some(Scope::Url(url)) = &mut purge.scope
-            && let Some(query) = url.find('?')
-        {
-            url.replace_range(query.., "?...");
-        }
-
-        if let Some(Scope::Url(text) | Scope::Prefix(text) | Scope::Tag(text)) = &mut purge.scope
-            && let Some((end, _)) = text.char_indices().nth(MAX_LISTED_CHARACTERS)
-        {
-            text.replace_range(end.., "...");
-        }
-
-        proto::ListedPurge {
-            purge: Some(purge),
-            time_ms: batch.time.0,
-            log: batch.log.to_string(),
-            number: batch.number,
-            node: batch.certificate.as_ref().map(|own| own.node.to_string()).unwrap_or_default(),
-        }
+    let listed = logs.recent(count).into_iter().map(|(batch, purge)| proto::ListedPurge {
+        purge: Some(abbreviate(purge.to_wire())),
+        time_ms: batch.time.0,
+        log: batch.log.to_string(),
+        number: batch.number,
+        node: batch.certificate.as_ref().map(|own| own.node.to_string()).unwrap_or_default(),
     });
     proto::ListPurgesResponse { purges: listed.collect() }
+}
+
+/// Hides the query of a URL, and cuts a long URL, prefix or tag.
+fn abbreviate(mut purge: proto::Purge) -> proto::Purge {
+    if let Some(Scope::Url(url)) = &mut purge.scope
+        && let Some(query) = url.find('?')
+    {
+        url.replace_range(query.., "?...");
+    }
+
+    if let Some(Scope::Url(text) | Scope::Prefix(text) | Scope::Tag(text)) = &mut purge.scope
+        && let Some((end, _)) = text.char_indices().nth(MAX_LISTED_CHARACTERS)
+    {
+        text.replace_range(end.., "...");
+    }
+    purge
 }
 
 /// The newest purges as the entries of a JSON array.

@@ -33,7 +33,8 @@ pub fn served_hosts(
     held: impl Iterator<Item = (RuleId, Bytes)>,
     written: &BTreeMap<&RuleId, Option<&Bytes>>,
 ) -> ServedHosts {
-    let (mut replaced, mut remaining) = (Vec::new(), Vec::new());
+    let mut replaced = Vec::new();
+    let mut remaining = Vec::new();
     for (id, data) in held {
         let rules = if written.contains_key(&id) { &mut replaced } else { &mut remaining };
         rules.extend(versions(&data));
@@ -53,7 +54,8 @@ fn decode(data: &[u8]) -> Option<proto::RuleData> {
 }
 
 fn scope(rule: proto::RuleData) -> Scope {
-    let (hosts, nodes) = (rule.r#match.unwrap_or_default().hosts, rule.nodes.unwrap_or_default());
+    let hosts = rule.r#match.unwrap_or_default().hosts;
+    let nodes = rule.nodes.unwrap_or_default();
     let nodes = NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
 
     if rule.filters.iter().flat_map(|filter| &filter.tcp).any(|tcp| !tcp.terminate_tls) {

@@ -131,9 +131,15 @@ pub fn encode_within(report: &TrafficReport, limit: usize) -> Vec<u8> {
     let mut whole = proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..plain.clone() };
 
     while whole.encoded_len() > limit {
-        if !whole.outcomes.as_mut().is_some_and(shorten) && whole.rules.pop().is_none() {
+        let has_shortened = whole.outcomes.as_mut().is_some_and(shorten);
+        if has_shortened {
+            continue;
+        }
+
+        if whole.rules.is_empty() {
             return plain.encode_to_vec();
         }
+        whole.rules.pop();
     }
     whole.encode_to_vec()
 }

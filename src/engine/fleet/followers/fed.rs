@@ -62,7 +62,9 @@ impl Followers {
 
         for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
             let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
-            let (at, position) = (now - sighting.age, sighting.position);
+            let at = now - sighting.age;
+            let position = sighting.position;
+
             // A neighbour's reports may be delayed too, so an older sighting is ignored.
             let held = follower.sighted.as_ref().filter(|held| now.since(held.at) < SIGHTING_TTL);
             if held.is_some_and(|held| (held.sighting.position, held.at) > (position, at)) {

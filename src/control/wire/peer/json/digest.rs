@@ -117,7 +117,10 @@ message!(DigestReply as ReplyJson {
 
 pub fn digest_to_json(digest: &Digest, details: &DigestDetails) -> Vec<u8> {
     let mut digest = digest.clone();
-    digest.cluster.take_if(|_| details.is_short && digest.head.is_some());
+    if details.is_short && digest.head.is_some() {
+        digest.cluster = None;
+    }
+
     let details = DetailsJson::of(details, digest.head.as_ref(), &mut digest.beacon);
     write(&MessageJson::<DigestJson> { body: digest.to_wire(), details })
 }
@@ -153,7 +156,9 @@ pub fn reply_to_json(mut reply: DigestReply, details: &DigestDetails, to: &Diges
     let details = DetailsJson::of(details, reply.head.as_ref(), &mut reply.beacon);
 
     if same {
-        (reply.head, reply.overrides, reply.purges) = (None, None, None);
+        reply.head = None;
+        reply.overrides = None;
+        reply.purges = None;
     }
 
     let body = ShortReplyJson { reply: reply.to_wire(), agreement: AgreementJson { same } };
@@ -167,7 +172,9 @@ pub fn reply_from_json(
 ) -> Result<(DigestReply, DigestDetails), WireError> {
     let mut reply = DigestReply::from_wire(&read::<ReplyJson>(bytes, "reply")?, "reply")?;
     if read::<AgreementJson>(bytes, "reply")?.same {
-        (reply.head, reply.overrides, reply.purges) = (to.head, to.overrides, to.purges);
+        reply.head = to.head;
+        reply.overrides = to.overrides;
+        reply.purges = to.purges;
     }
 
     let details = read::<DetailsJson>(bytes, "reply")?;

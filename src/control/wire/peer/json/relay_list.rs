@@ -52,7 +52,8 @@ fn list_from_json(bytes: &[u8], limit: usize) -> Result<Vec<RelayNode>, WireErro
     field::at_most(json.len(), limit, "relays")?;
 
     let relay = |RelayJson { region, node, address, .. }| {
-        let (region, node) = (field::word(region, "region")?, field::node_id(&node)?);
+        let region = field::word(region, "region")?;
+        let node = field::node_id(&node)?;
         Ok(RelayNode { region, node, address })
     };
     json.into_iter().map(relay).collect()

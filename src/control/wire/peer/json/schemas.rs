@@ -74,9 +74,16 @@ fn simplify(schema: &mut Value) {
             {
                 keywords.retain(|key, _| !matches!(&**key, "format" | "default" | "examples"));
             }
-            keywords.values_mut().for_each(simplify);
+
+            for value in keywords.values_mut() {
+                simplify(value);
+            }
         }
-        Value::Array(items) => items.iter_mut().for_each(simplify),
+        Value::Array(items) => {
+            for item in items {
+                simplify(item);
+            }
+        }
         _ => {}
     }
 }
@@ -84,7 +91,10 @@ fn simplify(schema: &mut Value) {
 #[test]
 fn the_description_has_the_schemas_of_the_types() {
     let mut schemas = generated();
-    schemas.values_mut().for_each(simplify);
+    for schema in schemas.values_mut() {
+        simplify(schema);
+    }
+
     let yaml = serde_saphyr::to_string(&schemas).unwrap();
     let yaml = yaml.replace("RuleRuleData", "RuleData").replace("Json", "");
     let indented = yaml.lines().map(|line| format!("    {line}").trim_end().to_owned() + "\n");
