@@ -1,7 +1,8 @@
-//! What the filters of an active rule do, by stage, and which of them apply to a request.
+//! The filters of an active rule, grouped by the stage of a request at which they run.
 //!
-//! The conditions in `when` are checked once, when the rule is chosen: a filter applies to a request as
-//! a whole or not at all. A rule without conditional filters costs a look at an empty list.
+//! The conditions in `when` are checked once, when the rule is chosen, so a filter applies to a
+//! request at all stages or at none. A rule without conditional filters pays only for checking an
+//! empty list.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -30,40 +31,38 @@ use super::received_request::ReceivedRequest;
 use super::source::FilterSource;
 use super::vary::{headers_in, vary_by};
 
-/// What the filters of an active rule do, by stage.
+/// The compiled filters of an active rule, grouped by stage.
 #[derive(Debug, Default)]
 pub struct ActiveFilters {
-    /// The `when` of each conditional filter, by its number.
+    /// The `when` of each conditional filter. `Step::when` is an index into this list.
     pub(super) conditions: Vec<Arc<When>>,
-    /// May respond before a target is looked for.
+    /// Filters that may respond before a target is chosen.
     pub answer: Stage<dyn AnswerRequest>,
-    /// Limit how many requests are let in.
     pub limits: Stage<ActiveLimit>,
-    /// Ask who the client is.
     pub auth: Stage<AuthMethod>,
-    /// Change URL and Host when the rule is chosen: the first that applies.
+    /// Rewrites of the URL and `Host`. The first that applies runs when the rule is chosen.
     pub rewrite: Stage<Rewrite>,
-    /// The share of the requests that fails: the first that applies.
+    /// The share of requests that each `abort` filter fails. The first that applies is used.
     pub abort: Stage<f64>,
-    /// Send copies of requests elsewhere.
     pub mirrors: Stage<Mirror>,
-    /// Edit the head that a target receives, once it is complete.
+    /// Header edits for the request to the target, which run once its head is complete.
     pub request: Stage<dyn EditHead>,
-    /// Store responses and answer from the store: the first that applies.
+    /// The `cache` filters. The first that applies is used.
     pub cache: Stage<CacheFilter>,
-    /// Edit the head of a response for the client: of a target, or of the rule itself.
+    /// Header edits for responses that come from a target or from the rule itself.
     pub response: Stage<dyn EditHead>,
-    /// Edit the head of the proxy's own errors: filters of sites.
+    /// Header edits for the proxy's own error responses. Only sites contribute these edits.
     pub own_errors: Stage<dyn EditHead>,
-    /// Edit the head of every response, the proxy's own errors included: the first that applies.
+    /// The `cors` filters. The first that applies edits every response, including the proxy's own
+    /// errors.
     pub cors: Stage<dyn CrossOrigin>,
-    /// Whether `Origin` decides if a `cors` filter applies, so that every response depends on it.
+    /// Whether the `when` of a `cors` filter reads `Origin`, so that all responses vary by it.
     pub cors_depends_on_origin: bool,
-    /// Replace errors: the first that applies and has a page.
+    /// The error page filters. The first that applies and has a page for the error is used.
     pub errors: Stage<dyn ReplaceError>,
-    /// Compress responses: the first that applies.
+    /// The `compression` filters. The first that applies is used.
     pub compression: Stage<dyn CompressResponse>,
-    /// Whether requests are in the access log: the first that applies decides.
+    /// Whether requests are written to the access log. The first filter that applies decides.
     pub access_log: Stage<bool>,
 }
 
@@ -71,43 +70,47 @@ pub struct ActiveFilters {
 #[derive(Debug)]
 pub(super) enum When {
     Plain(Conditions),
-    /// They are compared with every reading of the request, and doubt counts against the request.
+    /// Conditions that fail closed: they are checked against every way in which a target may read
+    /// the request.
     Protecting(ProtectingConditions),
-    /// Templates of the filter use their groups.
+    /// Conditions with capture groups that the filter's templates use.
     Capturing(Box<When>, FilterGroups),
 }
 
-/// What filters do at one stage, in order.
+/// The filters that run at one stage of a request, in order.
 #[derive(Debug)]
 pub struct Stage<T: ?Sized>(pub(super) Vec<Step<T>>);
 
 #[derive(Debug)]
 pub(super) struct Step<T: ?Sized> {
-    /// The number of its conditions; none where it applies to every request.
+    /// An index into `ActiveFilters::conditions`, or `None` if the step always applies.
     pub(super) when: Option<usize>,
-    /// The index of its kind among all.
+    /// The index of the filter's kind in `KINDS`.
     pub(super) order: usize,
     pub(super) source: FilterSource,
     pub(super) does: Arc<T>,
 }
 
-/// What a filter does with the head of a request or of a response.
+/// A filter that edits the headers of a request or a response.
 pub trait EditHead: Debug + Send + Sync {
-    /// Edits the fields of this head; `request` is what the client sent.
+    /// Edits the headers in `head`. `request` is the request as the client sent it.
     fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>);
 
-    /// A group of targets, and the edits that follow all others if one of these gets the request.
+    /// Returns a group of targets, and edits that apply only to requests for that group. These
+    /// edits run after all others.
     fn for_group(&self) -> Option<(&str, &dyn EditHead)> {
         None
     }
 
-    /// The fields that it edits by their names.
+    /// The names of the headers that the filter edits.
     fn names(&self) -> Vec<HeaderName> {
         Vec::new()
     }
 
-    /// Visits what belongs in a cache key: the values that it writes for this request, without the
-    /// client's address. If it `is_conditional`, every edit is visited, because other requests lack it.
+    /// Visits the headers that belong in the cache key: the values that the filter writes for this
+    /// request, without the client's address.
+    ///
+    /// With `is_conditional`, every edit is visited, because other requests do not get these edits.
     fn keyed_fields(
         &self,
         _request: &ReceivedRequest<'_>,
@@ -116,23 +119,24 @@ pub trait EditHead: Debug + Send + Sync {
     ) {
     }
 
-    /// A copy without its edits of these fields; none where it has no such edit.
+    /// Returns a copy of the filter that leaves these headers alone, or `None` if it edits none of
+    /// them.
     fn without(&self, _names: &[HeaderName]) -> Option<Arc<dyn EditHead>> {
         None
     }
 }
 
-/// What a filter does with a request that no target has seen.
+/// A filter that may respond to a request before a target receives it.
 pub trait AnswerRequest: Debug + Send + Sync {
-    /// Responds, or lets the request pass.
+    /// Returns a response, or `None` to let the request pass.
     fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>>;
 
-    /// Whether it may respond to a request with this method; if not, `answer` need not be called.
+    /// Whether the filter may respond to this method. If not, `answer` need not be called.
     fn may_answer(&self, _method: &Method) -> bool {
         true
     }
 
-    /// Whether it keeps requests out, as `FilterSettings::protects` says of its settings.
+    /// Whether the filter refuses requests. Agrees with `FilterSettings::protects`.
     fn protects(&self) -> bool {
         false
     }
@@ -142,51 +146,52 @@ pub trait AnswerRequest: Debug + Send + Sync {
 #[derive(Debug)]
 struct VaryBy(Vec<HeaderName>);
 
-/// Decides which pages of other origins may use responses.
+/// A CORS policy, which decides which other origins may use responses.
 pub trait CrossOrigin: Debug + Send + Sync {
-    /// Whether a browser goes on with its request after the response to this preflight.
+    /// Whether a browser would send the actual request after the response to this preflight.
     fn allows(&self, preflight: &Preflight<'_>) -> bool;
 
-    /// Edits the head of the response to a request with these headers.
+    /// Sets the CORS headers of the response to a request with these headers.
     fn edit(&self, head: &mut HeaderMap, request: &HeaderMap);
 }
 
-/// A response of a filter.
 #[derive(Debug)]
 pub enum Answer<'f> {
-    /// An error with this status.
+    /// Responds with this error status.
     Refuse(StatusCode),
-    /// None: the connection is closed.
+    /// Closes the connection without a response.
     Close,
-    /// The client is sent elsewhere, unless that is the URL that it asked for.
+    /// Redirects the client, unless the new URL equals the requested URL.
     Redirect(&'f Redirect),
-    /// This head, without content.
+    /// Responds with this head and no body.
     Head(Response<()>),
 }
 
-/// Adds what a filter does to the stages; passes over filters of other kinds.
+/// The function that adds filters of one kind to their stages. It ignores other kinds.
 pub(super) type Activate = fn(&Filter, &mut Activation<'_>);
 
-/// A filter that is being added to the stages.
+/// The context in which one filter adds its steps to the stages of `ActiveFilters`.
 pub(super) struct Activation<'a> {
     filters: &'a mut ActiveFilters,
-    /// The rule that has it.
     pub(super) rule: &'a RuleId,
-    /// Its `when`, and the number of that; empty and none if it always applies.
+    /// The filter's `when`, which is empty if the filter always applies.
     conditions: &'a [Alternative],
+    /// The index of the compiled `when` in `ActiveFilters::conditions`.
     when: Option<usize>,
     order: usize,
     source: FilterSource,
 }
 
 impl ActiveFilters {
-    /// Those of a rule; `kinds` is what each kind does, in the order in which requests pass them.
+    /// Compiles the filters of a rule. `kinds` yields the activation function of each kind, in the
+    /// order in which requests pass the kinds.
     pub(super) fn of(
         rule: &RuleId,
         filters: &[Filter],
         kinds: impl Iterator<Item = Activate>,
     ) -> ActiveFilters {
         let mut active = ActiveFilters::default();
+
         let numbered: Vec<(&Filter, &[Alternative], Option<usize>)> = filters
             .iter()
             .map(|filter| {
@@ -198,6 +203,7 @@ impl ActiveFilters {
                 (filter, when, number)
             })
             .collect();
+
         for (order, activate) in kinds.enumerate() {
             for (index, &(filter, conditions, when)) in numbered.iter().enumerate() {
                 let source = FilterSource { level: 0, index };
@@ -206,15 +212,17 @@ impl ActiveFilters {
                 activate(filter, &mut activation);
             }
         }
+
         active
     }
 
-    /// What they have to know of a request.
+    /// Evaluates the `when` of each filter for a request, and collects the captured groups.
     pub fn input(&self, request: &MatchInput<'_>, captured: Option<Captured>) -> FilterInput {
         let mut input = FilterInput::of_captured(captured);
         if self.conditions.is_empty() {
             return input;
         }
+
         let hold = self.conditions.iter().map(|conditions| {
             let holds = conditions.hold(request);
             if holds && let When::Capturing(_, groups) = &**conditions {
@@ -222,6 +230,7 @@ impl ActiveFilters {
             }
             holds
         });
+
         input.applying = Some(hold.collect());
         input
     }
@@ -252,20 +261,23 @@ impl When {
         let Some(scope) = filter.template_parts().find_map(|part| part.scope()) else {
             return conditions;
         };
+
         let groups = FilterGroups::compile(when, scope).expect("it was compiled for its names");
         When::Capturing(Box::new(conditions), groups)
     }
 
     fn without_groups(filter: &Filter, when: &[Alternative]) -> When {
         let sense = match filter.settings::<CacheFilter>() {
-            // If targets differ in how they read a path, its response is not stored.
+            // A response is stored only if the cache is on for every reading of the path.
             Some(cache) => Some(if cache.off { Sense::Possibly } else { Sense::Certainly }),
             None => filter.protects().then_some(Sense::Possibly),
         };
+
         if let Some(sense) = sense {
             return When::Protecting(ProtectingConditions::new(when, sense, Expressions::Compiled));
         }
-        // `Route::compile` has looked at the size of every expression of the rule.
+
+        // `Route::compile` has already checked the size of every expression in the rule.
         When::Plain(Conditions::compile(when).expect("an expression that has a size compiles"))
     }
 
@@ -283,56 +295,50 @@ impl Activation<'_> {
         Step { when: self.when, order: self.order, source: self.source, does }
     }
 
-    /// It may respond before a target is looked for.
     pub(super) fn answer(&mut self, does: Arc<impl AnswerRequest + 'static>) {
         let step = self.step::<dyn AnswerRequest>(does);
         self.filters.answer.0.push(step);
     }
 
-    /// It limits how many requests are let in.
+    /// Adds a rate limit. The closure receives the limit's index among the limits of the rule.
     pub(super) fn limit(&mut self, limit: impl FnOnce(usize) -> ActiveLimit) {
         let step = self.step(Arc::new(limit(self.filters.limits.0.len())));
         self.filters.limits.0.push(step);
     }
 
-    /// It asks who the client is.
     pub(super) fn authenticate(&mut self, method: AuthMethod) {
         let does = Arc::new(method);
         let step = self.step(does);
         self.filters.auth.0.push(step);
     }
 
-    /// It changes URL and Host for the target.
     pub(super) fn rewrite(&mut self, does: Arc<Rewrite>) {
         let step = self.step(does);
         self.filters.rewrite.0.push(step);
     }
 
-    /// It fails this share of the requests.
     pub(super) fn abort(&mut self, share: f64) {
         let step = self.step(Arc::new(share));
         self.filters.abort.0.push(step);
     }
 
-    /// It copies requests.
     pub(super) fn mirror(&mut self, mirror: Mirror) {
         let step = self.step(Arc::new(mirror));
         self.filters.mirrors.0.push(step);
     }
 
-    /// It edits heads of requests.
     pub(super) fn edit_request(&mut self, does: Arc<impl EditHead + 'static>) {
         let step = self.step::<dyn EditHead>(does);
         self.filters.request.0.push(step);
     }
 
-    /// It edits heads of responses, but for the proxy's own errors.
+    /// Adds header edits for all responses except the proxy's own errors.
     pub(super) fn edit_response(&mut self, does: Arc<impl EditHead + 'static>) {
         let step = self.step::<dyn EditHead>(does);
         self.filters.response.0.push(step);
     }
 
-    /// The response depends on the request headers that the templates of this filter read.
+    /// Adds a step that lists in `Vary` the request headers which the filter's templates read.
     pub(super) fn vary_by_templates(&mut self, filter: &Filter) {
         let headers: Vec<HeaderName> = headers_in(filter.template_parts()).collect();
         if !headers.is_empty() {
@@ -340,32 +346,27 @@ impl Activation<'_> {
         }
     }
 
-    /// It sets the CORS headers of all responses.
     pub(super) fn cors(&mut self, does: Arc<impl CrossOrigin + 'static>) {
         self.filters.cors_depends_on_origin |= self.conditions.iter().any(reads_origin);
         let step = self.step::<dyn CrossOrigin>(does);
         self.filters.cors.0.push(step);
     }
 
-    /// It turns the cache on or off.
     pub(super) fn cache(&mut self, does: Arc<CacheFilter>) {
         let step = self.step(does);
         self.filters.cache.0.push(step);
     }
 
-    /// It compresses responses.
     pub(super) fn compress(&mut self, does: Arc<impl CompressResponse + 'static>) {
         let step = self.step::<dyn CompressResponse>(does);
         self.filters.compression.0.push(step);
     }
 
-    /// It turns the access log off or on.
     pub(super) fn access_log(&mut self, is_on: bool) {
         let step = self.step(Arc::new(is_on));
         self.filters.access_log.0.push(step);
     }
 
-    /// It replaces errors.
     pub(super) fn replace_error(&mut self, does: Arc<impl ReplaceError + 'static>) {
         let step = self.step::<dyn ReplaceError>(does);
         self.filters.errors.0.push(step);
@@ -381,24 +382,23 @@ fn reads_origin(alternative: &Alternative) -> bool {
 }
 
 impl<T: ?Sized> Stage<T> {
-    /// Whether no filter does anything here.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them, whatever their conditions.
+    /// All filters of the stage, regardless of their conditions.
     pub fn all(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|step| &*step.does)
     }
 
-    /// Those that apply to the request.
+    /// The filters of the stage that apply to the request.
     pub fn applying<'s>(&'s self, input: &'s FilterInput) -> impl Iterator<Item = &'s T> {
         self.0.iter().filter(|step| input.includes(step.when)).map(|step| &*step.does)
     }
 }
 
 impl Stage<dyn EditHead> {
-    /// Visits what the edits that apply to this request add to its cache key.
+    /// Visits the edited headers that belong in the cache key of this request.
     pub fn keyed_fields(
         &self,
         request: &ReceivedRequest<'_>,
@@ -411,15 +411,16 @@ impl Stage<dyn EditHead> {
 }
 
 impl Stage<ActiveLimit> {
-    /// Takes over what clients have used of the limits of an `earlier` version of the rule.
+    /// Carries the clients' usage over from the limits of an `earlier` version of the rule.
     pub fn succeed(&self, earlier: &Stage<ActiveLimit>) {
         active_limit::succeed(self.all().collect(), earlier.all().collect());
     }
 }
 
 impl Stage<AuthMethod> {
-    /// Whether one of the methods can set this header in any spelling, so that the client's own value
-    /// must not be used. `Authorization` is not reserved, because it carries the client's credentials.
+    /// Whether an authentication method can set this header in any spelling, so that the client's
+    /// own value must not be used. `Authorization` is not reserved, because it carries the client's
+    /// credentials.
     pub fn reserves(&self, name: &HeaderName) -> bool {
         let mut set = self.all().flat_map(AuthMethod::headers);
         *name != AUTHORIZATION && set.any(|header| is_read_as(name.as_str(), header.as_str()))

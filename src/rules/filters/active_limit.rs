@@ -1,7 +1,8 @@
-//! A rate limit of an active rule: names the buckets of each request.
+//! A rate limit of an active rule, which maps each request to its buckets.
 //!
-//! Invariant: every request of a shared limit is counted under the bucket id of release 870e675, so that
-//! mixed fleets share limits. That id depends on the rate, and does not tell a key from an address.
+//! Invariant: every request of a shared limit is counted under the bucket id that release 870e675
+//! uses, so that fleets with mixed releases share limits. That id depends on the rate, and does not
+//! distinguish a key from an address.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -16,7 +17,7 @@ use tradewind_routing::balance::hash;
 use super::received_request::{ReceivedRequest, cookie};
 use super::{client_name, template};
 
-/// Whose requests are counted together.
+/// The part of a request by which a rate limit identifies the client.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ClientKey {
     Address,
@@ -26,7 +27,7 @@ pub(super) enum ClientKey {
 }
 
 impl ClientKey {
-    /// Whether its values may be credentials.
+    /// Whether the values of this key may be credentials.
     fn may_be_secret(&self) -> bool {
         use RequestValue::{ClientAddress, Host, Method, Path, Query, Scheme};
         match self {
@@ -42,20 +43,20 @@ impl ClientKey {
     }
 }
 
-/// A limit of an active rule.
+/// A rate limit of an active rule.
 #[derive(Debug)]
 pub struct ActiveLimit {
     pub rule: RuleId,
-    /// As the rule has it: `5/min`.
+    /// The rate as the rule writes it, such as `5/min`.
     pub rate: String,
     pub limit: RateLimit,
-    /// Whether all nodes count together.
+    /// Whether the limit applies to the whole fleet instead of to each node.
     pub is_shared: bool,
     pub is_dry_run: bool,
     key: ClientKey,
-    /// A hash of what tells its buckets from others.
+    /// A hash of the rule id, index, rate and burst, from which the bucket ids are derived.
     own: blake3::Hash,
-    /// The limits that it has replaced, the newest first.
+    /// The earlier versions of this limit, newest first.
     predecessors: OnceLock<Vec<Predecessor>>,
 }
 
@@ -68,10 +69,10 @@ pub struct Predecessor {
     own: blake3::Hash,
 }
 
-/// Whose requests are counted together.
+/// A client as a rate limit identifies it.
 #[derive(Debug)]
 pub struct LimitClient {
-    /// It may be a secret: see `ActiveLimit::reported`.
+    /// The key's value or the address. It may be a secret, so reports use `ActiveLimit::reported`.
     name: String,
     /// Whether the name is the value of the limit's key, and not the client's address.
     is_key: bool,
@@ -82,7 +83,7 @@ pub struct LimitClient {
 pub struct ClientBuckets {
     /// Counts the requests of this client only.
     pub own: BucketId,
-    /// Present for a shared limit with a key, if the client's name looks like an address.
+    /// The extra buckets of a shared limit with a key, if the client's name looks like an address.
     pub ambiguous: Option<AmbiguousBuckets>,
 }
 
@@ -91,12 +92,12 @@ pub struct ClientBuckets {
 pub struct AmbiguousBuckets {
     /// The bucket in which nodes of release 870e675 count both clients.
     pub common: BucketId,
-    /// The own bucket of the other client.
+    /// The `ClientBuckets::own` bucket of the other client with the same name.
     pub namesake: BucketId,
 }
 
 impl ActiveLimit {
-    /// The limit of a rule that has `index` others before it.
+    /// Creates a limit. `index` is its position among the limits of `rule`.
     pub(super) fn new(
         (rule, index): (RuleId, usize),
         (rate, limit): (String, RateLimit),
@@ -108,7 +109,7 @@ impl ActiveLimit {
         ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own, predecessors }
     }
 
-    /// The client of this request.
+    /// Identifies the client by the limit's key, or by its address if the key is missing or empty.
     pub fn client(&self, request: &ReceivedRequest<'_>) -> LimitClient {
         let headers = &request.parts.headers;
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
@@ -118,18 +119,19 @@ impl ActiveLimit {
             ClientKey::Cookie(name) => cookie(headers, name).map(text),
             ClientKey::Template(parts) => Some(text(&template::filled(parts, request))),
         };
+
         match named {
             Some(name) if !name.is_empty() => LimitClient { name, is_key: true },
             _ => LimitClient { name: network(request.client), is_key: false },
         }
     }
 
-    /// Whether clients are told apart by their addresses alone.
+    /// Whether the limit identifies clients by their address alone.
     pub fn is_by_address(&self) -> bool {
         self.key == ClientKey::Address
     }
 
-    /// The name of this client in everything that leaves the node.
+    /// The client's name for use outside the node, redacted if it may be a secret.
     pub fn reported(&self, client: &LimitClient) -> String {
         if self.key.may_be_secret() {
             client_name::redact(&client.name)
@@ -138,7 +140,6 @@ impl ActiveLimit {
         }
     }
 
-    /// The buckets of this client.
     pub fn buckets(&self, client: &LimitClient) -> ClientBuckets {
         self.buckets_of_version(&self.own, self.is_shared, client)
     }
@@ -166,6 +167,7 @@ impl ActiveLimit {
         if self.key == ClientKey::Address || !looks_like_address {
             return ClientBuckets { own: common, ambiguous: None };
         }
+
         let of_kind = |is_key: bool| bucket_id(&common.0, &[u8::from(is_key)]);
         let ambiguous =
             is_shared.then(|| AmbiguousBuckets { common, namesake: of_kind(!client.is_key) });
@@ -179,23 +181,27 @@ impl ActiveLimit {
             is_shared: earlier.is_shared,
             own: earlier.own,
         };
+
         let older = earlier.predecessors.get().into_iter().flatten().cloned();
         let others = std::iter::once(newest).chain(older).filter(|it| it.own != self.own);
+
         // A limit is activated once, so nothing was set before.
         let _ = self.predecessors.set(others.take(PREDECESSORS_MAX).collect());
     }
 }
 
 impl LimitClient {
-    /// Tells apart the clients that have one address and different keys, for statistics.
+    /// A hash of the client's key, or 0 without a key. Statistics use it to distinguish clients
+    /// that share an address.
     pub fn key_hash(&self) -> u64 {
         if self.is_key { hash::identity(self.name.as_bytes()) } else { 0 }
     }
 }
 
-/// Lets the limits of a new version of a rule take over what clients have used of the old ones. Limits with
-/// the same key are paired: first unchanged ones, then those with the same unit of time, then the others in
-/// their order.
+/// Carries the clients' usage over from the old limits of a rule to its new limits.
+///
+/// Limits with the same key are paired: first unchanged limits, then limits with the same unit of
+/// time, then the rest in their order.
 pub(super) fn succeed(mut new_limits: Vec<&ActiveLimit>, mut old_limits: Vec<&ActiveLimit>) {
     let likenesses: [fn(&RateLimit, &RateLimit) -> bool; 3] =
         [|old, new| old == new, |old, new| old.window == new.window, |_, _| true];
@@ -220,16 +226,19 @@ fn bucket_id(prefix: &[u8], name: &[u8]) -> BucketId {
         }
         None => blake3::Hasher::new().update(prefix).update(name).finalize(),
     };
+
     BucketId(std::array::from_fn(|at| hash.as_bytes()[at]))
 }
 
-/// The address, or the /64 of an IPv6 address: a client has all of its addresses.
+/// Returns an IPv4 address as it is, and the /64 of an IPv6 address, because one client can use a
+/// whole /64.
 fn network(address: &HeaderValue) -> String {
     let text = address.to_str().unwrap_or_default();
     if !text.as_bytes().contains(&b':') {
         // An IPv4 address has only one spelling.
         return text.to_owned();
     }
+
     match text.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(IpAddr::V6(address)) => {
             let [a, b, c, d, ..] = address.segments();
@@ -240,7 +249,7 @@ fn network(address: &HeaderValue) -> String {
     }
 }
 
-/// Edits in a row across which a client's use is kept, even if it sends no request between them.
+/// The number of consecutive edits of a limit across which an idle client's usage is kept.
 const PREDECESSORS_MAX: usize = 4;
 
 #[cfg(test)]

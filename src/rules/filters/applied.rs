@@ -1,7 +1,7 @@
 //! Which filters of a rule and of its sites can apply, for `explain`, `--effective` and the dashboard.
 //!
-//! Invariant: these are the filters that `ActiveFilters::combined` lets nodes run. A property test of the
-//! proxy compares both.
+//! Invariant: the result lists the same filters that nodes run after `ActiveFilters::combined`. A
+//! property test of the proxy compares the two.
 
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Action, Filter, Rule};
@@ -13,31 +13,32 @@ use super::{AllowedIn, Effect, Inheritance, Kind, WithPassthrough, kind_of};
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Extent {
     Whole,
-    /// It applies to some of their hosts or at some nodes, so it replaces nothing elsewhere.
+    /// The rule or site applies only to some hosts or nodes, so it replaces no other filter.
     Partial,
-    /// Only its protection applies, because an older site has the same host pattern.
+    /// Only the site's protection applies, because an older site has the same host pattern.
     Protection,
 }
 
-/// A filter that can apply.
+/// A filter of a rule or site that can apply to a request.
 pub struct Applied<'r> {
     pub kind: &'static Kind,
     pub filter: &'r Filter,
-    /// The index of its rule or site among the levels.
+    /// The index in `levels` of the rule or site that has the filter.
     pub level: usize,
-    /// Its index in the `filters` of that level.
+    /// The filter's index in the `filters` of its rule or site.
     pub index: usize,
-    /// The headers that it does not edit, because a more specific level does. A site still edits them
-    /// in the node's own errors.
+    /// The headers for which the edits of a more specific level take precedence. A site's filter
+    /// still edits these headers in the node's own errors.
     pub replaced_headers: Vec<&'r str>,
 }
 
-/// The filters that can apply, in the order of `levels`: a rule if there is one, and then the sites from
-/// the most specific one on.
+/// Returns the filters that can apply, in the order of `levels`. `levels` has the rule first, if
+/// there is one, and then the sites from the most to the least specific.
 pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item = Applied<'r>> {
     let all = levels.iter().enumerate().flat_map(|(level, (rule, _))| {
         rule.listed_filters().enumerate().map(move |(index, filter)| (level, index, filter))
     });
+
     let mut replaced_kinds: Vec<&str> = Vec::new();
     let mut edited: Vec<(usize, (Inheritance, &str))> = Vec::new();
     all.filter_map(move |(level, index, filter)| {
@@ -49,6 +50,8 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
         {
             return None;
         }
+
+        // A filter that always applies can replace filters or edits of less specific levels.
         let (settings, when) = filter.parts();
         let headers = edited_headers(settings);
         if when.is_empty() && extent == Extent::Whole {
@@ -56,6 +59,7 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
                 .extend((kind.inheritance == Inheritance::MostSpecific).then_some(kind.name));
             edited.extend(headers.iter().map(|name| (level, (kind.inheritance, *name))));
         }
+
         let is_replaced = |name: &&str| {
             edited.iter().any(|(by, header)| *by < level && *header == (kind.inheritance, name))
         };
@@ -67,7 +71,7 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
 /// Whether a site's filters of this kind have an effect on a rule.
 fn inherits(rule: &Rule, kind: &Kind) -> bool {
     match rule.action {
-        // Protection that needs a request closes the host.
+        // Protection that needs a request also has an effect: it closes the host's connections.
         _ if Passthrough::of(rule).is_some() => {
             kind.protects() || kind.with_passthrough == WithPassthrough::Applies
         }

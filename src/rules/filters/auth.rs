@@ -1,4 +1,4 @@
-//! The authentication methods of active rules, and what the filters for them have in common.
+//! The authentication methods of active rules, and parsers that their filters share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use super::sign_in::SignInUrl;
 use crate::schema::problems::{Flaw, quoted};
 use crate::schema::text;
 
-/// Who may pass: all authentication methods of a rule and of its sites have to succeed.
+/// An authentication method. A request has to pass all methods of its rule and sites.
 #[derive(Debug)]
 pub enum AuthMethod {
     Basic(BasicAuth),
     Forward(ForwardAuth),
     Token(TokenAuth),
-    /// Connections remember their result by this pointer.
+    /// A client certificate. Connections cache the result of the check under this pointer.
     Certificate(Arc<CertificateAuth>),
 }
 
-/// What `clientCertificate` says.
+/// The settings of the `clientCertificate` filter.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CertificateAuth {
     /// The certificates of the CAs, in DER.
     pub authorities: Vec<Vec<u8>>,
-    /// The certificate must have one of these; none means any.
+    /// The certificate must have one of these names. An empty list allows any name.
     pub names: Vec<String>,
-    /// Its subject must have one of these; none means any.
+    /// The certificate's subject must have one of these common names. An empty list allows any.
     pub common_names: Vec<String>,
     /// The serial numbers of refused certificates, in lower-case hexadecimal digits.
     pub revoked_serials: Vec<String>,
@@ -38,11 +38,11 @@ pub struct CertificateAuth {
     pub revoked_fingerprints: Vec<String>,
     /// Whether a client without a certificate passes.
     pub is_optional: bool,
-    /// Fields that the target gets as headers.
+    /// The certificate fields that the target receives as headers.
     pub copied: Vec<(CertificateField, HeaderName)>,
 }
 
-/// What a target can be told about a client certificate.
+/// A field of a client certificate that can be sent to the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateField {
     Name,
@@ -53,68 +53,70 @@ pub enum CertificateField {
 }
 
 impl CertificateAuth {
-    /// The filters of this kind in a rule.
+    /// The `clientCertificate` filters of a rule.
     pub fn of(rule: &Rule) -> impl Iterator<Item = &CertificateAuth> {
         rule.filters.iter().filter_map(|filter| filter.parts().0.settings())
     }
 }
 
-/// What `basicAuth` says.
+/// The settings of the `basicAuth` filter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BasicAuth {
     pub realm: String,
     pub users: Arc<Vec<User>>,
-    /// A file of the node with more of them.
+    /// The name of a file on the node that lists more users.
     pub file: Option<String>,
-    /// Whether the target gets the password, too.
+    /// Whether the password is forwarded to the target.
     pub forwards: bool,
-    /// The header that tells the target the name.
+    /// The header in which the target receives the user's name.
     pub user_header: Option<HeaderName>,
 }
 
-/// What `forwardAuth` says.
+/// The settings of the `forwardAuth` filter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ForwardAuth {
-    /// The rule whose targets are asked.
+    /// The rule whose targets are the auth service.
     pub rule: RuleId,
     pub path: String,
-    /// Headers of its response that the target gets.
+    /// The headers that are copied from the auth service's response to the target.
     pub copied: Vec<HeaderName>,
-    /// The cookies of its approval that the client gets; none means all.
+    /// The cookies that are copied from the auth service's approval to the client. An empty list
+    /// copies all cookies.
     pub copied_cookies: Vec<String>,
     /// How long an approval is reused.
     pub remembered: Duration,
-    /// Without this, an approval is reused only for an equal request.
+    /// The credentials by which approvals are reused. With `None`, an approval is reused only for
+    /// an equal request.
     pub remembered_by: Option<RememberBy>,
-    /// Where a client is redirected after a 401 of the service.
+    /// Where the client is redirected if the auth service responds with 401.
     pub sign_in: Option<SignInUrl>,
 }
 
-/// What `forwardAuth.rememberBy` says: the credentials by which the auth service decides.
+/// The settings of `forwardAuth.rememberBy`: the credentials that the auth service checks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RememberBy {
     pub cookies: Vec<String>,
     pub headers: Vec<HeaderName>,
-    /// The header of the service's response that shows that it has recognised the credentials.
+    /// The response header by which the auth service shows that it recognised the credentials.
     pub identity_header: HeaderName,
 }
 
-/// What `jwt` says.
+/// The settings of the `jwt` filter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TokenAuth {
     pub keys: KeySource,
     pub source: TokenSource,
-    /// The spellings of the issuer; none means any.
+    /// The accepted spellings of the issuer. An empty list accepts any issuer.
     pub issuers: Vec<String>,
-    /// One of these has to be in the token; none means any.
+    /// The token must name one of these audiences. An empty list accepts any audience.
     pub audience: Vec<String>,
-    /// Claims with their values, which the token must have.
+    /// The claims that the token must have, with their required values.
     pub claims: BTreeMap<String, String>,
     /// Claims that the target gets as headers.
     pub copied: Vec<(String, HeaderName)>,
 }
 
-/// Where requests carry their token. Invariant: at least one of the places is given.
+/// Where requests carry their JWT. Invariant: at least one field is `Some`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TokenSource {
     pub header: Option<HeaderName>,
@@ -143,12 +145,15 @@ impl AuthMethod {
             AuthMethod::Token(token) => (&[], &token.copied, &[]),
             AuthMethod::Certificate(certificate) => (&[], &[], &certificate.copied),
         };
+
         let named = named.iter().chain(claims.iter().map(|(_, header)| header));
         named.chain(fields.iter().map(|(_, header)| header))
     }
 
-    /// Whether the response may be meant for one client. A target that is told nothing about a
-    /// certificate cannot depend on it, and a CDN that has one would otherwise lose most cache hits.
+    /// Whether this method can make the response specific to one client.
+    ///
+    /// A client certificate cannot unless the target receives one of its fields. Without this
+    /// exception, a CDN that presents a certificate would lose most cache hits.
     pub fn is_credential(&self) -> bool {
         !matches!(self, AuthMethod::Certificate(certificate) if certificate.copied.is_empty())
     }
@@ -163,7 +168,7 @@ pub(super) fn header(text: &str) -> Result<String, Flaw> {
     Ok(name)
 }
 
-/// Reads a text that has to say something.
+/// Reads a header value that must not be blank.
 pub(super) fn some_text(text: &str) -> Result<String, Flaw> {
     match text.trim() {
         "" => Err(Flaw::new("is empty").hint("leave the key out")),
@@ -178,6 +183,7 @@ pub(super) fn file_name(text: &str) -> Result<String, Flaw> {
     {
         return Ok(text.to_owned());
     }
+
     let flaw = Flaw::new(format!("{} is not the name of a file", quoted(text)));
     Err(flaw
         .hint("put the file into the directory `logins` of the node's --data, and name it here"))

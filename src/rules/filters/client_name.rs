@@ -1,24 +1,26 @@
 //! How reports name a client of a rate limit without giving away its API key or session cookie.
 //!
-//! Invariant: `redact` returns an address or a digest, and leaves both unchanged, so that it can be
-//! applied to the reports of every release.
+//! Invariant: `redact` is idempotent, so it can be applied to the reports of every release.
 
 use std::net::IpAddr;
 
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// An address or a network as it is; for anything else the beginning of its SHA-256 digest, which an
-/// operator can compare with that of a known key: `sha256:2bb80d53`.
+/// Replaces a client's name with the start of its SHA-256 digest, such as `sha256:2bb80d53`. An
+/// operator can compare the result with the digest of a known key.
+///
+/// Addresses, networks and digests are returned unchanged.
 pub fn redact(client: &str) -> String {
     if is_address(client) || is_digest(client) {
         return client.to_owned();
     }
+
     let digest = digest(&SHA256, client.as_bytes());
     let bytes = digest.as_ref().iter().take(DIGEST_DIGITS / 2);
     bytes.fold(DIGEST_PREFIX.to_owned(), |text, byte| text + &format!("{byte:02x}"))
 }
 
-/// Whether this is an address or a network, as the name of a client without a key is.
+/// Whether the name is an IP address or a /64 network, as for clients without a key.
 pub(super) fn is_address(client: &str) -> bool {
     client.strip_suffix("/64").unwrap_or(client).parse::<IpAddr>().is_ok()
 }
@@ -30,7 +32,8 @@ fn is_digest(client: &str) -> bool {
 }
 
 const DIGEST_PREFIX: &str = "sha256:";
-/// Enough to tell the refused clients apart, and too few to single out a random key.
+/// The length of a reported digest. It is long enough to distinguish the refused clients, and too
+/// short to identify a random key.
 const DIGEST_DIGITS: usize = 8;
 
 #[cfg(test)]

@@ -15,11 +15,13 @@ pub enum Coding {
 
 /// Decides which responses are compressed.
 pub trait CompressResponse: Debug + Send + Sync {
-    /// Whether a response with a body of this length is compressed for clients that accept it. For a
-    /// 304, whether its 200 may be: a 304 usually states neither type nor length.
+    /// Whether a response is compressed for clients that accept compression.
+    ///
+    /// A 304 usually states neither type nor length, so its result is whether the corresponding 200
+    /// may be compressed.
     fn is_suitable(&self, status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> bool;
 
-    /// The codings that it may use, the best one first.
+    /// The allowed codings, in order of preference.
     fn codings(&self) -> &[Coding];
 }
 
@@ -27,17 +29,17 @@ pub trait CompressResponse: Debug + Send + Sync {
 /// name, the first applies.
 #[derive(Default)]
 pub struct AcceptEncoding {
-    /// In the order of `Coding::ALL`.
+    /// The weight of each coding, in the order of `Coding::ALL`.
     codings: [Option<f32>; Coding::ALL.len()],
     any: Option<f32>,
     identity: Option<f32>,
 }
 
 impl Coding {
-    /// The best one first: zstd takes the least time for its size.
+    /// All codings, in order of preference. zstd is the fastest for the size that it achieves.
     pub const ALL: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 
-    /// Its name in `Content-Encoding`.
+    /// The coding's name in `Content-Encoding`.
     pub fn name(self) -> &'static str {
         match self {
             Coding::Zstd => "zstd",
@@ -62,6 +64,7 @@ impl AcceptEncoding {
         let end = entry.iter().position(|byte| *byte == b';').unwrap_or(entry.len());
         let (name, parameters) = entry.split_at(end);
         let name = name.trim_ascii();
+
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
         let index = match Coding::ALL.into_iter().find(|coding| is(coding.name())) {
             Some(coding) => &mut self.codings[coding as usize],
@@ -72,8 +75,8 @@ impl AcceptEncoding {
         index.get_or_insert_with(|| weight(parameters).unwrap_or(1.0));
     }
 
-    /// The offered coding that the client likes best, and of several the first one. `None` if the
-    /// client prefers an uncompressed response.
+    /// Returns the offered coding with the highest weight, and the first in a tie. Returns `None`
+    /// if the client prefers an uncompressed response.
     pub fn best(&self, offered: &[Coding]) -> Option<Coding> {
         let mut best = None;
         let mut best_weight = 0.0;
@@ -84,19 +87,20 @@ impl AcceptEncoding {
                 best_weight = weight;
             }
         }
+
         if self.identity.is_some_and(|weight| weight > best_weight) {
             return None;
         }
         best
     }
 
-    /// Whether the client would get this coding if there were no other.
+    /// Whether the client would get this coding if it were the only one offered.
     pub fn accepts(&self, coding: Coding) -> bool {
         self.best(&[coding]).is_some()
     }
 }
 
-/// The weight among the parameters of an entry.
+/// Parses `q=` in the parameters of an `Accept-Encoding` entry.
 fn weight(parameters: &[u8]) -> Option<f32> {
     let mut parts = parameters.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
     parts.find_map(|part| str::from_utf8(part.strip_prefix(b"q=")?).ok()?.parse().ok())

@@ -1,8 +1,11 @@
-//! The filters of a rule together with those of its sites.
+//! Combines the filters of a rule with the filters of its sites. The rule and each site are a
+//! level.
 //!
-//! Every `access`, `rateLimit` and authentication filter applies. Edits of headers merge by name, and those of the more specific level count. Of
-//! everything else the most specific level that applies counts. Edits of a site are also made to errors of
-//! the proxy itself, for which no rule has any.
+//! - Every `access`, `rateLimit` and authentication filter applies.
+//! - Header edits are merged by header name, and the more specific level takes precedence.
+//! - For other filters, the most specific level that applies takes precedence.
+//!
+//! The header edits of a site, unlike those of a rule, also apply to the proxy's own errors.
 
 use http::HeaderName;
 
@@ -10,18 +13,21 @@ use super::active::{ActiveFilters, EditHead, Stage, Step};
 use super::auth::AuthMethod;
 use super::source::FilterSource;
 
-/// The filters of one level, and how far the numbers of its conditions are moved.
+/// The filters of one rule or site.
 struct Level<'l> {
     filters: &'l ActiveFilters,
+    /// The offset of this level's conditions in the combined list of conditions.
     moved: usize,
-    /// Its index among the levels.
+    /// The index of this level, where 0 is the most specific.
     number: usize,
 }
 
 impl ActiveFilters {
-    /// Those of a rule, if there is one, and of the sites of a host, the most specific first. Of
-    /// `protecting`, only the filters that protect are added. Nothing comes before the response of a rule
-    /// for maintenance.
+    /// Combines the filters of an optional rule with those of its host's `sites`, which are ordered
+    /// most specific first.
+    ///
+    /// From `protecting`, only the protecting filters are added. With `is_maintenance`, no filter
+    /// of a site can respond to, limit or authenticate the request.
     pub fn combined(
         rule: Option<&ActiveFilters>,
         sites: &[&ActiveFilters],
@@ -29,19 +35,24 @@ impl ActiveFilters {
         is_maintenance: bool,
     ) -> ActiveFilters {
         let protecting: Vec<ActiveFilters> = protecting.iter().map(|it| it.protection()).collect();
+
         let mut conditions = Vec::new();
         let mut levels: Vec<Level<'_>> = Vec::new();
         for filters in rule.into_iter().chain(sites.iter().copied()).chain(&protecting) {
             levels.push(Level { filters, moved: conditions.len(), number: levels.len() });
             conditions.extend(filters.conditions.iter().cloned());
         }
+
         let (of_rule, of_sites) = levels.split_at(usize::from(rule.is_some()));
         let answering = if is_maintenance { of_rule } else { &levels };
         let mut answer = most_specific_first(answering, |filters| &filters.answer);
         answer.0.sort_by_key(|step| step.order);
+
         let mut auth = most_specific_first(answering, |filters| &filters.auth);
-        // An auth service gets the fields of the certificate, and is not asked about a bad one.
+        // Certificates are checked first, so that an auth service receives their fields and is not
+        // called for an invalid certificate.
         auth.0.sort_by_key(|step| !matches!(*step.does, AuthMethod::Certificate(_)));
+
         ActiveFilters {
             answer,
             auth,
@@ -62,14 +73,14 @@ impl ActiveFilters {
         }
     }
 
-    /// The `access` and `accessLog` filters, without the others.
+    /// Keeps only the `access` and `accessLog` filters.
     pub fn only_access(self) -> ActiveFilters {
         let ActiveFilters { conditions, mut answer, access_log, .. } = self;
         answer.0.retain(|step| step.does.protects());
         ActiveFilters { conditions, answer, access_log, ..ActiveFilters::default() }
     }
 
-    /// Those that apply to a connection that is passed through.
+    /// Keeps only the filters that apply to a passthrough connection.
     pub fn for_connections(mut self) -> ActiveFilters {
         let limits = std::mem::take(&mut self.limits);
         let auth = std::mem::take(&mut self.auth);
@@ -77,11 +88,12 @@ impl ActiveFilters {
         ActiveFilters { limits, auth, abort, ..self.only_access() }
     }
 
-    /// The filters that protect, without the others.
+    /// Returns a copy with only the protecting filters.
     fn protection(&self) -> ActiveFilters {
         let own = [Level { filters: self, moved: 0, number: 0 }];
         let mut answer = most_specific_first(&own, |filters| &filters.answer);
         answer.0.retain(|step| step.does.protects());
+
         ActiveFilters {
             conditions: self.conditions.clone(),
             answer,
@@ -102,8 +114,8 @@ fn most_specific_first<T: ?Sized>(
     Stage(levels.iter().flat_map(steps).collect())
 }
 
-/// The edits of all levels, the most specific one last, without those of a header that a more specific
-/// level edits in any case.
+/// Merges the header edits of all levels, with the most specific level last. An edit is dropped if
+/// a more specific level edits the same header unconditionally.
 fn edits(
     levels: &[Level<'_>],
     stage: fn(&ActiveFilters) -> &Stage<dyn EditHead>,
@@ -113,9 +125,11 @@ fn edits(
     for level in levels {
         let steps = &stage(level.filters).0;
         kept.push(steps.iter().map(|step| step.moved(level).without(&named)).collect());
+
         let unconditional = steps.iter().filter(|step| step.when.is_none());
         named.extend(unconditional.flat_map(|step| step.does.names()));
     }
+
     Stage(kept.into_iter().rev().flatten().collect())
 }
 

@@ -1,8 +1,9 @@
-//! The head of a compressed response, and that of a 304 which confirms one.
+//! Adjusts the headers of a compressed response, and of a 304 that revalidates one.
 //!
-//! A cache replaces its stored headers with those of a 304, so a 304 needs the `ETag` and the `Vary` of
-//! its 200 (RFC 9110, section 15.4.5). It seldom states the type and the length by which that was
-//! compressed or not, but the tag in `If-None-Match` shows which form the client has.
+//! A cache replaces its stored headers with those of a 304, so a 304 needs the `ETag` and the
+//! `Vary` of its 200 (RFC 9110, section 15.4.5). A 304 seldom states the type and length that
+//! decided whether the 200 was compressed. The tag in `If-None-Match` shows which form the client
+//! has.
 
 use http::StatusCode;
 use http::header::{
@@ -16,10 +17,10 @@ use super::vary::vary_by;
 
 /// The form of a response that a client has stored.
 enum Stored {
-    /// With the tag that it has.
+    /// The client has the compressed form, with this entity tag.
     Compressed(HeaderValue),
     Uncompressed,
-    /// The client asks by date, or with a tag that is the same for all forms.
+    /// The client revalidates by date, or with a tag that is the same for all forms.
     Unknown,
 }
 
@@ -30,8 +31,10 @@ pub fn set_coding(head: &mut HeaderMap, coding: Coding) {
     head.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
 }
 
-/// Changes the head of a 304. `restored` are the tags that were replaced in the request's
-/// `If-None-Match`, and `filter` is the compression that applies to it.
+/// Adjusts the head of a 304 to the form of the response that the client has stored.
+///
+/// `restored` has the tags that were replaced in the request's `If-None-Match`. `filter` is the
+/// compression filter that applies to the request.
 pub fn confirm(
     head: &mut HeaderMap,
     request: &HeaderMap,
@@ -42,18 +45,21 @@ pub fn confirm(
     if filter.is_none() && restored.is_empty() {
         return;
     }
+
     let coding = filter.and_then(|filter| AcceptEncoding::of(request).best(filter.codings()));
     match (stored_form(head, request, restored), coding) {
         (Stored::Compressed(tag), _) => describe_compressed(head, Some(tag)),
-        // This client would have got a compressed response if there were one.
+        // The client accepts compression, so the response is evidently never compressed.
         (Stored::Uncompressed, Some(_)) => return,
         (Stored::Unknown, Some(coding)) => {
             let tag = head.get(ETAG).and_then(|tag| entity_tag::compressed(tag, coding));
             describe_compressed(head, tag);
         }
-        // A `Vary` too many costs a cache some room; one too few sends a client the wrong coding.
+        // A needless `Vary` only costs cache space, but without it a cache may send the wrong
+        // coding.
         (Stored::Uncompressed | Stored::Unknown, None) => {}
     }
+
     vary_by(head, &ACCEPT_ENCODING);
 }
 
@@ -61,11 +67,13 @@ fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]
     let Some(tag) = head.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\"")) else {
         return Stored::Unknown;
     };
+
     let is_sent = |tag: &HeaderValue| {
         request.get_all(IF_NONE_MATCH).iter().any(|list| entity_tag::is_listed(list, tag))
     };
     let sent = restored.iter().find(|sent| sent.original == tag.as_bytes());
     let compressed = sent.and_then(|sent| entity_tag::compressed(tag, sent.coding));
+
     match compressed.or_else(|| entity_tag::weakened(tag).filter(is_sent)) {
         Some(compressed) => Stored::Compressed(compressed),
         None if is_sent(tag) => Stored::Uncompressed,
@@ -73,7 +81,7 @@ fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]
     }
 }
 
-/// Whether a field is about the uncompressed bytes.
+/// Whether a header describes the uncompressed body, so that compression invalidates it.
 fn is_about_the_bytes(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),

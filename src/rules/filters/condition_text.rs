@@ -1,24 +1,25 @@
-//! The conditions of filters in a few words, for `explain` and the dashboard.
+//! Short descriptions of the conditions of filters, for `explain` and the dashboard.
 //!
 //! Headers and query parameters appear by name only, because their values may be API keys.
 
 use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::{Alternative, PathMatch};
 
-/// How many alternatives, or networks of one alternative, are named.
+/// The most alternatives, or networks of one alternative, that a description lists.
 const MAX_NAMED: usize = 3;
 /// The longest text for one alternative.
 const MAX_CHARACTERS: usize = 120;
 
-/// Alternatives of which one is enough, such as `/admin or requests from 10.0.0.0/8`.
+/// Describes a list of alternatives, such as `/admin or requests from 10.0.0.0/8`.
 pub fn any_of(alternatives: &[Alternative]) -> String {
     first_few(alternatives.iter().map(of), " or ")
 }
 
-/// One alternative, such as `POST /api from 10.0.0.0/8`.
+/// Describes one alternative, such as `POST /api from 10.0.0.0/8`.
 pub(crate) fn of(alternative: &Alternative) -> String {
     let Alternative { path, methods, headers, query, scheme, further } = alternative;
     let mut parts = Vec::new();
+
     if !methods.is_empty() {
         parts.push(methods.join("/"));
     }
@@ -28,9 +29,11 @@ pub(crate) fn of(alternative: &Alternative) -> String {
         Some(PathMatch::Regex(pattern)) => format!("paths like {pattern}"),
         None => "requests".to_owned(),
     });
+
     parts.extend(scheme.map(|scheme| format!("over {}", scheme.as_str())));
     parts.extend(headers.iter().map(|(name, _)| format!("with a certain header {name}")));
     parts.extend(query.iter().map(|(name, _)| format!("with a certain parameter {name}")));
+
     if let Some(further) = further {
         for (party, word) in [(Party::Client, "from"), (Party::Peer, "through")] {
             let networks = Vec::from_iter(further.networks(party).map(|it| it.to_string()));
@@ -38,6 +41,7 @@ pub(crate) fn of(alternative: &Alternative) -> String {
                 parts.push(format!("{word} {}", first_few(networks.into_iter(), ", ")));
             }
         }
+
         parts.extend(further.host.iter().map(|pattern| format!("to hosts like {pattern}")));
         parts.extend(further.headers.iter().map(|it| format!("by their header {}", it.name)));
         parts.extend(further.query.iter().map(|it| format!("by their parameter {}", it.name)));
@@ -45,6 +49,7 @@ pub(crate) fn of(alternative: &Alternative) -> String {
             parts.push(format!("except {}", any_of(&further.not)));
         }
     }
+
     let text = parts.join(" ");
     match text.char_indices().nth(MAX_CHARACTERS) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -52,7 +57,8 @@ pub(crate) fn of(alternative: &Alternative) -> String {
     }
 }
 
-/// The end of a sentence about a condition that another reading of the path decides; else empty.
+/// Returns a clause that names the reading of the path which decided a condition, or an empty
+/// string for `None`.
 pub fn read_as(reading: Option<&str>) -> String {
     reading
         .map(|path| format!(", because a target may read the path as `{path}`"))

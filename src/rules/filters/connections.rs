@@ -1,4 +1,4 @@
-//! Which filters can decide on a connection that is passed through.
+//! Evaluates protecting filters for passthrough connections.
 //!
 //! A node sees only the address of the client and the server name of such a connection.
 
@@ -13,37 +13,43 @@ use tradewind_routing::matching::protection::conditions::{
 use super::kinds::{access, rate_limit};
 use super::{CertificateAuth, describe};
 
-/// What can be said of a protecting filter without a request.
+/// The part of a protecting filter that can be evaluated for a connection, without a request.
 #[derive(Debug)]
 pub struct ConnectionCheck {
     /// The name of the filter.
     pub name: &'static str,
-    /// Whether the filter needs a request. A site's filter then closes the connections that it may refuse.
+    /// Whether the filter needs a request. If so, a site closes every connection on which the
+    /// filter might refuse a request.
     needs_request: bool,
-    /// Whether a handshake with the node is enough in place of a request.
+    /// Whether the filter can decide on a TLS handshake with the node, without a request.
     decides_on_handshakes: bool,
-    /// Whether it keeps clients out, unlike a rate limit or an optional certificate.
+    /// Whether the filter keeps clients out, unlike a rate limit or an optional certificate.
     pub is_lock: bool,
     when: ProtectingConditions,
-    /// None if all connections are allowed. Only `access` allows any.
+    /// The allowed connections, or `None` if all are allowed. Filters other than `access` allow no
+    /// connection.
     allowed: Option<ProtectingConditions>,
     denied: ProtectingConditions,
 }
 
 impl ConnectionCheck {
-    /// None for a filter that refuses nothing. This compiles its expressions for hosts.
+    /// Builds the check for a filter and compiles its host expressions. Returns `None` for a filter
+    /// that refuses nothing.
     pub fn of(filter: &Filter) -> Option<ConnectionCheck> {
         let (settings, when) = filter.parts();
         if !settings.protects() {
             return None;
         }
+
         let (allowed, denied) = match access::lists(settings) {
             Some(([], deny)) => (None, possibly(deny)),
             Some((allow, deny)) => (Some(certainly(allow)), possibly(deny)),
             None => (Some(certainly(&[])), possibly(&[])),
         };
+
         let name = describe(filter).0;
         let is_optional = settings.settings::<CertificateAuth>().is_some_and(|it| it.is_optional);
+
         Some(ConnectionCheck {
             name,
             is_lock: name != rate_limit::KIND.name && !is_optional,
@@ -69,7 +75,8 @@ impl ConnectionCheck {
     }
 }
 
-/// The connections of which some request may meet one of the conditions.
+/// Compiles conditions that hold for a connection if any of its requests may meet one of
+/// `conditions`.
 fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
     let widened = |condition: &Alternative| {
         let further = condition.further.as_ref().map(|it| {
@@ -89,7 +96,7 @@ fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
     ProtectingConditions::new(&widened, Sense::Possibly, Expressions::Compiled)
 }
 
-/// The connections of which every request meets one of the conditions.
+/// Compiles conditions that hold for a connection if all its requests meet one of `conditions`.
 fn certainly(conditions: &[Alternative]) -> ProtectingConditions {
     ProtectingConditions::new(
         &about_connections(conditions),
@@ -102,7 +109,8 @@ fn about_connections(conditions: &[Alternative]) -> Vec<Alternative> {
     conditions.iter().filter(|it| is_about_connections(it)).cloned().collect()
 }
 
-/// Whether it is `access` or `rateLimit`, and needs only the client's address and the server name.
+/// Whether the filter is an `access` or `rateLimit` that needs only the client's address and the
+/// server name.
 pub(crate) fn decides_on_connections(filter: &Filter) -> bool {
     let (settings, when) = filter.parts();
     let Filter::Other(other) = settings else { return false };
@@ -110,7 +118,7 @@ pub(crate) fn decides_on_connections(filter: &Filter) -> bool {
         && when.iter().chain(other.conditions()).all(is_about_connections)
 }
 
-/// Whether it is `clientCertificate`, and its conditions need no request.
+/// Whether the filter is a `clientCertificate` whose conditions need no request.
 pub(crate) fn decides_on_handshakes(filter: &Filter) -> bool {
     let (settings, when) = filter.parts();
     settings.settings::<CertificateAuth>().is_some() && when.iter().all(is_about_connections)

@@ -1,9 +1,12 @@
-//! The entity tags of compressed responses, and their way back to the target (RFC 9110, section 8.8.3).
+//! Derives entity tags for compressed responses, and restores the target's tags in requests (RFC
+//! 9110, section 8.8.3).
 //!
-//! The target's `"x"` becomes `W/"x-tw-gzip"`. The tag is weak because the compressed bytes depend on how
-//! the body arrives. The suffix tells it from a weak tag of the target, which has to stay as it is, and
-//! from the `-gzip` that Apache and Caddy append. Invariant: only tags with that suffix are changed in
-//! requests, so any node can restore them, whichever rule takes the request.
+//! The target's `"x"` becomes `W/"x-tw-gzip"`. The tag is weak because the compressed bytes depend
+//! on how the body arrives. The suffix distinguishes it from a weak tag of the target, which must
+//! stay unchanged, and from the `-gzip` that Apache and Caddy append.
+//!
+//! Invariant: only tags with that suffix are changed in requests, so any node can restore them,
+//! whichever rule matches the request.
 
 use std::ops::Range;
 
@@ -12,7 +15,7 @@ use http::HeaderValue;
 use super::coding::Coding;
 
 const WEAK: &[u8] = b"W/";
-/// Stands between the target's tag and the name of the coding.
+/// The separator between the target's tag and the name of the coding.
 const MARK: &[u8] = b"-tw-";
 
 /// A tag of a compressed response that a client has sent back.
@@ -23,8 +26,8 @@ pub struct CompressedTag {
     pub(crate) coding: Coding,
 }
 
-/// The tag for the compressed form of a response; `None` where the target's tag stays, because it is
-/// weak or malformed.
+/// Returns the tag for the compressed form of a response. Returns `None` if the target's tag is
+/// weak or malformed, and therefore stays unchanged.
 pub(super) fn compressed(tag: &HeaderValue, coding: Coding) -> Option<HeaderValue> {
     let opaque = tag.as_bytes().strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     let parts = [WEAK, b"\"", opaque, MARK, coding.name().as_bytes(), b"\""];
@@ -36,18 +39,19 @@ pub(super) fn weakened(tag: &HeaderValue) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&[WEAK, tag.as_bytes()].concat()).ok()
 }
 
-/// Whether a header's value has exactly this tag.
+/// Whether a list of tags contains exactly this tag.
 pub(super) fn is_listed(list: &HeaderValue, tag: &HeaderValue) -> bool {
     positions(list.as_bytes()).any(|position| list.as_bytes()[position] == *tag.as_bytes())
 }
 
-/// Puts the target's tags in place of those of compressed responses with a `wanted` coding, and
-/// returns them. The rest of the value stays as it was sent.
+/// Restores the target's original tags in `list`, for all compressed tags with a `wanted` coding.
+/// Returns the replaced tags. The rest of the value stays as it was sent.
 pub fn restore(
     list: &mut HeaderValue,
     mut wanted: impl FnMut(Coding) -> bool,
 ) -> Vec<CompressedTag> {
     let sent = list.as_bytes();
+
     let mut found = Vec::new();
     let mut restored = Vec::new();
     let mut copied = 0;
@@ -60,13 +64,15 @@ pub fn restore(
             found.push(tag);
         }
     }
+
     if !found.is_empty() {
         restored.extend_from_slice(&sent[copied..]);
-        // Parts of a valid value make a valid value.
+        // The conversion cannot fail, because all parts come from a valid header value.
         if let Ok(restored) = HeaderValue::from_bytes(&restored) {
             *list = restored;
         }
     }
+
     found
 }
 
@@ -79,7 +85,7 @@ fn parse(tag: &[u8]) -> Option<CompressedTag> {
     })
 }
 
-/// Where the tags of a value are, each with its `W/` and its quotes. A tag may contain commas.
+/// The byte range of each tag in a list, including `W/` and the quotes. A tag may contain commas.
 fn positions(value: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut quotes = (0..value.len()).filter(move |at| value[*at] == b'"');
     std::iter::from_fn(move || {

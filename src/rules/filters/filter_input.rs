@@ -1,18 +1,19 @@
-//! What filters know of a request besides its head.
+//! The results of matching a request, which its filters need at later stages.
 
 use tradewind_routing::matching::captures::Captured;
 
-/// What filters know of a request besides its head, from when its rule was chosen.
+/// Records which filters apply to a request and which groups were captured. It is computed when the
+/// rule is chosen.
 #[derive(Clone, Debug, Default)]
 pub struct FilterInput {
-    /// Which conditional filters apply, by their numbers; none where the rule has none.
+    /// Whether each of `ActiveFilters::conditions` holds, or `None` if there are no conditions.
     pub(super) applying: Option<Box<[bool]>>,
-    /// What the conditions of the rule and of its filters have captured, where templates use that.
+    /// The groups that the conditions of the rule and its filters captured, if templates use them.
     pub(super) captured: Option<Box<Captured>>,
 }
 
 impl FilterInput {
-    /// For a rule whose filters have no conditions.
+    /// Creates the input for a rule whose filters have no conditions.
     pub fn of_captured(captured: Option<Captured>) -> FilterInput {
         FilterInput { applying: None, captured: captured.map(Box::new) }
     }
@@ -21,7 +22,7 @@ impl FilterInput {
         when.is_none_or(|number| self.applying.as_ref().is_some_and(|applying| applying[number]))
     }
 
-    /// A captured part; empty where there is none.
+    /// The value of a captured group, or an empty string if it was not captured.
     pub fn captured(&self, name: &str) -> &str {
         self.captured.as_ref().map_or("", |captured| captured.get(name))
     }

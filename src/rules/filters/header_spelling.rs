@@ -1,21 +1,22 @@
-//! Header names that differ for HTTP, but that an application may take for the same one.
+//! Header names that differ in HTTP, but that an application may treat as the same header.
 //!
 //! CGI and its descendants (WSGI, FastCGI, Rack, PHP) turn header names into variables, in which
-//! `_` stands for `-` and, in some servers, for any other punctuation. All names are in lower case.
+//! `_` replaces `-` and, in some servers, any other punctuation. The functions here expect names in
+//! lower case.
 
-/// Whether an application may take one name for the other; true for equal names.
+/// Whether an application may treat both names as the same header. Equal names qualify.
 #[inline]
 pub fn is_read_as(name: &str, other: &str) -> bool {
     name.len() == other.len() && begins_as(name.as_bytes(), other.as_bytes())
 }
 
-/// Whether an application may take one name for the other although they differ.
+/// Whether the names differ, but an application may treat them as the same header.
 #[inline]
 pub fn is_misread_as(name: &str, other: &str) -> bool {
     is_read_as(name, other) && name != other
 }
 
-/// Whether an application may take the beginning of a name for this prefix.
+/// Whether `name` starts with `prefix` if all punctuation is treated as equal.
 #[inline]
 pub fn begins_as(name: &[u8], prefix: &[u8]) -> bool {
     let same = |(one, other): (&u8, &u8)| {

@@ -1,4 +1,4 @@
-//! The facts that every kind of filter states about itself, and what its settings are read with.
+//! The properties that each kind of filter declares, and the context for reading its settings.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -13,51 +13,53 @@ use crate::schema::section::Section;
 
 /// A kind of filter.
 pub struct Kind {
-    /// Its field in `Filter`, as documents have it.
+    /// The filter's key in rule documents, which is a field of the message `Filter`.
     pub name: &'static str,
-    /// The rule format that introduced it. Fields that came later are listed in `wire/fields.rs`.
+    /// The rule format that introduced the filter. Later fields are listed in `wire/fields.rs`.
     pub format: u32,
     pub effect: Effect,
     pub(crate) inheritance: Inheritance,
     pub(crate) allowed_in: AllowedIn,
     pub(crate) with_passthrough: WithPassthrough,
-    /// Whether the annotation `tradewind.dev/filters` may use it. Such a filter can name no other rule,
-    /// no file of a node and no cached response.
+    /// Whether the annotation `tradewind.dev/filters` may use the filter. Such a filter cannot
+    /// refer to another rule, a file on a node or a cached response.
     pub in_annotation: bool,
     pub kept_by_sync: KeptBySync,
-    /// Whether a rule may have several that apply to all requests.
+    /// Whether a rule may have several filters of this kind without `when`.
     pub(super) repeats: bool,
-    /// Reads its settings from its own message.
+    /// Reads the filter's settings from its section of the document.
     pub(super) read: fn(&mut Section<'_>, &mut Reading<'_>, &mut Findings) -> Option<Filter>,
-    /// Adds what it does to the stages; passes over filters of other kinds.
+    /// Adds a filter of this kind to its stages, and ignores other kinds.
     pub(super) activate: Activate,
-    /// Its settings in a few words, without secrets; `None` for filters of other kinds.
+    /// Summarises a filter's settings, without secrets. Returns `None` for other kinds.
     pub(super) describe: fn(&Filter) -> Option<String>,
 }
 
 /// What a filter can do to a request.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Effect {
-    /// It refuses requests, as `FilterSettings::protects` says too. The text is its name for people.
+    /// The filter refuses requests (see `FilterSettings::protects`). The string is its display
+    /// name.
     Protects(ProtectionKind, &'static str),
-    /// It only responds in place of the rule.
+    /// The filter only responds in place of the rule.
     Responds,
-    /// It changes the request, the response, or how they are handled.
+    /// The filter changes the request, the response, or how they are handled.
     Modifies,
 }
 
-/// How a filter or a field of a rule combines with that of its sites.
+/// How a setting (a filter or a field) of a rule combines with the same setting of its sites.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Inheritance {
-    /// A site cannot pass it on. Such a filter applies to connections, so it has no `when` either.
+    /// A site cannot pass the setting on. Such a filter applies to connections, so it has no `when`
+    /// either.
     Never,
-    /// Those of the rule and of all sites can apply.
+    /// The settings of the rule and of all its sites can apply.
     All,
-    /// Only the most specific one that matches applies.
+    /// Only the most specific matching setting applies.
     MostSpecific,
     /// For each header of a request, the edits of the most specific rule or site apply.
     ByRequestHeader,
-    /// The same for each header of a response.
+    /// For each header of a response, the edits of the most specific rule or site apply.
     ByResponseHeader,
 }
 
@@ -73,11 +75,11 @@ pub(crate) enum AllowedIn {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WithPassthrough {
     Applies,
-    /// It applies if it needs only the client's address and the server name.
+    /// The setting applies if it needs only the client's address and the server name.
     ByAddress,
-    /// It applies where the node terminates TLS.
+    /// The setting applies if the node terminates TLS.
     Handshake,
-    /// It applies only to the rule's health checks.
+    /// The setting applies only to the rule's health checks.
     HealthChecks,
     Refused,
 }
@@ -87,24 +89,26 @@ pub(crate) enum WithPassthrough {
 pub enum KeptBySync {
     Nowhere,
     OnItsRoute,
-    /// On its route, which then stays open although the filter's Secret cannot be read.
+    /// The filter stays on its route, which keeps serving although the filter's Secret is
+    /// unreadable.
     InPlaceOfSecret,
-    /// Also on new routes of its host, because a ConfigMap can add it to all routes.
+    /// The filter stays on its route and is added to new routes of the host, because a ConfigMap
+    /// can add it to all routes.
     OnItsHost,
 }
 
 impl Kind {
-    /// How many kinds a request passes before this one.
+    /// The position of this kind in the order in which requests pass filters.
     pub fn order(&self) -> usize {
         super::names().take_while(|name| *name != self.name).count()
     }
 
-    /// Whether such filters can refuse requests.
+    /// Whether filters of this kind can refuse requests.
     pub fn protects(&self) -> bool {
         matches!(self.effect, Effect::Protects(..))
     }
 
-    /// What one such filter checks, if it refuses requests.
+    /// The protection that a filter of this kind provides. A dry run provides none.
     pub(crate) fn protection(&self, is_dry_run: bool) -> Option<ProtectionKind> {
         match self.effect {
             Effect::Protects(protection, _) if !is_dry_run => Some(protection),
@@ -113,31 +117,33 @@ impl Kind {
     }
 }
 
-/// What the settings of filters are read with.
+/// The context for reading the settings of a filter.
 pub(crate) struct Reading<'r> {
     pub(crate) matching: &'r RuleMatch,
     pub(crate) state: &'r mut ReadState,
 }
 
-/// What filters need to know of the conditions of their rule.
+/// The facts about a rule's `match` that are needed to validate its filters.
 #[derive(Default)]
 pub(crate) struct RuleMatch {
-    /// Whether it names hosts, or only named ports.
+    /// Whether the rule names hosts, or applies only to named ports.
     pub(crate) has_hosts_or_own_ports: bool,
-    /// Whether every alternative asks for a prefix, or is too malformed to tell.
+    /// Whether every alternative matches a path prefix, or is too malformed to tell.
     pub(crate) only_prefixes: bool,
-    /// The names of the parts that every alternative captures.
+    /// The names of the groups that every alternative captures.
     pub(crate) captures: Vec<String>,
-    /// Whether the conditions have problems, so that they may be meant to capture more.
+    /// Whether the conditions are invalid, so that `captures` may be incomplete.
     pub(crate) has_problems: bool,
 }
 
 impl RuleMatch {
-    /// What a filter with this `when` sees. For a name that both capture, `match` takes precedence.
+    /// Returns a copy that includes the groups which a filter's `when` captures. If `match`
+    /// captures the same name, it takes precedence.
     pub(super) fn with_groups_of(&self, when: &[Alternative]) -> RuleMatch {
         let mut captures = self.captures.clone();
         for name in common_names(when) {
-            // Equal conditions capture the same, also in a site, so only they share a scope.
+            // The scope is a hash of the conditions, because only equal conditions capture the same
+            // values, whether in a rule or in a site.
             let mut scope = DefaultHasher::new();
             format!("{when:?}").hash(&mut scope);
             captures.push(format!("{name} {:x}", scope.finish()));

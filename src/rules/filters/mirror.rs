@@ -1,14 +1,14 @@
-//! The settings of the filter `mirror`, as the request path reads them.
+//! The settings of the `mirror` filter, as the proxy uses them.
 
 use tradewind_model::ids::RuleId;
 
-/// Where copies of requests are sent, and which.
+/// Which requests are mirrored, and where the copies are sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mirror {
-    /// The rule whose targets get them.
+    /// The rule whose targets receive the copies.
     pub rule: RuleId,
-    /// From 0 to 1.
+    /// The share of requests that are copied, from 0 to 1.
     pub share: f64,
-    /// The size of the largest body that is copied; none if copies have no body.
+    /// The size of the largest body that is copied, or `None` if copies have no body.
     pub max_body: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! The filters of rules: one file for each, with what its settings may be and what it does.
+//! The filters of rules: their settings, their validation and their behaviour.
 //!
 //! A filter is a field of `Filter` in `rule.proto`, a file in `kinds/` and a line in `KINDS`. Requests pass
 //! the filters of their rule at the stages that `ActiveFilters` has, and at each stage in the order
@@ -62,7 +62,7 @@ use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 
-/// Reads `filters`.
+/// Reads the `filters` list of a rule.
 pub(crate) fn read(
     data: &mut Section<'_>,
     reading: &mut Reading<'_>,
@@ -71,9 +71,11 @@ pub(crate) fn read(
     let mut filters: Vec<Filter> = Vec::new();
     let mut unconditional = Vec::new();
     let is_site = data.has("site");
+
     for element in data.elements("filters", FILTERS, findings) {
         let Some(mut section) = element.open(findings) else { continue };
         let kind = findings.take(&section.at, key_of(&section));
+
         let when = conditions::list(
             &mut section,
             ("when", ALTERNATIVES_PER_RULE),
@@ -84,12 +86,14 @@ pub(crate) fn read(
             let flaw = Flaw::new("has no condition, so that the filter never applies");
             findings.add(&section.pointer_to("when"), flaw.hint("leave it out for all requests"));
         }
+
         let Some(kind) = kind.and_then(named) else { continue };
         let settings = section.section(kind.name, findings);
         let matching = &reading.matching.with_groups_of(&when);
         let mut reading = Reading { matching, state: reading.state };
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, &mut reading, findings));
         let Some(filter) = filter else { continue };
+
         if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
             let flaw = Flaw::new(format!("{} applies to all connections of one rule", kind.name));
             let hint = "write it without `when`, in the rule that has the targets";
@@ -105,10 +109,11 @@ pub(crate) fn read(
             filters.push(filter);
         }
     }
+
     filters
 }
 
-/// The key of the one filter that an entry of `filters` has.
+/// Returns the key of the filter in an entry of `filters`, which must have exactly one.
 fn key_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
     entry.chosen(&Vec::from_iter(names())).map_err(|flaw| match flaw.code {
         ProblemCode::Conflict => flaw.hint("begin an entry of filters for each"),
@@ -117,12 +122,12 @@ fn key_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
     })
 }
 
-/// What the filters of this rule do, whose expressions have been compiled before.
+/// Compiles the filters of a rule. The rule's expressions must be known to compile.
 pub fn activate(rule: &RuleId, filters: &[Filter]) -> ActiveFilters {
     ActiveFilters::of(rule, filters, KINDS.iter().map(|kind| kind.activate))
 }
 
-/// The key of a filter, and its settings in a few words, without its `when`.
+/// Returns a filter's key and a summary of its settings, without its `when`.
 pub fn describe(filter: &Filter) -> (&'static str, String) {
     let (filter, _) = filter.parts();
     let described = KINDS.iter().find_map(|kind| Some((kind.name, (kind.describe)(filter)?)));
@@ -135,19 +140,19 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     KINDS.iter().map(|kind| kind.name)
 }
 
-/// The kind with this key.
+/// Looks up a kind of filter by its key.
 pub fn named(name: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|kind| kind.name == name)
 }
 
-/// The kind of a filter.
 pub(crate) fn kind_of(filter: &Filter) -> Option<&'static Kind> {
     named(describe(filter).0)
 }
 
-/// The JSON pointers to the filters of a document whose kind is `wanted`.
+/// Returns the JSON pointer of each filter of a `wanted` kind in a document.
 pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&Kind) -> bool) -> Vec<String> {
     let Some(Tree::List(filters)) = data.tree("filters") else { return Vec::new() };
+
     let mut pointers = Vec::new();
     for (index, filter) in filters.iter().enumerate() {
         for kind in KINDS.iter().filter(|kind| wanted(kind) && filter.get(kind.name).is_some()) {
@@ -157,7 +162,7 @@ pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&Kind) -> bool) -> Vec<Str
     pointers
 }
 
-/// Filters of a rule; each request looks at all that are for its stage.
+/// The most filters in a rule. At each stage, a request checks all filters of that stage.
 const FILTERS: usize = 64;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The origins that `cors` allows: of web pages, and of apps and browser extensions, which have schemes
-//! of their own (`capacitor://localhost`).
+//! The origins that `cors` allows. Besides web pages, these can be apps and browser extensions,
+//! which have their own schemes (`capacitor://localhost`).
 
 use std::borrow::Cow;
 
@@ -11,13 +11,13 @@ use crate::schema::text;
 /// of its page.
 const SCHEMES_WITHOUT_PAGES: [&str; 4] = ["file", "ftp", "ws", "wss"];
 
-/// An origin, or a pattern for some.
+/// An allowed origin, or a wildcard pattern of origins.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Origin {
     Any,
-    /// As browsers send it: in lower case, without the port of the scheme.
+    /// An origin as browsers send it: in lower case and without the default port.
     Exact(String),
-    /// One or more labels between scheme and suffix, which begins with a dot.
+    /// All subdomains of a host, at any depth. `suffix` begins with a dot.
     Below {
         scheme: String,
         suffix: String,
@@ -30,11 +30,12 @@ pub(crate) fn is_app_origin(text: &str) -> bool {
 }
 
 impl Origin {
-    /// Reads an origin as browsers send it: `https://shop.example`, with the port if it is another one.
+    /// Parses an origin such as `https://shop.example`, or a wildcard. A default port is dropped.
     pub(super) fn parse(text: &str) -> Result<Origin, Flaw> {
         if text == "*" {
             return Ok(Origin::Any);
         }
+
         let wrong = |why: &str| Flaw::new(format!("{} is not an origin: {why}", quoted(text)));
         let Some((scheme, authority)) = text.split_once("://") else {
             let flaw = wrong("it has no scheme");
@@ -43,10 +44,12 @@ impl Origin {
             return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
         };
         let scheme = read_scheme(scheme)?;
+
         let authority = authority.strip_suffix('/').unwrap_or(authority);
         if authority.contains('/') {
             return Err(wrong("it has a path"));
         }
+
         let (is_pattern, host) = match authority.strip_prefix("*.") {
             Some(host) => (true, host),
             None => (false, authority),
@@ -54,24 +57,26 @@ impl Origin {
         if host.contains('*') {
             return Err(wrong("a wildcard stands for whole labels at the beginning of the host"));
         }
+
         let host = match scheme.as_str() {
             "http" => without_port(text::authority(host)?, ":80"),
             "https" => without_port(text::authority(host)?, ":443"),
-            // Apps need no valid host name: those of Electron are often at `app://.` or `app://-`.
+            // An app needs no valid host name: Electron apps often use `app://.` or `app://-`.
             _ if is_name(host) => host.to_ascii_lowercase(),
             _ => text::authority(host)?,
         };
+
         if is_pattern {
             return Ok(Origin::Below { scheme, suffix: format!(".{host}") });
         }
         Ok(Origin::Exact(format!("{scheme}://{host}")))
     }
 
-    /// Whether it includes the value of an `Origin` header.
+    /// Whether this pattern matches the value of an `Origin` header.
     pub(super) fn includes(&self, origin: &str) -> bool {
         match self {
             Origin::Any => true,
-            // Browsers need not change the case of an app's host.
+            // Browsers do not have to convert an app's host to lower case.
             Origin::Exact(allowed) => allowed.eq_ignore_ascii_case(origin),
             Origin::Below { scheme, suffix } => {
                 let rest = origin.strip_prefix(scheme.as_str());
@@ -101,6 +106,7 @@ fn read_scheme(text: &str) -> Result<String, Flaw> {
     let is_misspelt_http = scheme.starts_with("ht")
         && scheme.bytes().all(|byte| b"https".contains(&byte))
         && text::client_scheme(&scheme).is_err();
+
     if !is_valid || is_misspelt_http || SCHEMES_WITHOUT_PAGES.contains(&scheme.as_str()) {
         let flaw = Flaw::new(format!("{} is not the scheme of a page or an app", quoted(text)));
         return Err(flaw.hint("write http, https, or the app's own scheme, such as capacitor"));

@@ -12,7 +12,7 @@ use super::filter_input::FilterInput;
 /// A request as its client sent it.
 pub struct ReceivedRequest<'r> {
     pub parts: &'r request::Parts,
-    /// The address of the client, as trusted proxies tell it.
+    /// The client's address, which may have been reported by a trusted proxy.
     pub client: &'r HeaderValue,
     /// How the client reached the fleet: `http` or `https`.
     pub scheme: &'static str,
@@ -26,7 +26,7 @@ pub trait TemplateHeaders {
     fn first(&self, name: &str) -> &[u8];
 }
 
-/// For a request that is only being matched or explained, whose rule has not removed any header yet.
+/// Provides the unchanged headers of a request that is only being matched or explained.
 impl TemplateHeaders for MatchInput<'_> {
     fn first(&self, name: &str) -> &[u8] {
         self.headers.and_then(|headers| headers.get(name)).map_or(&[], HeaderValue::as_bytes)
@@ -34,12 +34,13 @@ impl TemplateHeaders for MatchInput<'_> {
 }
 
 impl ReceivedRequest<'_> {
-    /// A value for a template.
+    /// Returns the value for a placeholder of a template.
     pub(super) fn value(&self, value: RequestValue) -> Cow<'_, str> {
         let text = |value: &HeaderValue| -> Cow<'_, str> {
             String::from_utf8_lossy(value.as_bytes()).into_owned().into()
         };
         let uri = &self.parts.uri;
+
         match value {
             RequestValue::ClientAddress => text(self.client),
             RequestValue::Host => match uri.authority() {

@@ -1,7 +1,7 @@
 //! `forwardAuth.signInUrl`: the template for the URL of a sign-in page.
 //!
-//! Invariant: the path and the query of a request appear only in the query of that URL, and
-//! percent-encoded, so they choose neither the page nor its other parameters.
+//! Invariant: a request's path and query appear only in the query of that URL, and are
+//! percent-encoded. They can therefore change neither the page nor its other parameters.
 
 use std::borrow::Cow;
 
@@ -11,10 +11,10 @@ use crate::schema::problems::{Flaw, quoted};
 use crate::schema::section::Normal;
 use crate::schema::text;
 
-/// All but the unreserved characters of RFC 3986.
+/// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A valid template.
+/// A validated template for the URL of a sign-in page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SignInUrl(String);
 
@@ -30,6 +30,7 @@ impl SignInUrl {
                 flaw.hint("it can contain {scheme} and {host}, and in its query {url}, {uri}, {path} and {method}")
             );
         }
+
         let has_start = match example.strip_prefix("https://").or(example.strip_prefix("http://")) {
             Some(rest) => {
                 rest.split(['/', '?', '#']).next().is_some_and(|it| text::authority(it).is_ok())
@@ -40,10 +41,11 @@ impl SignInUrl {
             let flaw = Flaw::new(format!("{} is neither a URL nor a path", quoted(template)));
             return Err(flaw.hint("write it like https://login.example.com/oauth2/start?rd={url}"));
         }
+
         Ok(url)
     }
 
-    /// Whether a template has a value that came with rule format 19.
+    /// Whether a template uses `{path}` or `{method}`, which need rule format 19.
     pub fn uses_path_or_method(template: &str) -> bool {
         template.contains("{path}") || template.contains("{method}")
     }
@@ -52,15 +54,17 @@ impl SignInUrl {
         &self.0
     }
 
-    /// The URL for a request. `uri` is its path with its query, as the client has sent them.
+    /// Builds the sign-in URL for a request. `uri` is the path and query as the client sent them.
     pub fn fill(&self, method: &str, scheme: &str, authority: &str, uri: &str) -> String {
         let host = text::split_port(authority).map_or(authority, |(host, _)| host);
+
         // A port in the template replaces that of the request.
         let with_origin = |part: &str, host: &str, authority: &str| {
             let part = part.replace("{scheme}", scheme).replace("{host}:", &format!("{host}:"));
             part.replace("{host}", authority)
         };
         let encoded = |value: &str| utf8_percent_encode(value, ENCODED).to_string();
+
         let (page, query) = self.0.split_at(self.0.find('?').unwrap_or(self.0.len()));
         let query = with_origin(query, &encoded(host), &encoded(authority))
             .replace("{url}", &encoded(&format!("{scheme}://{authority}{uri}")))

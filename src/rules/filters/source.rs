@@ -1,4 +1,4 @@
-//! Which filter of which rule or site a step of a stage was made from, for explanations.
+//! Traces each step of a stage back to its filter in a rule or site, for `explain`.
 
 use super::active::Stage;
 use super::filter_input::FilterInput;
@@ -6,14 +6,14 @@ use super::filter_input::FilterInput;
 /// The filter that a step was made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterSource {
-    /// The index of its rule or site in the arguments of `ActiveFilters::combined`: the rule, then
-    /// the sites, then the further protection. It is 0 for the filters of a rule alone.
+    /// The index of the filter's rule or site in the arguments of `ActiveFilters::combined`:
+    /// `rule`, then `sites`, then `protecting`. It is 0 for filters that were not combined.
     pub level: usize,
-    /// Its index in the `filters` of that rule or site.
+    /// The filter's index in the `filters` of its rule or site.
     pub index: usize,
 }
 
-/// One step of a stage, as one request meets it.
+/// A step of a stage, with its source and whether it applies to a given request.
 pub struct SourcedStep<'s, T: ?Sized> {
     pub does: &'s T,
     pub source: FilterSource,

@@ -1,7 +1,7 @@
-//! A text with places for what the client sent, and for parts that the conditions of the rule capture:
-//! `{scheme}://{host}{path}`.
+//! Templates such as `{scheme}://{host}{path}`, whose placeholders are filled with values of the
+//! request and with captured groups.
 //!
-//! Invariant: what `show` makes of parts, `parse` reads as the same parts.
+//! Invariant: parsing the output of `show` yields the same parts again.
 
 use std::borrow::Cow;
 
@@ -15,36 +15,43 @@ use crate::schema::problems::{Flaw, closest, quoted};
 use crate::schema::section::Normal;
 use crate::schema::{text, variable};
 
-/// Reads a template of a rule with these conditions.
+/// Parses a template. `matching` lists the captured groups that it may use.
 pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<TemplatePart>, Flaw> {
     let template = text::header_value(template)?;
+
     let mut parts = Vec::new();
     let mut text = String::new();
     let mut rest = &template[..];
     while let Some(at) = rest.find(['{', '}']) {
         let (before, brace) = rest.split_at(at);
         text.push_str(before);
+
+        // A doubled brace is a literal brace.
         if let Some(after) = brace.strip_prefix("{{").or(brace.strip_prefix("}}")) {
             text.push_str(&brace[..1]);
             rest = after;
             continue;
         }
+
         let inside = brace.strip_prefix('{').and_then(|brace| brace.split_once('}'));
         let Some((name, after)) = inside else {
             let flaw =
                 Flaw::new(format!("{} has a brace without its other one", quoted(&template)));
             return Err(flaw.hint("a brace itself is written twice: {{ or }}"));
         };
+
         if !text.is_empty() {
             parts.push(TemplatePart::Text(std::mem::take(&mut text)));
         }
         parts.push(named(name, matching)?);
         rest = after;
     }
+
     text.push_str(rest);
     if !text.is_empty() {
         parts.push(TemplatePart::Text(text));
     }
+
     if parts.is_empty() { Err(Flaw::new("an empty template gives no value")) } else { Ok(parts) }
 }
 
@@ -54,7 +61,7 @@ impl Normal for Vec<TemplatePart> {
     }
 }
 
-/// The template that gives these parts.
+/// Formats parts as the text of a template.
 pub fn show(parts: &[TemplatePart]) -> String {
     let show = |part: &TemplatePart| match part {
         TemplatePart::Text(text) => text.replace('{', "{{").replace('}', "}}"),
@@ -71,7 +78,7 @@ pub fn show(parts: &[TemplatePart]) -> String {
 
 /// Whether a template names a header or a query parameter.
 pub(crate) fn has_named_value(template: &str) -> bool {
-    // With this, every other name is taken for a captured part.
+    // With `has_problems`, unknown names are accepted as captured groups.
     let matching = RuleMatch { has_problems: true, ..RuleMatch::default() };
     let parts = parse(template, &matching).unwrap_or_default();
     parts.iter().any(TemplatePart::is_named_value)
@@ -84,6 +91,7 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> V
     let encode = |text: &mut Vec<u8>, value: &[u8]| {
         percent_encode(value, CONTROLS).for_each(|piece| text.extend_from_slice(piece.as_bytes()));
     };
+
     for part in parts {
         match part {
             TemplatePart::Text(fixed) => text.extend_from_slice(fixed.as_bytes()),
@@ -91,7 +99,7 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> V
             TemplatePart::Captured(name) => {
                 encode(&mut text, request.input.captured(name).as_bytes());
             }
-            // The value of a header is valid in another one.
+            // A header value is valid in any other header, so it needs no encoding.
             TemplatePart::Header(name) => {
                 text.extend_from_slice(request.template_headers.first(name));
             }
@@ -100,6 +108,7 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> V
             }
         }
     }
+
     // An empty value may leave a space at either end (RFC 9110, section 5.5).
     text.trim_ascii().to_vec()
 }
@@ -109,7 +118,8 @@ fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
     if let Some((_, value)) = VALUES.iter().find(|(known, _)| *known == name) {
         return Ok(TemplatePart::Value(*value));
     }
-    // Before the prefixes, because the name of a group may contain a dot.
+
+    // Groups are checked before `header.` and `query.`, because a group's name may contain a dot.
     if let Some(known) = captures.iter().find(|known| unscoped(known) == name) {
         return Ok(TemplatePart::Captured(known.clone()));
     }
@@ -122,16 +132,18 @@ fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
     if matching.has_problems {
         return Ok(TemplatePart::Captured(name.to_owned()));
     }
+
     let names = VALUES.iter().map(|(name, _)| *name).chain(["header.NAME", "query.NAME"]);
     let names: Vec<&str> = names.chain(captures.iter().map(|it| unscoped(it))).collect();
     let flaw = Flaw::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
+
     let captured = "a part that is captured needs a named group, (?<name>…), in every alternative \
                     of `match` or of the filter's `when`";
     let meant = variable::in_template(name).or_else(|| closest(name, &names).map(str::to_owned));
     Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
 }
 
-/// The name of a group as the rule has it.
+/// The name of a group without the scope that `RuleMatch::with_groups_of` appends.
 fn unscoped(name: &str) -> &str {
     name.split_once(' ').map_or(name, |(name, _)| name)
 }
@@ -153,7 +165,6 @@ fn parameter_part(name: &str) -> Result<TemplatePart, Flaw> {
     Ok(TemplatePart::Parameter(name.to_owned()))
 }
 
-/// What stands before the name of a header, and before that of a query parameter.
 const HEADER: &str = "header.";
 const PARAMETER: &str = "query.";
 const VALUES: [(&str, RequestValue); 6] = [

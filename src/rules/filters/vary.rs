@@ -1,14 +1,15 @@
-//! `Vary`: tells caches on which headers of the request a response depends (RFC 9110, section 12.5.5).
+//! `Vary`: lists the request headers on which a response depends (RFC 9110, section 12.5.5).
 
 use http::header::{Entry, HeaderMap, HeaderName, HeaderValue, VARY};
 use tradewind_model::rule::TemplatePart;
 
-/// Adds a header to `Vary`, unless that covers it already.
+/// Adds a header name to `Vary`, unless `Vary` already has that name or `*`.
 pub fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
     let covers = |value: &HeaderValue| {
         let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
         names.any(|name| name == b"*" || name.eq_ignore_ascii_case(header.as_str().as_bytes()))
     };
+
     match head.entry(VARY) {
         Entry::Vacant(field) => _ = field.insert(HeaderValue::from(header.clone())),
         Entry::Occupied(field) if field.iter().any(covers) => {}
@@ -16,12 +17,12 @@ pub fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
     }
 }
 
-/// Adds the headers that templates read.
+/// Adds the request headers that the template parts read to `Vary`.
 pub fn vary_by_templates<'p>(head: &mut HeaderMap, parts: impl Iterator<Item = &'p TemplatePart>) {
     headers_in(parts).for_each(|header| vary_by(head, &header));
 }
 
-/// The headers that templates read.
+/// The request headers that the template parts read.
 pub(super) fn headers_in<'p>(
     parts: impl Iterator<Item = &'p TemplatePart>,
 ) -> impl Iterator<Item = HeaderName> {

@@ -1,7 +1,7 @@
 //! The comments of `rule.proto`: a description and an example for each message and field.
 //!
-//! They are read on first use, for the JSON Schema and for hints: a node that only reads valid
-//! rules does not keep them in memory.
+//! The JSON Schema and the hints use these comments. They are parsed on first use, so a node that
+//! only reads valid rules does not keep them in memory.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -19,7 +19,8 @@ struct Comment {
     example: Option<Tree>,
 }
 
-/// By the name of the message and, for a field, its position.
+/// Comments by message name and field position. The position is `None` for the message's own
+/// comment.
 type Comments = BTreeMap<(String, Option<usize>), Comment>;
 
 static COMMENTS: LazyLock<Comments> = LazyLock::new(read);
@@ -29,16 +30,16 @@ pub(crate) fn description(message: &MessageType, field: Option<&Field>) -> Optio
     comment(message, field).map(|comment| comment.description.as_str())
 }
 
-/// An example of a message.
 pub(crate) fn message_example(message: &MessageType) -> Option<Tree> {
     comment(message, None)?.example.clone()
 }
 
-/// An example of the value of a field: its own, or else one of its type.
+/// An example value for a field: the field's own example, or else an example of its type.
 pub(crate) fn field_example(message: &MessageType, field: &Field) -> Option<Tree> {
     if let Some(example) = comment(message, Some(field)).and_then(|it| it.example.as_ref()) {
         return Some(example.clone());
     }
+
     let one = match field.kind {
         Kind::Flag => Tree::Flag(true),
         _ => message_example(field.message()?)?,
@@ -51,9 +52,11 @@ fn comment(message: &MessageType, field: Option<&Field>) -> Option<&'static Comm
 }
 
 fn read() -> Comments {
-    // The numbers of `FileDescriptorProto.message_type` and `DescriptorProto.field`.
+    // These are the field numbers of `FileDescriptorProto.message_type` and
+    // `DescriptorProto.field`.
     const MESSAGE: i32 = 4;
     const FIELD: i32 = 2;
+
     let mut comments = Comments::new();
     let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default().file;
     for file in files.iter().filter(|file| file.name().ends_with("/rule.proto")) {
@@ -63,12 +66,14 @@ fn read() -> Comments {
                 [MESSAGE, message, FIELD, field] => (message, usize::try_from(field).ok()),
                 _ => continue,
             };
+
             let message = usize::try_from(message).ok().and_then(|at| file.message_type.get(at));
             if let (Some(message), Some(text)) = (message, &location.leading_comments) {
                 comments.insert((message.name().to_owned(), field), Comment::parse(text));
             }
         }
     }
+
     comments
 }
 
@@ -79,6 +84,7 @@ impl Comment {
         let paragraphs = lines.split(|line| line.is_empty()).map(|lines| lines.join(" "));
         let paragraphs: Vec<String> =
             paragraphs.filter(|paragraph| !paragraph.starts_with("Releases ")).collect();
+
         let example = match example.trim() {
             "" => None,
             example => serde_saphyr::from_str(example).ok(),

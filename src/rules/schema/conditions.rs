@@ -1,7 +1,8 @@
-//! Conditions on requests: an entry of `match.any`, of `when`, and of the lists of filters.
+//! Reads conditions on requests: the entries of `match.any`, of `when`, and of lists such as
+//! `access.allow`.
 //!
-//! Reads only; the order of precedence belongs to the route table. Invariant: conditions stand in the
-//! order of their names.
+//! The route table decides their precedence. Invariant: an alternative's `methods`, `headers` and
+//! `query` are sorted by name.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::{never_matches, text};
 
-/// Reads a list of alternatives; `most` is the limit for their number.
+/// Reads the list of alternatives under `key`, which may have at most `most` entries.
 pub(crate) fn list(
     section: &mut Section<'_>,
     (key, most): (&str, usize),
@@ -33,13 +34,13 @@ pub(crate) fn list(
     alternatives
 }
 
-/// Reads one alternative.
 pub(crate) fn alternative(
     section: &mut Section<'_>,
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> Alternative {
     let path = path(section, state, findings);
+
     let is_new = state.is_new();
     let method = |text: &str| {
         if is_new {
@@ -52,15 +53,17 @@ pub(crate) fn alternative(
         text::method(text)
     };
     let methods = section.read_list("methods", CONDITIONS, method, findings);
+
     let headers = (header_name as fn(&str) -> _, text::header_value as fn(&str) -> _);
     let headers = section.read_pairs("headers", CONDITIONS, "header", headers, findings);
     let query = (parameter_name as fn(&str) -> _, text::query_part as fn(&str) -> _);
     let query = section.read_pairs("query", CONDITIONS, "parameter", query, findings);
     let scheme = section.read("scheme", text::client_scheme, findings);
     let further = further(section, state, findings);
+
     Alternative {
         path,
-        // Rules that ask for the same are compared.
+        // The methods are sorted, so that equivalent conditions compare equal.
         methods: methods.into_iter().collect::<BTreeSet<_>>().into_iter().collect(),
         headers: headers.into_iter().collect(),
         query: query.into_iter().collect(),
@@ -75,6 +78,7 @@ fn path(
     findings: &mut Findings,
 ) -> Option<PathMatch> {
     let mut path = section.section("path", findings)?;
+
     let is_new = state.is_new();
     let plain = |text: &str| {
         let path = text::path(text)?;
@@ -84,6 +88,7 @@ fn path(
         Ok(path)
     };
     let prefix = |text: &str| text::prefix(&plain(text)?);
+
     match path.only_field(findings)? {
         "prefix" => path.read("prefix", prefix, findings).map(PathMatch::Prefix),
         "exact" => path.read("exact", plain, findings).map(PathMatch::Exact),
@@ -106,11 +111,12 @@ fn further(
             findings.add(&section.pointer_to(key), flaw.hint(hint));
         }
     }
+
     let host = |text: &str| regex(text, state, expression::compiled_bytes);
     let host = section.read("hostRegex", host, findings);
     let headers = texts(section, ("headerText", header_name), state, findings);
     let query = texts(section, ("queryText", decoded_name), state, findings);
-    // A condition inside `not` has no such field.
+    // The recursion ends, because a condition inside `not` has no `not` field.
     let not = list(section, ("not", CONDITIONS), state, findings);
     FurtherConditions { host, headers, query, not, ..further }
 }
@@ -118,7 +124,7 @@ fn further(
 /// Reads the name of a header or of a parameter.
 type ReadName = fn(&str) -> Result<String, Flaw>;
 
-/// Reads conditions on texts, each with its name.
+/// Reads the conditions in `headerText` or `queryText`.
 fn texts(
     section: &mut Section<'_>,
     (key, name): (&str, ReadName),
@@ -131,11 +137,13 @@ fn texts(
         section.require("name", findings);
         let name = section.read("name", name, findings);
         let ignore_case = section.flag("ignoreCase", findings).unwrap_or_default();
+
         let text = text_condition(&mut section, ignore_case, state, findings);
         if ignore_case && matches!(text, Some(TextCondition::Present | TextCondition::Absent)) {
             let detail = "present compares no text";
             findings.note(&section.pointer_to("ignoreCase"), ProblemCode::Conflict, detail);
         }
+
         let one = name.zip(text).map(|(name, text)| TextMatch { name, text, ignore_case });
         texts.extend(one);
     }
@@ -163,14 +171,14 @@ fn text_condition(
     }
 }
 
-/// Reads an expression for a path.
+/// Reads a regular expression for paths. In a new rule, it must be able to match.
 fn path_regex(text: &str, state: &mut ReadState) -> Result<String, Flaw> {
     let is_new = state.is_new();
     let never = |text: &str| if is_new { never_matches::regex(text) } else { Ok(()) };
     checked_regex(text, state, expression::compiled_bytes, never)
 }
 
-/// Reads an expression for another text.
+/// Reads a regular expression for a host, a header or a query parameter.
 fn regex(
     text: &str,
     state: &mut ReadState,
@@ -179,8 +187,8 @@ fn regex(
     checked_regex(text, state, size, |_| Ok(()))
 }
 
-/// Checks that the expression can be compiled, and takes its room; where it is used, it is compiled
-/// for use.
+/// Checks that a regular expression compiles, and counts its compiled size against the memory
+/// limits. Only its text is kept, so it is compiled again for use.
 fn checked_regex(
     text: &str,
     state: &mut ReadState,
@@ -194,10 +202,12 @@ fn checked_regex(
     if text.is_empty() {
         return Err(Flaw::new("an empty expression is no condition"));
     }
+
     if state.is_exceeded() {
-        // Reported already, and compiling the others would take long.
+        // The exceeded limit is already reported, and compiling more expressions would take long.
         return Ok(text.to_owned());
     }
+
     let bytes = size(text).map_err(|refused| match refused.too_large {
         true => Flaw::new(format!("{} is too large once compiled", quoted(text)))
             .code(ProblemCode::TooLarge),
@@ -207,6 +217,7 @@ fn checked_regex(
             refused.reason
         )),
     })?;
+
     never_matches(text)?;
     state.take_regex(bytes)?;
     Ok(text.to_owned())
@@ -224,6 +235,7 @@ pub(crate) fn network(text: &str) -> Result<Network, Flaw> {
         let flaw = Flaw::new(format!("{} is not an address or a network", quoted(text)));
         flaw.hint("such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
     };
+
     if text.to_ascii_lowercase().starts_with("::ffff:") {
         let flaw = Flaw::new(format!("{} is an IPv4 address in IPv6 form", quoted(text)));
         return Err(flaw.hint("write it as IPv4: clients are compared in that form"));
@@ -247,12 +259,12 @@ fn parameter_name(text: &str) -> Result<String, Flaw> {
     text::query_part(text)
 }
 
-/// Reads the name of a parameter as it is meant, without percent-encoding.
+/// Reads the name of a query parameter that is written without percent-encoding.
 fn decoded_name(text: &str) -> Result<String, Flaw> {
     if text.is_empty() { Err(Flaw::new("is empty")) } else { compared_text(text) }
 }
 
-/// Reads a text that values are compared with.
+/// Reads the text with which a condition compares a header or a query parameter.
 fn compared_text(text: &str) -> Result<String, Flaw> {
     let text = text::bounded_value(text)?;
     if text.chars().any(char::is_control) {

@@ -1,7 +1,10 @@
-//! What the descriptors of `proto/` say of messages, and the fields of encoded ones.
+//! Protobuf reflection: the message types of `proto/`, and an iterator over encoded fields.
 //!
-//! The one list of the fields that a rule can have: reading, showing, encoding, documentation and
-//! tests go by it. `fields` is no decoder: malformed bytes end it early, and decoding reports them.
+//! The descriptors are the only list of the fields that a rule can have. Parsing, display,
+//! encoding, documentation and tests all follow them.
+//!
+//! `MessageType::fields` does not validate: it stops at malformed bytes, which decoding then
+//! reports.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -11,62 +14,62 @@ use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tradewind_proto::v1::DESCRIPTORS;
 
-/// A kind of message.
+/// The descriptor of a protobuf message.
 pub struct MessageType {
-    /// Without its package.
+    /// The message's name without its package.
     pub(crate) name: String,
-    /// By number.
+    /// The fields by their protobuf number.
     fields: BTreeMap<u64, Field>,
 }
 
 /// A field as its message declares it.
 pub struct Field {
     pub(crate) number: u32,
-    /// As it stands in JSON and YAML.
+    /// The field's key in JSON and YAML.
     pub name: String,
-    /// Among those of its message, in the order of their declaration.
+    /// The field's index in the declaration order of its message.
     pub(crate) position: usize,
-    /// Whether it is a list or a map.
+    /// Whether the field is a list or a map.
     pub(crate) repeated: bool,
-    /// Declared as `optional`: it says something by being there, also where it is empty.
+    /// Whether the field is declared `optional`, so that an empty value differs from a missing one.
     pub(crate) optional: bool,
     pub(crate) kind: Kind,
 }
 
-/// What a field holds.
+/// The type of a field's value.
 pub(crate) enum Kind {
     Text,
     Number,
     Flag,
-    /// A message of the type with this index.
+    /// A message, with the index of its type in `MESSAGES`.
     Message(usize),
-    /// A map from texts to texts: entries of the type with this index.
+    /// A map from strings to strings, with the index of its entry type in `MESSAGES`.
     Map(usize),
-    /// Nothing that a rule has.
+    /// A type that rules do not use.
     Other,
 }
 
-/// One field of an encoded message.
+/// The value of one field in an encoded message.
 pub enum Content<'b> {
     Number(u64),
     /// A text or a message.
     Bytes(&'b [u8]),
 }
 
-/// All messages of this program.
+/// The descriptors of all messages in `proto/`.
 pub(crate) static MESSAGES: LazyLock<Messages> = LazyLock::new(Messages::read);
 
-/// `Rule`: an id and the data.
+/// The descriptor of `Rule`, which has an id and the data.
 pub(crate) fn rule() -> &'static MessageType {
     MESSAGES.named("Rule").expect("the build describes its own messages")
 }
 
-/// `RuleData`: everything about a rule except its id and its version.
+/// The descriptor of `RuleData`, which has everything about a rule except its id and version.
 pub fn rule_data() -> &'static MessageType {
     MESSAGES.named("RuleData").expect("the build describes its own messages")
 }
 
-/// Messages by index, and their indexes by full name.
+/// Message descriptors, which can be looked up by index or by full name.
 pub(crate) struct Messages {
     types: Vec<MessageType>,
     indexes: BTreeMap<String, usize>,
@@ -74,7 +77,7 @@ pub(crate) struct Messages {
 
 impl Messages {
     fn read() -> Messages {
-        // Our own bytes, made by the build; were they unreadable, every field would be unknown.
+        // The build generates these bytes. If they were unreadable, every field would be unknown.
         let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default().file;
         let mut found = Vec::new();
         for file in &files {
@@ -82,12 +85,14 @@ impl Messages {
                 collect(&format!(".{}", file.package()), message, &mut found);
             }
         }
+
         let indexes: BTreeMap<String, usize> =
             found.iter().enumerate().map(|(index, (name, _))| (name.clone(), index)).collect();
         let is_map = |name: &str| {
             let message = indexes.get(name).map(|index| found[*index].1);
             message.and_then(|message| message.options.as_ref()).is_some_and(|it| it.map_entry())
         };
+
         let types = found.iter().map(|(_, message)| {
             let fields = message.field.iter().enumerate().filter_map(|(position, field)| {
                 let number = u32::try_from(field.number()).ok()?;
@@ -96,6 +101,7 @@ impl Messages {
             });
             MessageType { name: message.name().to_owned(), fields: fields.collect() }
         });
+
         Messages { types: types.collect(), indexes }
     }
 
@@ -104,56 +110,55 @@ impl Messages {
         self.indexes.get(&format!(".tradewind.v1.{name}")).map(|index| &self.types[*index])
     }
 
-    /// The message with this index.
     pub(crate) fn at(&self, index: usize) -> &MessageType {
         &self.types[index]
     }
 }
 
 impl MessageType {
-    /// Every field that it declares, by number.
+    /// The message's fields, ordered by number.
     pub(crate) fn declared(&self) -> impl Iterator<Item = &Field> {
         self.fields.values()
     }
 
-    /// The field with this name.
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.declared().find(|field| field.name == name)
     }
 
-    /// Its only field, if documents have that field's list in place of the message. Protobuf needs
-    /// such a message for a list of lists.
+    /// Returns the only field of a message that just wraps a list. Protobuf needs such a wrapper
+    /// for a list of lists, whereas documents have the plain list.
     pub(crate) fn plain_list(&self) -> Option<&Field> {
         if self.name == "RegionStep" { self.declared().next() } else { None }
     }
 
-    /// Its fields in the order of their declaration.
+    /// The message's fields in declaration order.
     pub(crate) fn in_order(&self) -> Vec<&Field> {
         let mut fields: Vec<&Field> = self.declared().collect();
         fields.sort_unstable_by_key(|field| field.position);
         fields
     }
 
-    /// The names of its fields in the order of their declaration.
+    /// The names of the message's fields in declaration order.
     pub fn keys(&self) -> Vec<&str> {
         self.in_order().into_iter().map(|field| field.name.as_str()).collect()
     }
 
-    /// The fields of an encoded message, in the order of its bytes; with its number where this
-    /// release does not know a field.
+    /// Iterates over the fields of an encoded message in wire order. A field that this release does
+    /// not know is yielded as `Err` with its number.
     pub fn fields<'b>(&self, bytes: &'b [u8]) -> Fields<'_, 'b> {
         Fields { message: self, rest: bytes }
     }
 }
 
-/// Goes through the fields of an encoded message.
+/// An iterator over the fields of an encoded message.
 pub struct Fields<'m, 'b> {
     message: &'m MessageType,
     rest: &'b [u8],
 }
 
 impl Fields<'_, '_> {
-    /// Whether all bytes were fields, once there are no more.
+    /// Whether all bytes were consumed. After the iteration, `false` means that the message is
+    /// malformed.
     pub(crate) fn is_complete(&self) -> bool {
         self.rest.is_empty()
     }
@@ -166,18 +171,20 @@ impl<'m, 'b> Iterator for Fields<'m, 'b> {
         if self.rest.is_empty() {
             return None;
         }
+
         let mut rest = self.rest;
         let key = varint(&mut rest)?;
         let content = content(key & 7, &mut rest)?;
-        // No field has this number, and no encoder writes it.
+        // Field number 0 is invalid, and no encoder writes it.
         let number = Some(key >> 3).filter(|number| *number != 0)?;
+
         self.rest = rest;
         Some((self.message.fields.get(&number).ok_or(number), content))
     }
 }
 
 impl Field {
-    /// The message that it holds, or of which it holds a list.
+    /// The message type of the field, or of its items if it is a list.
     pub fn message(&self) -> Option<&'static MessageType> {
         match self.kind {
             Kind::Message(inner) => Some(MESSAGES.at(inner)),
@@ -185,7 +192,7 @@ impl Field {
         }
     }
 
-    /// Whether documents have a list for it.
+    /// Whether the field is a list in documents. Maps are repeated too, but are not lists.
     pub(crate) fn is_list(&self) -> bool {
         self.repeated && !matches!(self.kind, Kind::Map(_))
     }
@@ -208,6 +215,7 @@ impl Field {
             },
             _ => Kind::Other,
         };
+
         Field {
             number,
             name: field.json_name.as_deref().unwrap_or(field.name()).to_owned(),
@@ -239,6 +247,7 @@ fn content<'b>(wire_type: u64, bytes: &mut &'b [u8]) -> Option<Content<'b>> {
         5 => 4,
         _ => return None,
     };
+
     let (content, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(Content::Bytes(content))

@@ -1,6 +1,7 @@
-//! Lists that a rule inherits from its sites, and that a document has left empty.
+//! Warnings about empty lists in settings that a rule inherits from its sites.
 //!
-//! Protobuf cannot tell an empty list from none, so an empty one does not replace that of a site.
+//! Protobuf cannot distinguish an empty list from a missing one, so an empty list does not override
+//! the site's list.
 
 use std::fmt;
 
@@ -24,7 +25,7 @@ struct Field {
     remedy: &'static str,
 }
 
-/// An empty `retry.on` is invalid in any rule.
+/// The inherited lists under `retry`. `retry.on` is missing, because it must never be empty.
 static FIELDS: [Field; 2] = [
     Field {
         key: "methods",
@@ -39,14 +40,14 @@ static FIELDS: [Field; 2] = [
 ];
 
 impl EmptyList {
-    /// Those in the data of a rule.
+    /// Finds the empty lists in the data of a rule.
     pub(crate) fn all(rule: &RuleId, data: &Tree) -> impl Iterator<Item = EmptyList> {
         let retry = data.get("retry");
         let is_empty = move |field: &&Field| matches!(retry.and_then(|it| it.get(field.key)), Some(Tree::List(it)) if it.is_empty());
         FIELDS.iter().filter(is_empty).map(|field| EmptyList { rule: rule.clone(), field })
     }
 
-    /// Whether a site has entries in the same list.
+    /// Whether the site has entries in the list that the rule left empty.
     pub fn is_set_by(&self, site: &Rule) -> bool {
         (self.field.is_set)(RuleExtensions::of(site))
     }

@@ -1,9 +1,11 @@
-//! Encoded messages as documents, and documents as canonical bytes.
+//! Decodes protobuf messages into documents, and encodes documents into canonical bytes.
 //!
-//! Both ways go by the descriptors, so that no field can be forgotten. Knows the types of fields and
-//! nothing of what they may say: a `Section` reads that. Invariants: equal documents have equal
-//! bytes, which are those that prost makes; and what `encode` made, `decode` reads as a document
-//! that encodes to the same bytes.
+//! Both directions follow the descriptors, so no field can be forgotten. This module knows only the
+//! types of fields, and `Section` validates their values.
+//!
+//! Invariants:
+//! - Equal documents encode to equal bytes, which are the bytes that prost produces.
+//! - Decoding the output of `encode` and encoding it again yields the same bytes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,23 +26,24 @@ impl std::fmt::Display for Malformed {
     }
 }
 
-/// What one field of a message holds, while its bytes are read.
+/// The value of one field while its message is being decoded.
 enum Value<'b> {
     One(Tree),
     List(Vec<Tree>),
     Map(BTreeMap<String, Tree>),
-    /// A message inside, whose parts may stand in several places.
+    /// The bytes of a nested message, which protobuf allows to be split over several occurrences.
     Inner(&'static MessageType, Cow<'b, [u8]>),
 }
 
-/// An encoded message as a document: only what was given, in the order of the schema. Fields that it
-/// does not declare are passed over.
+/// Decodes a message into a document with the fields that are present, in declaration order.
+/// Unknown fields are ignored.
 pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malformed> {
     let mut given: BTreeMap<usize, (&Field, Value<'_>)> = BTreeMap::new();
     let mut fields = message.fields(bytes);
     for (field, content) in fields.by_ref() {
         let Ok(field) = field else { continue };
         let held = given.entry(field.position);
+
         match (&field.kind, content) {
             (Kind::Map(entry), Content::Bytes(bytes)) => {
                 let (key, value) = map_entry(decode(MESSAGES.at(*entry), bytes)?);
@@ -49,6 +52,7 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
                     entries.insert(key, value);
                 }
             }
+
             (Kind::Message(inner), Content::Bytes(bytes)) if !field.repeated => {
                 let inner = MESSAGES.at(*inner);
                 let nothing = || (field, Value::Inner(inner, Cow::Borrowed(&[])));
@@ -59,10 +63,11 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
                     }
                 }
             }
+
             (kind, content) => {
                 let value = single(kind, content)?;
                 if !field.repeated && !field.optional && is_default(&value) {
-                    // To protobuf this is a field that was left out, and the last value counts.
+                    // In protobuf, a default value means "absent", and it overrides earlier values.
                     given.remove(&field.position);
                 } else if !field.repeated {
                     given.insert(field.position, (field, Value::One(value)));
@@ -74,9 +79,11 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
             }
         }
     }
+
     if !fields.is_complete() {
         return Err(Malformed("it ends within a field, or is no message"));
     }
+
     let mut entries = Vec::with_capacity(given.len());
     for (field, value) in given.into_values() {
         let tree = match value {
@@ -87,17 +94,18 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
         };
         entries.push((field.name.clone(), tree));
     }
+
     if message.plain_list().is_some() {
         return Ok(entries.pop().map_or(Tree::List(Vec::new()), |(_, list)| list));
     }
     if message.name == "Header" && !entries.iter().any(|(key, _)| key != "name") {
-        // Protobuf leaves out what is empty, and a header may have an empty value.
+        // Protobuf omits empty strings, but a header may have an empty value.
         entries.push((String::from("value"), Tree::text("")));
     }
     Ok(Tree::Map(entries))
 }
 
-/// Whether an encoded message has a text in a field with one of these names, also in messages inside it.
+/// Whether an encoded message, or a message nested in it, has a string field with a wanted name.
 pub(crate) fn has_text(
     message: &MessageType,
     bytes: &[u8],
@@ -112,13 +120,14 @@ pub(crate) fn has_text(
     })
 }
 
-/// A document as the bytes of this message. What does not fit its fields is left out: reading the
-/// document has reported it.
+/// Encodes a document as this message. Values that do not fit their fields are skipped, because
+/// validation has already reported them.
 pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let (Tree::List(items), Some(field)) = (document, message.plain_list()) {
         items.iter().for_each(|item| put(field, item, true, &mut bytes));
     }
+
     let Tree::Map(entries) = document else { return bytes };
     for field in message.declared() {
         let Some((_, tree)) = entries.iter().find(|(key, _)| *key == field.name) else { continue };
@@ -126,6 +135,7 @@ pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
             Tree::Map(entries) if matches!(field.kind, Kind::Map(_)) => {
                 let mut sorted: Vec<&(String, Tree)> = entries.iter().collect();
                 sorted.sort_by(|one, other| one.0.cmp(&other.0));
+
                 for (key, value) in sorted {
                     let mut entry = Vec::new();
                     for (number, text) in [(1, key.as_str()), (2, text_of(value))] {
@@ -143,10 +153,11 @@ pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
             _ => {}
         }
     }
+
     bytes
 }
 
-/// Writes one value, an empty one only where it is to be kept.
+/// Encodes one value. An empty or zero value is written only with `keep_empty`.
 fn put(field: &Field, value: &Tree, keep_empty: bool, out: &mut Vec<u8>) {
     let number = match (&field.kind, value) {
         (Kind::Text, Tree::Text(text)) => {
@@ -166,6 +177,7 @@ fn put(field: &Field, value: &Tree, keep_empty: bool, out: &mut Vec<u8>) {
         (Kind::Flag, Tree::Flag(flag)) => u64::from(*flag),
         _ => return,
     };
+
     if keep_empty || number != 0 {
         encode_varint(u64::from(field.number) << 3, out);
         encode_varint(number, out);
@@ -186,7 +198,7 @@ fn single(kind: &Kind, content: Content<'_>) -> Result<Tree, Malformed> {
             Ok(text) => Ok(Tree::text(text)),
             Err(_) => Err(Malformed("a text is not UTF-8")),
         },
-        // As protobuf reads them: the lower 32 bits, and anything but 0 is true.
+        // As in protobuf, a number is cut to its lower 32 bits, and any flag other than 0 is true.
         (Kind::Number, Content::Number(number)) => Ok(Tree::Number(Number::from(number as u32))),
         (Kind::Flag, Content::Number(flag)) => Ok(Tree::Flag(flag != 0)),
         (Kind::Message(inner), Content::Bytes(bytes)) => decode(MESSAGES.at(*inner), bytes),
@@ -203,13 +215,15 @@ fn is_default(value: &Tree) -> bool {
     }
 }
 
-/// Of the message that stands for an entry of a map; protobuf leaves out what is empty.
+/// Returns the key and value of a decoded map entry. Either may be missing, because protobuf omits
+/// empty strings.
 fn map_entry(entry: Tree) -> (String, Tree) {
     let Tree::Map(mut fields) = entry else { return (String::new(), Tree::text("")) };
     let mut take = |name: &str| {
         let at = fields.iter().position(|(key, _)| key == name)?;
         Some(fields.swap_remove(at).1)
     };
+
     let key = match take("key") {
         Some(Tree::Text(key)) => key,
         _ => String::new(),

@@ -1,8 +1,7 @@
-//! Documents that follow a schema: what the descriptors of `proto/` say, typed reading with all
-//! problems at once and hints for them, the small grammars of values, conditions on requests, and
-//! canonical bytes.
+//! Tools for validating documents against the descriptors of `proto/`: typed access to keys, the
+//! collection of problems and hints, parsers for values and conditions, and canonical encoding.
 //!
-//! Knows what a field may be, and nothing of what rules do with it.
+//! This module knows which values are valid, but not what rules do with them.
 
 pub(crate) mod comments;
 pub(crate) mod conditions;

@@ -1,13 +1,14 @@
-//! Conditions that are well-formed and can never match, or not what they were written for: mostly
-//! the syntax of another proxy. Each is refused with its correction.
+//! Refuses conditions that are well-formed but cannot match what their author meant, mostly because
+//! they use another proxy's syntax. Each error suggests a correction.
 //!
-//! Only for new rules. One that was accepted before stays in force: its other conditions may match.
+//! These checks apply only to new rules. A rule that was accepted before stays in force, because
+//! its other conditions may match.
 
 use tradewind_routing::matching::expression;
 
 use crate::schema::problems::{Flaw, quoted};
 
-/// A host pattern that stands for any host elsewhere.
+/// Refuses `_`, which other proxies use for any host.
 pub(crate) fn host(text: &str) -> Result<(), Flaw> {
     match text {
         "_" => Err(Flaw::new("\"_\" is the name of no host").hint("leave hosts out for any host")),
@@ -15,7 +16,7 @@ pub(crate) fn host(text: &str) -> Result<(), Flaw> {
     }
 }
 
-/// A method that stands for any method elsewhere.
+/// Refuses the words that other proxies use for any method.
 pub(crate) fn method(text: &str) -> Result<(), Flaw> {
     match text {
         "*" | "ANY" | "ALL" => Err(Flaw::new(format!("{text:?} is the name of no method"))
@@ -24,13 +25,14 @@ pub(crate) fn method(text: &str) -> Result<(), Flaw> {
     }
 }
 
-/// A prefix or an exact path with a wildcard or a parameter in place of a segment.
+/// Refuses a prefix or an exact path that has a wildcard or a `{parameter}` as a segment.
 pub(crate) fn path(text: &str) -> Result<(), Flaw> {
     let stands_for_any = |segment: &str| {
         let is_parameter = segment.starts_with('{') && segment.ends_with('}');
         segment.starts_with('*') || segment.ends_with('*') || is_parameter
     };
     let Some(index) = text.split('/').position(stands_for_any) else { return Ok(()) };
+
     let segments: Vec<&str> = text.split('/').collect();
     let flaw = Flaw::new(format!("{} would match only these characters", quoted(text)));
     if index + 1 == segments.len() && matches!(segments[index], "*" | "**") {
@@ -41,13 +43,15 @@ pub(crate) fn path(text: &str) -> Result<(), Flaw> {
     Err(flaw.hint("write a regex with [^/]+ for a segment and .* for any rest"))
 }
 
-/// An expression that no path matches, or one that was written to match the beginning of a path.
+/// Refuses an expression that matches no path, or that was written to match only the start of a
+/// path.
 pub(crate) fn regex(text: &str) -> Result<(), Flaw> {
     if !expression::can_match_a_path(text) {
         let flaw = Flaw::new(format!("{} matches no path", quoted(text)));
         return Err(flaw.hint("it has to match the whole path: begin it with / or .*"));
     }
-    // What ends in a repetition was written to reach the end.
+
+    // An expression that ends in a repetition is assumed to be meant for the whole path.
     let is_open = text.starts_with('^') && !text.ends_with(['$', '*', '+', '?', '}']);
     if is_open {
         let flaw = Flaw::new(format!("{} has to match the whole path", quoted(text)));

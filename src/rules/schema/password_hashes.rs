@@ -1,18 +1,20 @@
 //! Removes password hashes from the texts of problems.
 //!
-//! A problem quotes what is wrong, and a hash may stand at any wrong place. The problems of a node's
-//! rules file are logged, and shown to every reader.
+//! A problem quotes the invalid value, and a hash may have been written in any field by mistake.
+//! The problems of a node's rules file are logged, and shown to everyone with read access.
 
-/// The text with `…` in place of each hash in the format of crypt(5), such as `$2y$05$…`.
+/// Replaces each hash in the format of crypt(5), such as `$2y$05$…`, with `…`.
 pub(super) fn without_hashes(text: String) -> String {
     if !text.contains('$') {
         return text;
     }
+
     let (mut kept, mut rest) = (String::new(), text.as_str());
     while let Some(at) = rest.find('$') {
         let (before, word) = rest.split_at(at);
         let is_of_hash = |c: char| c.is_ascii_alphanumeric() || "$./=".contains(c);
         let (word, after) = word.split_at(word.find(|c| !is_of_hash(c)).unwrap_or(word.len()));
+
         kept.push_str(before);
         kept.push_str(if is_hash(word) { "…" } else { word });
         rest = after;
@@ -20,14 +22,15 @@ pub(super) fn without_hashes(text: String) -> String {
     kept + rest
 }
 
-/// Whether a word is `$KIND$SALT$HASH` or its beginning, and no variables such as `$host$uri` or `$1/$2`.
+/// Whether a word is `$KIND$SALT$HASH` or its beginning. Variables such as `$host$uri` or `$1/$2`
+/// do not qualify.
 fn is_hash(word: &str) -> bool {
     let Some((kind, rest)) = word[1..].split_once('$') else { return false };
     let is_kind = matches!(kind, "1" | "2a" | "2b" | "2x" | "2y" | "5" | "6" | "apr1" | "y");
     is_kind && rest.len() >= MIN_HASH_LENGTH
 }
 
-/// Characters behind the kind; every real hash has more.
+/// The fewest characters after `$KIND$` that are treated as a hash. Every real hash has more.
 const MIN_HASH_LENGTH: usize = 8;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The problems of a rule, all at once, with a text for people and a code for programs.
+//! The validation problems of a rule, each with a message for people and a code for programs.
 //!
 //! These are findings about a document, not errors of this program. Invariants: a `Problems`
 //! holds at least one and at most `PROBLEMS` of them, and nothing quoted in them is longer
@@ -10,52 +10,50 @@ use tradewind_model::limits::{PROBLEMS, QUOTED_CHARS};
 
 use super::password_hashes::without_hashes;
 
-/// One thing that is wrong.
+/// One mistake in a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// JSON pointer to it; empty means the whole document.
+    /// The JSON pointer to the mistake. It is empty for the whole document.
     pub pointer: String,
-    /// What kind of wrong.
     pub code: ProblemCode,
-    /// One sentence without a full stop.
+    /// The description of the mistake: one sentence without a full stop.
     pub detail: String,
-    /// What may help, as a phrase of its own.
+    /// Advice on how to correct the mistake, as a self-contained phrase.
     pub hint: Option<String>,
     /// The text that the hint proposes in place of the one that was written.
     pub meant: Option<String>,
 }
 
-/// What kind of wrong.
+/// The machine-readable category of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemCode {
-    /// Neither YAML nor JSON nor protobuf.
+    /// The input is not valid YAML, JSON or protobuf.
     Syntax,
-    /// A key or field that there is not.
+    /// The key or field does not exist in the schema.
     UnknownKey,
-    /// Something that is required.
+    /// A required key or value is missing.
     Missing,
-    /// Another type than the one wanted.
     WrongType,
-    /// The right type, but not a value that can be.
+    /// The value has the right type, but is not allowed.
     Invalid,
-    /// Means something that this release does not do.
+    /// The setting asks for something that this release does not support.
     Unsupported,
-    /// Cannot go together with something else.
+    /// The setting cannot be combined with another setting.
     Conflict,
-    /// Beyond a limit.
+    /// A limit is exceeded.
     TooLarge,
-    /// Given twice.
+    /// A key or value is given twice.
     Duplicate,
-    /// Changes nothing. Only ever a warning.
+    /// Warns that a setting changes nothing.
     NoEffect,
-    /// Matches fewer requests than it seems to. Only ever a warning.
+    /// Warns that a condition matches fewer requests than it seems to.
     NarrowMatch,
-    /// Lets in more clients than it seems to. Only ever a warning.
+    /// Warns that a rule admits more clients than it seems to.
     Permissive,
 }
 
 impl ProblemCode {
-    /// As it stands in answers.
+    /// The code as it appears in API responses.
     pub fn as_str(self) -> &'static str {
         match self {
             ProblemCode::Syntax => "syntax",
@@ -85,7 +83,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Everything that is wrong with a document; displayed one to a line.
+/// All problems of a document, displayed one per line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problems {
     // Invariant: never empty.
@@ -101,7 +99,7 @@ impl Problems {
         Problems { listed: vec![problem], more: 0 }
     }
 
-    /// The same with a hint at the first one.
+    /// Sets the hint of the first problem.
     pub fn hint(mut self, hint: String) -> Problems {
         if let Some(first) = self.listed.first_mut() {
             first.hint = Some(hint);
@@ -109,23 +107,23 @@ impl Problems {
         self
     }
 
-    /// Those that are listed: at least one.
+    /// The listed problems. There is at least one.
     pub fn list(&self) -> &[Problem] {
         &self.listed
     }
 
-    /// How many there were beyond the list.
+    /// The number of further problems that did not fit into the list.
     pub fn more(&self) -> usize {
         self.more
     }
 
-    /// Those that `change` returns in place of the listed ones; the same if it returns none.
+    /// Maps and filters the listed problems. Returns them unchanged if none would remain.
     pub(crate) fn filter_map(&self, change: impl Fn(&Problem) -> Option<Problem>) -> Problems {
         let listed: Vec<Problem> = self.listed.iter().filter_map(change).collect();
         if listed.is_empty() { self.clone() } else { Problems { listed, more: self.more } }
     }
 
-    /// The same, with a JSON pointer put before each pointer (such as `/shop-api` or `/0`).
+    /// Prefixes each problem's JSON pointer, for example with `/shop-api` or `/0`.
     pub fn under(mut self, prefix: &str) -> Problems {
         for problem in &mut self.listed {
             problem.pointer.insert_str(0, prefix);
@@ -149,7 +147,7 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// Why a single text is not what it should be; becomes a problem where the place is known.
+/// Why a single value is invalid. It becomes a `Problem` once its location is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
     pub(crate) code: ProblemCode,
@@ -159,24 +157,23 @@ pub struct Flaw {
 }
 
 impl Flaw {
-    /// An invalid value.
+    /// Creates a flaw with the code `Invalid`.
     pub fn new(detail: impl Into<String>) -> Flaw {
         Flaw { code: ProblemCode::Invalid, detail: detail.into(), hint: None, meant: None }
     }
 
-    /// The same with other words on the kind of wrong.
     pub(crate) fn code(self, code: ProblemCode) -> Flaw {
         Flaw { code, ..self }
     }
 
-    /// The same with a value that is valid in place of this one.
+    /// Suggests a valid value in place of the written one.
     pub(crate) fn did_you_mean(self, value: &str) -> Flaw {
         let hint = format!("did you mean {}?", quoted(value));
         Flaw { meant: Some(value.to_owned()), ..self.hint(hint) }
     }
 
-    /// The same with the valid word that is meant by the one written, if there is one: a close one
-    /// among `words`, or the one that `other_words` has for it.
+    /// Suggests the valid word that `written` probably means, if any: its translation in
+    /// `other_words`, or else a similar word from `words`.
     pub(crate) fn suggest(
         self,
         written: &str,
@@ -190,7 +187,6 @@ impl Flaw {
         }
     }
 
-    /// The same with a hint.
     pub(crate) fn hint(self, hint: impl Into<String>) -> Flaw {
         Flaw { hint: Some(hint.into()), ..self }
     }
@@ -204,7 +200,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Something is wrong at this place.
+    /// Records a flaw at the JSON pointer `at`, with password hashes removed.
     pub(crate) fn add(&mut self, at: &str, flaw: Flaw) {
         if self.listed.len() < PROBLEMS {
             let Flaw { code, detail, hint, meant } = flaw;
@@ -221,17 +217,17 @@ impl Findings {
         self.listed.len() + self.more
     }
 
-    /// Shorthand without a hint.
+    /// Records a problem without a hint.
     pub fn note(&mut self, at: &str, code: ProblemCode, detail: impl Into<String>) {
         self.add(at, Flaw::new(detail).code(code));
     }
 
-    /// The value, or nothing and one finding more.
+    /// Returns the value of `read`, or records its flaw and returns `None`.
     pub fn take<T>(&mut self, at: &str, read: Result<T, Flaw>) -> Option<T> {
         read.map_err(|flaw| self.add(at, flaw)).ok()
     }
 
-    /// Takes over what was found elsewhere.
+    /// Adds problems that were collected separately.
     pub fn absorb(&mut self, problems: Problems) {
         for problem in problems.listed {
             let Problem { pointer, code, detail, hint, meant } = problem;
@@ -240,7 +236,7 @@ impl Findings {
         self.more += problems.more;
     }
 
-    /// The value, if nothing was found.
+    /// Returns the value if no problem was recorded, and the problems otherwise.
     pub fn finish<T>(self, value: Option<T>) -> Result<T, Problems> {
         match value {
             Some(value) if self.listed.is_empty() => Ok(value),
@@ -252,35 +248,37 @@ impl Findings {
     }
 }
 
-/// The text in quotes, escaped, and cut where it is long.
+/// Quotes and escapes a text for a message, and truncates it if it is long.
 pub fn quoted(text: &str) -> String {
     let shown: String = text.chars().take(QUOTED_CHARS).collect();
     let rest = if shown.len() < text.len() { "…" } else { "" };
     format!("{shown:?}{rest}")
 }
 
-/// "did you mean" for the candidate closest to what was written, where one is close.
+/// Returns a "did you mean" hint if one of the candidates is similar to `written`.
 pub fn did_you_mean(written: &str, candidates: &[&str]) -> Option<String> {
     closest(written, candidates).map(|best| format!("did you mean \"{best}\"?"))
 }
 
-/// A key or a word without what spellings differ in: case, `_` and `-`.
+/// Normalises a key for loose comparison: lower case, without `_` and `-`.
 pub(crate) fn plain_key(text: &str) -> String {
     text.replace(['_', '-'], "").to_ascii_lowercase()
 }
 
-/// The candidate closest to what was written, where one is close.
+/// Returns the candidate most similar to `written`, if the difference could be a typo.
 pub fn closest<'c>(written: &str, candidates: &[&'c str]) -> Option<&'c str> {
-    // A long text is no typing error, and its edit distance takes long to compute.
+    // A long text is not a typo, and its edit distance is expensive to compute.
     if written.len() > 32 {
         return None;
     }
+
     let (best, distance) = candidates
         .iter()
         .map(|candidate| {
             (candidate, strsim::osa_distance(&plain_key(written), &plain_key(candidate)))
         })
         .min_by_key(|(_, distance)| *distance)?;
+
     let close = distance <= 2 && distance * 2 < best.len().max(2);
     close.then_some(*best)
 }

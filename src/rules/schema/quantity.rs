@@ -1,8 +1,9 @@
-//! Durations, sizes and percentages as people write them, and back.
+//! Parses and prints durations, sizes and percentages as people write them.
 //!
-//! Not units of the engine: past `wire` these are `Duration`, bytes and ratios. Invariant: what
-//! `show_*` prints, the matching `parse_*` reads back to the same value, and equal values print
-//! equally (that makes canonical rule bytes possible).
+//! Outside `wire`, these values are a plain `Duration`, a number of bytes and a ratio.
+//!
+//! Invariant: each `parse_*` reads the output of its `show_*` back to the same value, and equal
+//! values print the same text. The canonical bytes of rules depend on this.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -21,7 +22,6 @@ impl Normal for Duration {
 pub(crate) struct Size(pub(crate) u64);
 
 impl Size {
-    /// Reads it as `parse_size` does.
     pub(crate) fn parse(text: &str) -> Result<Size, Flaw> {
         parse_size(text).map(Size)
     }
@@ -39,7 +39,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, Flaw> {
     parse_duration_for(text, |_| true)
 }
 
-/// The same for a field that only some durations `fit`: no other one is proposed in a hint.
+/// Parses a duration like `parse_duration`, but hints suggest only durations for which `fits`
+/// holds. The parsed value itself is not checked against `fits`.
 pub(crate) fn parse_duration_for(
     text: &str,
     fits: impl Fn(Duration) -> bool,
@@ -57,9 +58,11 @@ fn read_duration(text: &str) -> Option<Duration> {
             _ => return None,
         };
         rest = &rest[digits..];
+
         let (unit, factor) = DURATION_UNITS.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
         rest = &rest[unit.len()..];
         millis += amount * factor;
+
         if rest.is_empty() {
             let is_printable = millis / 3_600_000 <= MAX_HOURS || !text.contains('d');
             return is_printable.then_some(Duration::from_millis(millis));
@@ -68,16 +71,17 @@ fn read_duration(text: &str) -> Option<Duration> {
     None
 }
 
-/// What is wrong with a text that is no duration, and the duration that is meant, if one is.
+/// Explains why a text is not a duration, and suggests the intended duration if possible.
 fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    // The valid text for the number with this unit.
+    // This closure returns a valid spelling of the written number with the given unit.
     let with_unit = |unit: &str| {
         let (_, factor) = DURATION_UNITS.into_iter().find(|(known, _)| *known == unit)?;
         let millis = u64::checked_mul(digits.parse().ok()?, factor)?;
         let texts = [format!("{digits}{unit}"), show_duration(Duration::from_millis(millis))];
         texts.into_iter().find(|text| read_duration(text).is_some_and(fits))
     };
+
     let examples = ["250ms", "5s", "1m30s"].into_iter();
     let examples: Vec<&str> = examples.filter(|it| read_duration(it).is_some_and(fits)).collect();
     let usage = match examples.split_last() {
@@ -85,6 +89,7 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
         _ => examples.concat(),
     };
     let usage = format!("write it such as {usage}");
+
     if unit.is_empty() && !digits.is_empty() {
         let readings = [("s", "seconds"), ("ms", "milliseconds")].into_iter();
         let readings: Vec<String> = readings
@@ -94,6 +99,7 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
             if readings.is_empty() { usage } else { format!("write {}", readings.join(" or ")) };
         return Flaw::new(format!("{} has no unit", quoted(text))).hint(hint);
     }
+
     match with_unit(unit) {
         Some(meant) => Flaw::new(format!("{} has a number of more than 5 digits", quoted(text)))
             .hint(format!("write {meant}")),
@@ -119,6 +125,7 @@ pub fn parse_size(text: &str) -> Result<u64, Flaw> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (amount, unit) = text.split_at(digits);
     let shift = SIZE_UNITS.into_iter().find(|(name, _)| *name == unit).map(|(_, shift)| shift);
+
     match (amount.parse::<u64>(), shift) {
         (Ok(amount), Some(shift)) => amount
             .checked_mul(1 << shift)
@@ -134,7 +141,7 @@ pub fn show_size(bytes: u64) -> String {
     format!("{}{unit}", bytes >> shift)
 }
 
-/// A share between nothing and all, in hundredths of a percent.
+/// A share from 0% to 100%, in hundredths of a percent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Percent(u32);
 
@@ -145,6 +152,7 @@ impl Percent {
             Flaw::new(format!("{} is not a percentage from 0% to 100%", quoted(text)))
                 .hint("write it such as 20%")
         };
+
         let number = text.strip_suffix('%').ok_or_else(wrong)?;
         let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
         let plain = |digits: &str, most: usize| {
@@ -153,6 +161,7 @@ impl Percent {
         if !plain(whole, 3) || !plain(part, 2) {
             return Err(wrong());
         }
+
         let whole: u32 = whole.parse().map_err(|_| wrong())?;
         let scale = if part.len() == 1 { 10 } else { 1 };
         let part: u32 = part.parse().map_err(|_| wrong())?;
@@ -160,13 +169,13 @@ impl Percent {
         if hundredths > 10_000 { Err(wrong()) } else { Ok(Percent(hundredths)) }
     }
 
-    /// From 0.0 to 1.0.
+    /// The share as a number from 0.0 to 1.0.
     pub(crate) fn ratio(self) -> f64 {
         f64::from(self.0) / 10_000.0
     }
 }
 
-/// A share from 0 to 1 as the nearest percentage that rules can have. Only 0 becomes `0%`.
+/// Formats a share from 0 to 1 as a percentage with at most two decimals. Only 0 becomes `0%`.
 pub fn show_share(share: f64) -> String {
     let least = if share > 0.0 { 1.0 } else { 0.0 };
     format!("{}%", (share * 10_000.0).round().clamp(least, 10_000.0) / 100.0)
@@ -193,6 +202,7 @@ fn size_flaw(text: &str, amount: &str, unit: &str) -> Flaw {
         "" | "b" => Some("B"),
         _ => None,
     };
+
     match wanted {
         Some(unit) if !amount.is_empty() => flaw.did_you_mean(&format!("{amount}{unit}")),
         _ => flaw.hint("write it such as 64KiB or 1GiB"),
@@ -201,7 +211,7 @@ fn size_flaw(text: &str, amount: &str, unit: &str) -> Flaw {
 
 /// The most hours that five digits can state.
 const MAX_HOURS: u64 = 99_999;
-// "ms" stands before "m", which it begins with.
+// "ms" must come before "m", because units are matched as prefixes.
 const DURATION_UNITS: [(&str, u64); 5] =
     [("ms", 1), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
 const SIZE_UNITS: [(&str, u32); 5] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0)];

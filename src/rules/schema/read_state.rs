@@ -1,8 +1,8 @@
-//! What the reader keeps from one rule of a document to the next: whether the rules are new, how
-//! much memory their path expressions take once compiled, and how much work hints have taken.
+//! The state that is shared while the rules of one document are validated: whether the rules are
+//! new, how much memory their compiled expressions take, and how much work hints have taken.
 //!
-//! Only counts; `routing::matching::expression` says what an expression takes. Once a limit is exceeded,
-//! nothing more is compiled: a document within every other limit could otherwise take hours.
+//! `routing::matching::expression` measures each expression. Once a limit is exceeded, nothing more
+//! is compiled, because a document within all other limits could otherwise take hours.
 
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ const TRIAL_BYTES_MAX: usize = 16 << 20;
 /// Whether the rule with this id is stored with exactly this data.
 pub type IsStored = Arc<dyn Fn(&RuleId, &Bytes) -> bool + Send + Sync>;
 
-/// Kept from one rule of a document to the next.
+/// The validation mode and the budgets that all rules of a document share.
 pub struct ReadState {
     pub(crate) is_stored: Option<IsStored>,
     /// The stored rules that would be refused if they were new, and why.
     pub tolerated: Vec<(RuleId, Problems)>,
-    /// The empty lists in the rules that were read, which their canonical data does not show.
+    /// The empty lists found so far. They are recorded here because the canonical data omits them.
     pub empty_lists: Vec<EmptyList>,
     is_new: bool,
     allows_hidden_passwords: bool,
@@ -36,7 +36,7 @@ pub struct ReadState {
 }
 
 impl ReadState {
-    /// For new rules.
+    /// Creates the state for new rules, to which all checks apply.
     pub fn of_new_rules() -> ReadState {
         ReadState {
             is_stored: None,
@@ -50,31 +50,32 @@ impl ReadState {
         }
     }
 
-    /// For the rules of a write. The checks that a later release has added do not refuse a rule that
-    /// equals the stored one, so that an upgrade blocks no deployment.
+    /// Creates the state for the rules of a write. A rule that equals the stored rule is exempt
+    /// from checks that later releases added, so that an upgrade blocks no deployment.
     pub fn of_write(is_stored: IsStored) -> ReadState {
         ReadState { is_stored: Some(is_stored), ..ReadState::of_new_rules() }
     }
 
-    /// For a rule that was accepted before, maybe by another release. It stays in force although
-    /// parts of it can never match, and may take twice the memory: estimates may differ a little.
+    /// Creates the state for rules that were accepted before, possibly by another release.
+    ///
+    /// Such a rule stays in force even if parts of it can never match. Its expressions may take
+    /// twice the memory, because estimates can differ a little.
     pub fn of_accepted_file() -> ReadState {
         ReadState { is_new: false, ..ReadState::of_new_rules() }
     }
 
-    /// The same for a rule as a node or an orchestrator has it or shows it. A reader gets `…` in place
-    /// of its password hashes.
+    /// Like `of_accepted_file`, for a rule that a node or an orchestrator stores or shows. It also
+    /// allows `…` in place of password hashes, which is what read-only clients receive.
     pub(crate) fn of_accepted_rule() -> ReadState {
         ReadState { allows_hidden_passwords: true, ..ReadState::of_accepted_file() }
     }
 
-    /// Whether `…` may stand in place of a password hash.
     pub(crate) fn allows_hidden_passwords(&self) -> bool {
         self.allows_hidden_passwords
     }
 
-    /// Runs `read` with a state of its own, for a changed copy of a rule that takes `size` bytes.
-    /// Returns nothing once the hints of this document have taken too much work.
+    /// Runs `read` with a fresh state, to check a hint on an edited rule of `size` bytes. Returns
+    /// `None` once the hints of this document have used up their budget.
     pub(crate) fn trial<T>(
         &mut self,
         size: usize,
@@ -84,15 +85,17 @@ impl ReadState {
         if self.trial_bytes > TRIAL_BYTES_MAX {
             return None;
         }
+
         let mut state = ReadState { is_new: self.is_new, ..ReadState::of_new_rules() };
         let read = read(&mut state);
-        // A byte of a compiled expression takes less time than a byte of a rule.
+
+        // Compiling costs less time per byte than reading a rule.
         self.trial_bytes += state.regex_bytes / 8;
         Some(read)
     }
 
-    /// Runs `read` for the last rule once more, as for one that was accepted before. Its expressions
-    /// count once.
+    /// Runs `read` to validate the last rule again, as if it had been accepted before. The rule's
+    /// expressions are not counted twice.
     pub(crate) fn again_as_accepted<T>(
         &mut self,
         read: impl FnOnce(&mut ReadState) -> Option<T>,
@@ -104,30 +107,32 @@ impl ReadState {
         read
     }
 
-    /// No further trial is run for this document.
+    /// Uses up the budget for hints, so that no further `trial` runs for this document.
     pub(crate) fn end_trials(&mut self) {
         self.trial_bytes = TRIAL_BYTES_MAX;
     }
 
-    /// What follows belongs to another rule.
+    /// Resets the per-rule budget for the next rule.
     pub(crate) fn begin_rule(&mut self) {
         self.regex_bytes_in_rule = 0;
     }
 
-    /// Whether the rule is new: then what can never match is a fault.
+    /// Whether the rule is new, so that conditions which can never match are refused.
     pub(crate) fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// Whether a limit is exceeded, which `take_regex` has reported.
+    /// Whether a memory limit for expressions is exceeded. `take_regex` has then already reported
+    /// it.
     pub(crate) fn is_exceeded(&self) -> bool {
         self.regex_bytes_in_rule > self.rule_limit() || self.regex_bytes > REGEX_LEDGER_BYTES
     }
 
-    /// Counts an expression of this many bytes.
+    /// Counts a compiled expression against the memory limits of the rule and of all rules.
     pub(crate) fn take_regex(&mut self, bytes: usize) -> Result<(), Flaw> {
         self.regex_bytes_in_rule += bytes;
         self.regex_bytes += bytes;
+
         let (whose, limit) = if self.regex_bytes_in_rule > self.rule_limit() {
             ("this rule", self.rule_limit())
         } else if self.regex_bytes > REGEX_LEDGER_BYTES {
@@ -135,6 +140,7 @@ impl ReadState {
         } else {
             return Ok(());
         };
+
         let detail = format!(
             "up to here, the expressions of {whose} take more than {} MiB once compiled",
             limit >> 20

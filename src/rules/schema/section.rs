@@ -1,8 +1,10 @@
-//! A mapping of a document: typed reading of its keys, every fault noted, never the first only.
+//! Typed access to the keys of a mapping in a document. All problems are recorded, not only the
+//! first.
 //!
-//! Which keys there are is said by the descriptor of the message that the mapping stands for. What is
-//! read is replaced by its normal form, so that equal rules become equal documents and equal bytes.
-//! Invariant: a reader that gives back nothing for a key that is there has noted why.
+//! The descriptor of the mapping's message defines the valid keys. Each value that is read is
+//! replaced by its normal form, so that equal rules become equal documents and equal bytes.
+//!
+//! Invariant: a method that returns nothing for a present key has recorded a problem.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,9 +17,9 @@ use crate::schema::descriptor::MessageType;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, did_you_mean, quoted};
 use crate::schema::tree::Tree;
 
-/// A value that has one text among those that mean the same.
+/// A value with a canonical spelling, its normal form.
 pub trait Normal {
-    /// That text; it reads back as the same value.
+    /// Returns the canonical spelling, which parses back to the same value.
     fn normal(&self) -> Cow<'_, str>;
 }
 
@@ -39,17 +41,17 @@ impl Normal for &'static str {
     }
 }
 
-/// A mapping whose keys have been looked over.
+/// A mapping of a document that has been checked for unknown and duplicate keys.
 pub(crate) struct Section<'a> {
     entries: &'a mut Vec<(String, Tree)>,
-    /// None where it stands for no message.
+    /// The mapping's message type, or `None` if it was opened with `open_beside`.
     message: Option<&'static MessageType>,
     /// JSON pointer to the mapping.
     pub(crate) at: String,
 }
 
 impl<'a> Section<'a> {
-    /// Takes a mapping with no other keys than the fields of this message, none of them twice.
+    /// Opens a mapping as this message, and reports unknown and duplicate keys.
     pub(crate) fn open(
         tree: &'a mut Tree,
         at: String,
@@ -61,7 +63,8 @@ impl<'a> Section<'a> {
         Some(Section { entries, message: Some(message), at })
     }
 
-    /// Takes a mapping with these keys; those of `beside` are allowed, too, and not suggested.
+    /// Opens a mapping that may have these `keys`. The keys in `beside` are allowed too, but hints
+    /// do not suggest them.
     pub(crate) fn open_beside(
         tree: &'a mut Tree,
         at: String,
@@ -74,12 +77,12 @@ impl<'a> Section<'a> {
         Some(Section { entries, message: None, at })
     }
 
-    /// The one key of these that is given.
+    /// Returns which of `keys` is present, and reports a problem unless it is exactly one.
     pub(crate) fn choice<'k>(&self, keys: &[&'k str], findings: &mut Findings) -> Option<&'k str> {
         findings.take(&self.at, self.chosen(keys))
     }
 
-    /// The same, with the flaw for the caller to note.
+    /// Like `choice`, but returns the flaw instead of reporting it.
     pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, Flaw> {
         let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
         let (code, detail) = match given[..] {
@@ -90,12 +93,13 @@ impl<'a> Section<'a> {
         Err(Flaw::new(detail).code(code))
     }
 
-    /// The one field that is given, of a message that has to have exactly one.
+    /// Returns which field of the message is present, and reports a problem unless it is exactly
+    /// one.
     pub(crate) fn only_field(&self, findings: &mut Findings) -> Option<&'static str> {
         self.choice(&self.message?.keys(), findings)
     }
 
-    /// Notes that at least one field is required, if there is none.
+    /// Reports a problem if none of the message's fields is present.
     pub(crate) fn require_any(&self, findings: &mut Findings) {
         let keys = self.message.map(MessageType::keys).unwrap_or_default();
         if !keys.iter().any(|key| self.has(key)) {
@@ -109,20 +113,19 @@ impl<'a> Section<'a> {
         pointer_to(&self.at, key)
     }
 
-    /// Whether the key is given.
     pub(crate) fn has(&self, key: &str) -> bool {
         self.tree(key).is_some()
     }
 
-    /// The fields of the message that are given, except these.
+    /// The names of the fields that are present, other than those in `except`.
     pub(crate) fn other_keys(&self, except: &[&str]) -> Vec<&'static str> {
         let mut keys = self.message.map(MessageType::keys).unwrap_or_default();
         keys.retain(|key| self.has(key) && !except.contains(key));
         keys
     }
 
-    /// Whether the list under the key is written without items. One whose items are all wrong is
-    /// not: they have their own problems.
+    /// Whether the key has an empty list. A list of only invalid items is not empty, because those
+    /// items are reported separately.
     pub(crate) fn has_empty_list(&self, key: &str) -> bool {
         matches!(self.tree(key), Some(Tree::List(items)) if items.is_empty())
     }
@@ -132,30 +135,29 @@ impl<'a> Section<'a> {
         self.has(key) && !self.has_empty_list(key)
     }
 
-    /// What stands under the key.
+    /// The raw value under the key.
     pub(crate) fn tree(&self, key: &str) -> Option<&Tree> {
         self.entries.iter().find(|(name, _)| name == key).map(|(_, tree)| tree)
     }
 
-    /// The same, to be read.
     pub(crate) fn tree_mut(&mut self, key: &str) -> Option<&mut Tree> {
         self.entries.iter_mut().find(|(name, _)| name == key).map(|(_, tree)| tree)
     }
 
-    /// Notes that the key is required, if it is not.
+    /// Reports a problem if the key is missing.
     pub(crate) fn require(&self, key: &str, findings: &mut Findings) {
         if !self.has(key) {
             findings.note(&self.pointer_to(key), ProblemCode::Missing, "is required");
         }
     }
 
-    /// The text under the key, as it stands.
+    /// The text under the key, without parsing or normalising it.
     pub(crate) fn text(&self, key: &str, findings: &mut Findings) -> Option<&str> {
         let tree = self.tree(key)?;
         text(tree, &|| self.pointer_to(key), findings)
     }
 
-    /// The text under the key, read as something.
+    /// Parses the text under the key, and replaces it with its normal form.
     pub(crate) fn read<T: Normal>(
         &mut self,
         key: &str,
@@ -169,7 +171,7 @@ impl<'a> Section<'a> {
         Some(value)
     }
 
-    /// The whole number under the key.
+    /// Reads the integer under the key, which must be within `range`.
     pub(crate) fn whole(
         &self,
         key: &str,
@@ -187,6 +189,7 @@ impl<'a> Section<'a> {
             findings.add(&self.pointer_to(key), flaw);
             return None;
         };
+
         let (least, most) = (*range.start(), *range.end());
         let read = number
             .as_u64()
@@ -209,14 +212,14 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// A key that says all by being there.
+    /// Reads a flag that must be `true` if it is present.
     pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
         let flag = self.flag(key, findings)?;
         let flaw = Flaw::new("can only be true").hint("leave the key out");
         findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(flaw))
     }
 
-    /// The items of the list under the key, each with its pointer; none where it is not given.
+    /// The items of the list under the key, each with its JSON pointer. A missing key has no items.
     pub(crate) fn list(
         &mut self,
         key: &str,
@@ -238,20 +241,22 @@ impl<'a> Section<'a> {
         findings: &mut Findings,
     ) -> Vec<Element<'_>> {
         let Some(message) = self.message_of(key) else { return Vec::new() };
+
         if let Some(Tree::List(items)) = self.tree(key)
             && items.len() > 1
             && items.iter().all(Tree::is_scalar)
         {
-            // One mistake, however long the list is.
+            // A list of scalars is reported as one mistake, however long it is.
             let detail = format!("expected mappings in the list, found {}", items[0].describe());
             findings.note(&self.pointer_to(key), ProblemCode::WrongType, detail);
             return Vec::new();
         }
+
         let items = self.list(key, most, findings).into_iter();
         items.map(|(at, tree)| Element { at, tree, message }).collect()
     }
 
-    /// The list of texts under the key, each read as something; repetitions are faults.
+    /// Parses each text in the list under the key, and reports duplicates.
     pub(crate) fn read_list<T: PartialEq + Normal>(
         &mut self,
         key: &str,
@@ -262,7 +267,7 @@ impl<'a> Section<'a> {
         read_items(self.list(key, most, findings), &parse, findings)
     }
 
-    /// The same where a whole number stands for the text that it is written as.
+    /// Like `read_list`, but also accepts integers as texts, such as `404` for `"404"`.
     pub(crate) fn read_words<T: PartialEq + Normal>(
         &mut self,
         key: &str,
@@ -279,11 +284,12 @@ impl<'a> Section<'a> {
                 }
             }
         }
+
         self.read_list(key, most, parse, findings)
     }
 
-    /// The list of lists of texts under the key, of which none is empty. An inner list may also be
-    /// written as the message that protobuf has for it.
+    /// Parses a list of non-empty lists of texts. An inner list may also be written as its protobuf
+    /// wrapper message.
     pub(crate) fn read_lists<T: PartialEq + Normal>(
         &mut self,
         key: &str,
@@ -294,6 +300,7 @@ impl<'a> Section<'a> {
     ) -> Vec<Vec<T>> {
         let Some(message) = self.message_of(key) else { return Vec::new() };
         let Some(field) = message.plain_list() else { return Vec::new() };
+
         if let Some(Tree::List(items)) = self.tree(key)
             && let Some(scalar) = items.iter().find(|item| item.is_scalar())
         {
@@ -307,6 +314,7 @@ impl<'a> Section<'a> {
                 .add(&self.pointer_to(key), flaw.hint(format!("write {key}: {}", meant.inline())));
             return Vec::new();
         }
+
         let mut lists = Vec::new();
         for (mut at, mut tree) in self.list(key, most_lists, findings) {
             if matches!(tree, Tree::Map(_)) {
@@ -318,15 +326,18 @@ impl<'a> Section<'a> {
                 let Some((_, inner)) = entry else { continue };
                 tree = inner;
             }
+
             if matches!(tree, Tree::List(items) if items.is_empty()) {
                 findings.add(&at, Flaw::new("this list is empty").hint("leave it out"));
             }
             lists.push(read_items(items_of(tree, &at, most_items, findings), &parse, findings));
         }
+
         lists
     }
 
-    /// The mapping of names to texts under the key, both read; `what` is what one of them is called.
+    /// Parses the names and values of the mapping under the key. `what` is the noun for an entry in
+    /// error messages.
     pub(crate) fn read_pairs(
         &mut self,
         key: &str,
@@ -339,6 +350,7 @@ impl<'a> Section<'a> {
         if !self.has(key) {
             return pairs;
         }
+
         let at = self.pointer_to(key);
         match self.tree_mut(key) {
             None => {}
@@ -348,6 +360,7 @@ impl<'a> Section<'a> {
                     let read = findings.take(&at, parse_name(name));
                     let value = parsed(tree, &|| at.clone(), parse_value, findings);
                     let (Some(read), Some(value)) = (read, value) else { continue };
+
                     (*name, *tree) = (read.clone(), Tree::text(&value));
                     if pairs.insert(read, value).is_some() {
                         let detail = format!("this {what} appears here twice");
@@ -358,10 +371,11 @@ impl<'a> Section<'a> {
             Some(Tree::Map(entries)) => findings.add(&at, too_many(entries.len(), most)),
             Some(other) => findings.add(&at, wrong_type("a mapping", other)),
         }
+
         pairs
     }
 
-    /// The mapping under the key, as the message that the field has.
+    /// Opens the mapping under the key as the field's message type.
     pub(crate) fn section(&mut self, key: &str, findings: &mut Findings) -> Option<Section<'_>> {
         if !self.has(key) {
             return None;
@@ -375,7 +389,7 @@ impl<'a> Section<'a> {
     }
 }
 
-/// A mapping in a list.
+/// An item of a list that can be opened as a `Section`.
 pub(crate) struct Element<'a> {
     at: String,
     tree: &'a mut Tree,
@@ -383,7 +397,6 @@ pub(crate) struct Element<'a> {
 }
 
 impl<'a> Element<'a> {
-    /// Opens it as the message that it stands for.
     pub(crate) fn open(self, findings: &mut Findings) -> Option<Section<'a>> {
         Section::open(self.tree, self.at, self.message, findings)
     }
@@ -392,9 +405,9 @@ impl<'a> Element<'a> {
 /// Reads a text into its normal form.
 pub(crate) type Parser = fn(&str) -> Result<String, Flaw>;
 
-/// JSON pointer (RFC 6901) to a key of the mapping at a pointer.
+/// Appends a key to a JSON pointer (RFC 6901).
 pub(crate) fn pointer_to(at: &str, key: &str) -> String {
-    // Called for every key of every rule: joining is cheaper than formatting.
+    // This runs for every key of every rule, and `concat` is cheaper than `format!`.
     if key.contains(['~', '/']) {
         [at, "/", &key.replace('~', "~0").replace('/', "~1")].concat()
     } else {
@@ -417,10 +430,11 @@ fn items_of<'t>(
         findings.add(at, too_many(items.len(), most));
         return Vec::new();
     }
+
     items.iter_mut().enumerate().map(|(index, item)| (format!("{at}/{index}"), item)).collect()
 }
 
-/// Texts, each read as something; repetitions are faults.
+/// Parses and normalises each item, and reports duplicates.
 fn read_items<T: PartialEq + Normal>(
     items: Vec<(String, &mut Tree)>,
     parse: &impl Fn(&str) -> Result<T, Flaw>,
@@ -442,7 +456,7 @@ fn read_items<T: PartialEq + Normal>(
     values
 }
 
-/// The entries of a mapping, if it is one; notes keys that there are not, and repeated ones.
+/// Returns the entries of a mapping, and reports unknown and duplicate keys.
 fn look_over<'a>(
     tree: &'a mut Tree,
     at: &str,
@@ -458,6 +472,7 @@ fn look_over<'a>(
         findings.add(at, too_many(entries.len(), SECTION_KEYS));
         return None;
     }
+
     for (index, (key, _)) in entries.iter().enumerate() {
         if !is_known(key) {
             let flaw = unknown_key(key, &keys());
@@ -466,6 +481,7 @@ fn look_over<'a>(
             findings.note(&pointer_to(at, key), ProblemCode::Duplicate, "this key appears twice");
         }
     }
+
     Some(entries)
 }
 
@@ -475,11 +491,12 @@ fn unknown_key(key: &str, keys: &[&str]) -> Flaw {
     if keys.is_empty() {
         return flaw.hint("this mapping has no keys: write {}");
     }
+
     let close = did_you_mean(key, keys).map(|hint| hint + " ").unwrap_or_default();
     flaw.hint(format!("{close}valid keys: {}", keys.join(", ")))
 }
 
-/// Puts the normal form of the value that was read in place of its text, where it is another one.
+/// Replaces `tree` with the normal form of its parsed `value`, if they differ.
 fn normalise(tree: &mut Tree, value: &impl Normal) {
     let normal = value.normal();
     if !matches!(tree, Tree::Text(written) if *written == normal) {
@@ -487,7 +504,7 @@ fn normalise(tree: &mut Tree, value: &impl Normal) {
     }
 }
 
-/// The text that stands here, read as something.
+/// Parses a text value, and reports a wrong type or the parser's flaw.
 fn parsed<T>(
     tree: &Tree,
     at: &dyn Fn() -> String,
@@ -496,20 +513,22 @@ fn parsed<T>(
 ) -> Option<T> {
     if let Tree::Number(_) | Tree::Flag(_) = tree {
         match parse(&tree.inline()) {
-            // In quotes it would be wrong, too: say at once what is missing, such as a unit.
+            // Quotes would not help, so report the real mistake, such as a missing unit.
             Err(flaw) => findings.add(&at(), flaw.code(ProblemCode::WrongType)),
             Ok(_) => _ = text(tree, at, findings),
         }
         return None;
     }
+
     parse(text(tree, at, findings)?).map_err(|flaw| findings.add(&at(), flaw)).ok()
 }
 
-/// The text that stands here.
+/// Returns the value as text, or reports its wrong type.
 fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) -> Option<&'t str> {
     if let Tree::Text(text) = tree {
         return Some(text);
     }
+
     let flaw = wrong_type("text", tree);
     findings.add(
         &at(),

@@ -1,7 +1,7 @@
-//! The small grammars of a rule: host names, paths, header names and values, labels.
+//! Parsers for the text values of a rule: host names, paths, header names and values, and labels.
 //!
-//! Each takes a text and gives its normal form or the flaw in it; none knows where the text
-//! stands. Invariant: a normal form reads back as itself.
+//! Each parser returns the normal form of its text or a `Flaw`, and does not know the text's
+//! location. Invariant: parsing a normal form returns it unchanged.
 
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -22,19 +22,20 @@ use crate::schema::variable;
 /// A host in a URL or a Host header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
-    /// Lower case, without trailing dot.
+    /// A DNS name in lower case, without a trailing dot.
     Name(String),
     V4(Ipv4Addr),
     V6(Ipv6Addr),
 }
 
 impl Host {
-    /// Takes a name, an IPv4 address, or an IPv6 address in brackets.
+    /// Parses a DNS name, an IPv4 address, or an IPv6 address in brackets.
     pub(crate) fn parse(text: &str) -> Result<Host, Flaw> {
         let wrong = |why: &str| Flaw::new(format!("{} is not a host: {why}", quoted(text)));
         if text.contains('/') {
             return Err(host_of_url(text, |host| Host::parse(host).is_ok()));
         }
+
         if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return inner
                 .parse()
@@ -44,29 +45,33 @@ impl Host {
         if text.matches(':').count() > 1 {
             return Err(wrong("write an IPv6 address in brackets"));
         }
+
         if !text.is_ascii() {
             return Err(wrong("only ASCII is allowed").hint("write the name in its xn-- form"));
         }
         if let Ok(address) = text.parse() {
             return Ok(Host::V4(address));
         }
+
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         if name.len() > HOST_BYTES {
             let flaw = Flaw::new(format!("a host name has at most {HOST_BYTES} bytes"));
             return Err(flaw.code(ProblemCode::TooLarge));
         }
         name.split('.').try_for_each(|label| label_of_name(label).map_err(wrong))?;
-        // What resolvers take for an address in disguise (0x7f.1, 2130706433) is no name.
+
+        // Resolvers treat names such as 0x7f.1 or 2130706433 as addresses, so these are refused.
         let last = name.rsplit('.').next().unwrap_or_default();
         let hexadecimal =
             last.strip_prefix("0x").is_some_and(|digits| is_all(digits, |b| b.is_ascii_hexdigit()));
         if hexadecimal || is_all(last, |b| b.is_ascii_digit()) {
             return Err(wrong("neither a name nor an IPv4 address"));
         }
+
         Ok(Host::Name(name))
     }
 
-    /// As it stands in a Host header: IPv6 in brackets.
+    /// Formats the host for a `Host` header, with brackets around an IPv6 address.
     pub(crate) fn in_authority(&self) -> String {
         match self {
             Host::Name(name) => name.clone(),
@@ -75,7 +80,7 @@ impl Host {
         }
     }
 
-    /// As it stands in a target address: IPv6 without brackets.
+    /// Formats the host for a target address, without brackets around an IPv6 address.
     pub(crate) fn plain(&self) -> String {
         match self {
             Host::V6(address) => address.to_string(),
@@ -84,11 +89,13 @@ impl Host {
     }
 }
 
-/// What is wrong with a URL, or a host with a path, where a host is wanted that `fits`.
+/// The flaw for a URL or a host with a path, where only a host is expected. Suggests the host part
+/// if it `fits`.
 fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     let host = split_port(authority).map_or(authority, |(host, _)| host);
+
     let flaw = Flaw::new(format!("{} is a URL, not a host", quoted(text)));
     match [authority, host].into_iter().find(|host| fits(host)) {
         Some(host) => flaw.did_you_mean(host),
@@ -102,6 +109,7 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
         let flaw = Flaw::new("\"*\" is not a host pattern");
         return Err(flaw.hint("leave hosts out to match any host"));
     }
+
     let suffix = text.strip_prefix("*.");
     let rest = suffix.unwrap_or(text);
     if text.contains('/') {
@@ -110,6 +118,7 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
     if rest.contains('*') {
         return Err(Flaw::new(format!("{}: a wildcard is a leading \"*.\"", quoted(text))));
     }
+
     if let Some((host, port)) = split_port(rest)
         && !port.is_empty()
         && is_all(port, |b| b.is_ascii_digit())
@@ -120,6 +129,7 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
         let is_one = host_pattern(&meant).is_ok();
         return Err(if is_one { flaw.did_you_mean(&meant) } else { flaw });
     }
+
     match (Host::parse(rest)?, suffix) {
         (Host::Name(name), Some(_)) => Ok(HostPattern::Suffix(name)),
         (_, Some(_)) => Err(Flaw::new(format!("{}: a wildcard needs a name", quoted(text)))),
@@ -148,7 +158,6 @@ impl Normal for PoolName {
     }
 }
 
-/// Reads the name of a pool.
 pub(crate) fn pool_name(text: &str) -> Result<PoolName, Flaw> {
     PoolName::parse(text).ok_or_else(|| {
         let flaw = Flaw::new(format!("{} is not the name of a pool", quoted(text)));
@@ -172,6 +181,7 @@ pub(crate) fn authority(text: &str) -> Result<String, Flaw> {
     if text.contains('/') {
         return Err(host_of_url(text, |host| authority(host).is_ok()));
     }
+
     let Some((host, port)) = split_port(text) else {
         return Ok(Host::parse(text)?.in_authority());
     };
@@ -203,8 +213,10 @@ pub(crate) fn path(text: &str) -> Result<String, Flaw> {
     if path.contains('\\') {
         return Err(wrong("contains a backslash, which requests may not"));
     }
+
     let path = matcher::normal(&path);
-    // As in Gateway API: what clients and proxies normalise away would match by accident.
+    // As in the Gateway API, segments that clients and proxies normalise away are refused, because
+    // they would match only by accident.
     let dots = |segment: &str| segment == "." || segment == "..";
     if path.contains("//") || path.split('/').any(dots) {
         return Err(wrong("contains an empty or a dot segment"));
@@ -212,10 +224,11 @@ pub(crate) fn path(text: &str) -> Result<String, Flaw> {
     if path.contains("%2F") {
         return Err(wrong("contains an encoded slash"));
     }
+
     Ok(path.into_owned())
 }
 
-/// Reads a path prefix; a trailing slash says nothing and is dropped.
+/// Reads a path prefix. A trailing slash makes no difference and is dropped.
 pub(crate) fn prefix(text: &str) -> Result<String, Flaw> {
     let path = path(text)?;
     match path.strip_suffix('/') {
@@ -229,13 +242,14 @@ pub fn target_path(text: &str) -> Result<String, Flaw> {
     path_like(text, |meant| target_path(meant).is_ok())
 }
 
-/// The same; proposes only what `fits`.
+/// Checks the syntax of a path with an optional query. Hints suggest only a path that `fits`.
 fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
     let wrong = |why: &str| Flaw::new(format!("{} {why}", quoted(text)));
     if text.len() > PATH_BYTES {
         let flaw = Flaw::new(format!("a path has at most {PATH_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
+
     if !text.starts_with('/') {
         let flaw = wrong("does not begin with \"/\"");
         let meant = format!("/{text}");
@@ -247,6 +261,7 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
             flaw.did_you_mean(&meant)
         });
     }
+
     if text.contains('#') {
         return Err(wrong("contains a \"#\""));
     }
@@ -254,11 +269,12 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
         let flaw = wrong("contains a space, a control or a non-ASCII character");
         return Err(flaw.hint("write it percent-encoded"));
     }
-    // The HTTP parser refuses such a path in a request, so that it could never match.
+    // The HTTP parser refuses such a path in a request, so it could never match.
     if PathAndQuery::try_from(text).is_err() {
         let flaw = wrong("contains a character that is not allowed in a path");
         return Err(flaw.hint("write it percent-encoded"));
     }
+
     Ok(text.to_owned())
 }
 
@@ -268,6 +284,7 @@ pub(crate) fn header_name(text: &str) -> Result<String, Flaw> {
         let flaw = Flaw::new(format!("a header name has at most {HEADER_NAME_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
+
     if is_token(text) {
         Ok(text.to_ascii_lowercase())
     } else {
@@ -275,7 +292,6 @@ pub(crate) fn header_name(text: &str) -> Result<String, Flaw> {
     }
 }
 
-/// Reads the name of a cookie.
 pub fn cookie_name(text: &str) -> Result<String, Flaw> {
     if is_token(text) && text.len() <= LABEL_BYTES {
         Ok(text.to_owned())
@@ -294,13 +310,14 @@ pub(crate) fn header_value(text: &str) -> Result<String, Flaw> {
             quoted(text)
         )));
     }
+
     if value.trim_matches([' ', '\t']).len() != value.len() {
         return Err(Flaw::new(format!("{} begins or ends with a space", quoted(text))));
     }
     Ok(value)
 }
 
-/// Reads a query parameter's name or value, as it stands in a request line.
+/// Reads a query parameter's name or value, encoded as in a request line.
 pub(crate) fn query_part(text: &str) -> Result<String, Flaw> {
     let value = bounded_value(text)?;
     if !value.bytes().all(|b| b.is_ascii_graphic() && b != b'&' && b != b'#') {
@@ -313,7 +330,6 @@ pub(crate) fn query_part(text: &str) -> Result<String, Flaw> {
     Ok(value)
 }
 
-/// Reads the scheme that a client uses.
 pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, Flaw> {
     let schemes = [ClientScheme::Http, ClientScheme::Https];
     schemes.into_iter().find(|it| text.eq_ignore_ascii_case(it.as_str())).ok_or_else(|| {
@@ -343,6 +359,7 @@ pub fn label(text: &str) -> Result<String, Flaw> {
         && edge(text.bytes().next())
         && edge(text.bytes().last())
         && text.bytes().all(inner);
+
     let wrong = || {
         let detail = format!("{} is not 1 to {LABEL_BYTES} of", quoted(text));
         Flaw::new(format!("{detail} letters, digits and, inside, any of \"-_./\""))
@@ -355,7 +372,7 @@ pub(crate) fn is_token(text: &str) -> bool {
     is_all(text, |b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(b))
 }
 
-/// Reads a value of no more than the bytes that one may have.
+/// Reads a value of at most `FIELD_VALUE_BYTES` bytes.
 pub(crate) fn bounded_value(text: &str) -> Result<String, Flaw> {
     if text.len() > FIELD_VALUE_BYTES {
         let flaw = Flaw::new(format!("a value has at most {FIELD_VALUE_BYTES} bytes"));

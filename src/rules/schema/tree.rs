@@ -1,8 +1,7 @@
 //! A parsed YAML or JSON document, before the schema is applied.
 //!
-//! Not `serde_json::Value`: a tree keeps the order of keys and every repeated key, so that the
-//! reader of a schema can report repetitions as problems. Invariant: never deeper than
-//! `DOCUMENT_DEPTH`.
+//! Unlike `serde_json::Value`, a tree keeps the order of keys and every duplicate key, so that
+//! validation can report duplicates. Invariant: a tree is never deeper than `DOCUMENT_DEPTH`.
 
 use std::fmt;
 
@@ -14,7 +13,7 @@ use tradewind_model::limits::DOCUMENT_DEPTH;
 
 use crate::schema::problems::quoted;
 
-/// The longest document that a message shows in full.
+/// The longest value that an error message shows in full.
 const INLINE_BYTES: usize = 160;
 
 /// A document or a part of one.
@@ -25,12 +24,12 @@ pub enum Tree {
     Number(Number),
     Text(String),
     List(Vec<Tree>),
-    /// As written: in order, repetitions included.
+    /// A mapping with its entries in the written order, including duplicate keys.
     Map(Vec<(String, Tree)>),
 }
 
 impl Tree {
-    /// What it is, for a sentence that begins with "expected … found".
+    /// Describes the value for an "expected …, found …" message.
     pub(crate) fn describe(&self) -> String {
         match self {
             Tree::Null => String::from("nothing"),
@@ -42,7 +41,6 @@ impl Tree {
         }
     }
 
-    /// A text of our own.
     pub(crate) fn text(text: &str) -> Tree {
         Tree::Text(text.to_owned())
     }
@@ -52,18 +50,17 @@ impl Tree {
         Tree::Map(vec![(key.to_owned(), value)])
     }
 
-    /// Whether it is a text, a number or a boolean.
     pub(crate) fn is_scalar(&self) -> bool {
         matches!(self, Tree::Flag(_) | Tree::Number(_) | Tree::Text(_))
     }
 
-    /// What stands under a key, if this is a mapping.
+    /// The value under a key, if this is a mapping.
     pub(crate) fn get(&self, key: &str) -> Option<&Tree> {
         let Tree::Map(entries) = self else { return None };
         entries.iter().find(|(name, _)| name == key).map(|(_, value)| value)
     }
 
-    /// What a JSON pointer leads to.
+    /// The value at a JSON pointer.
     pub(crate) fn at(&self, pointer: &str) -> Option<&Tree> {
         pointer_keys(pointer).try_fold(self, |tree, key| match tree {
             Tree::List(items) => items.get(key.parse::<usize>().ok()?),
@@ -71,7 +68,6 @@ impl Tree {
         })
     }
 
-    /// The same, to be changed.
     pub(crate) fn at_mut(&mut self, pointer: &str) -> Option<&mut Tree> {
         pointer_keys(pointer).try_fold(self, |tree, key| match tree {
             Tree::List(items) => items.get_mut(key.parse::<usize>().ok()?),
@@ -80,7 +76,7 @@ impl Tree {
         })
     }
 
-    /// About as many bytes as it takes in memory.
+    /// The approximate size of the tree in memory, in bytes.
     pub(crate) fn size(&self) -> usize {
         let inside = match self {
             Tree::Text(text) => text.len(),
@@ -91,8 +87,8 @@ impl Tree {
         size_of::<Tree>() + inside
     }
 
-    /// As YAML for one line of a message. Of a long one, `…` stands for the later items and the
-    /// innermost parts.
+    /// Formats the tree as one line of YAML for an error message. In a large tree, `…` replaces the
+    /// later items and the innermost parts.
     pub(crate) fn inline(&self) -> String {
         let shorter = (1..=6).rev().map(|depth| self.shortened(depth, 2));
         let mut forms = [self.shortened(usize::MAX, usize::MAX)].into_iter().chain(shorter);
@@ -104,6 +100,7 @@ impl Tree {
             let rest = (parts.len() > width).then(|| String::from("…"));
             parts.take(width).chain(rest).collect::<Vec<String>>().join(", ")
         };
+
         match self {
             Tree::Null => String::from("null"),
             Tree::Flag(flag) => flag.to_string(),
@@ -194,7 +191,7 @@ impl<'de> Deserialize<'de> for Tree {
     }
 }
 
-/// Reads a tree that may still be so many levels deep.
+/// Deserialises a `Tree` with at most this many levels of nesting.
 #[derive(Clone, Copy)]
 struct Levels(usize);
 

@@ -1,23 +1,24 @@
-//! Variables of other proxies in texts that are the same for every request here.
+//! Detects variables in texts that Tradewind would use literally. Such a text is valid, but hardly
+//! ever intended.
 //!
-//! Recognises those of nginx, Apache, Caddy, HAProxy, Envoy and Traefik, captured groups, and the values
-//! that a `template` knows. Such a text is valid, and hardly ever meant.
+//! The module recognises the variables of nginx, Apache, Caddy, HAProxy, Envoy and Traefik,
+//! captured groups, and the placeholders of Tradewind's own templates.
 
 /// A variable in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Variable<'t> {
-    /// As it is written: `$remote_addr`.
+    /// The variable as it is written, such as `$remote_addr`.
     pub(crate) written: &'t str,
-    /// The value of a `template` that means the same: `clientAddress`.
+    /// The equivalent template placeholder, such as `clientAddress`.
     pub(crate) same: Option<&'static str>,
 }
 
-/// What braces are in a text.
+/// The meaning of braces in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Braces {
-    /// Characters like any other: the text is fixed.
+    /// The text is fixed, so braces are ordinary characters.
     Text,
-    /// The places of values: the text is a template.
+    /// The text is a template, so braces mark placeholders.
     Values,
 }
 
@@ -26,18 +27,19 @@ pub(crate) fn find(text: &str) -> Option<Variable<'_>> {
     find_in(text, Braces::Text)
 }
 
-/// The first variable in a text; in a template, the first one that it does not fill in.
+/// Finds the first variable in a text. A template's own placeholders are skipped.
 pub(crate) fn find_in(text: &str, braces: Braces) -> Option<Variable<'_>> {
     next(text, braces).map(|(_, variable)| variable)
 }
 
-/// The template that means what the text does in another proxy; nothing if it has a variable that
-/// no template knows.
+/// Translates a text with another proxy's variables into a template. Returns `None` if a variable
+/// has no equivalent placeholder.
 pub(crate) fn translate(text: &str, braces: Braces) -> Option<String> {
     let fixed = |text: &str| match braces {
         Braces::Text => text.replace('{', "{{").replace('}', "}}"),
         Braces::Values => text.to_owned(),
     };
+
     let (mut template, mut rest) = (String::new(), text);
     while let Some((at, variable)) = next(rest, braces) {
         let value = in_template(name_of(variable.written))?;
@@ -47,11 +49,12 @@ pub(crate) fn translate(text: &str, braces: Braces) -> Option<String> {
     Some(template + &fixed(rest))
 }
 
-/// What stands between the braces of a `template` for the variable with this name.
+/// The template placeholder, without braces, that is equivalent to the variable with this name.
 pub(crate) fn in_template(name: &str) -> Option<String> {
     if let Some(value) = same_value(name) {
         return Some(value.to_owned());
     }
+
     let argument = |forms: &[(&str, &str)]| {
         let found = forms.iter().find_map(|(open, end)| name.strip_prefix(open)?.strip_suffix(end));
         found.filter(|argument| !argument.is_empty() && !argument.contains([':', '(', ')']))
@@ -66,7 +69,7 @@ fn name_of(written: &str) -> &str {
     written.trim_matches(['$', '%', '{', '}', '[', ']'])
 }
 
-/// The value without an argument that means the same as the variable with this name.
+/// The equivalent of a variable among the placeholders that take no argument, such as `host`.
 fn same_value(name: &str) -> Option<&'static str> {
     let has = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
     SAME.iter().find(|(names, _)| has(names)).map(|(_, value)| *value)
@@ -81,36 +84,40 @@ fn next(text: &str, braces: Braces) -> Option<(usize, Variable<'_>)> {
     })
 }
 
-/// How long the variable is with which the text begins, if it does.
+/// The length of the variable at the start of `text`, if there is one.
 fn length(text: &str) -> Option<usize> {
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_.-:()".contains(byte);
-    // The name, between these two.
+
+    // This closure measures a variable whose name is enclosed by `open` and `close`.
     let between = |open: &str, close: &str| {
         let rest = text.strip_prefix(open)?;
         let end = rest.find(close)?;
         let is_one = end > 0 && rest.as_bytes()[..end].iter().all(is_name);
         is_one.then_some(open.len() + end + close.len())
     };
+
     let plain = || {
         let rest = text.strip_prefix('$')?;
         let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
         let end = rest.bytes().take_while(is_word).count();
         (end > 0).then_some(1 + end)
     };
+
     let is_capital = |end: &usize| {
         let name = &text.as_bytes()[1..*end];
         name[0].is_ascii_uppercase() && !name.iter().any(u8::is_ascii_lowercase)
     };
+
     between("${", "}")
         .or_else(plain)
         .or_else(|| between("%[", "]"))
         .or_else(|| between("%{", "}"))
-        // Of Envoy; `%20` is a character.
+        // Envoy writes `%NAME%`, which must not be confused with an escape such as `%20`.
         .or_else(|| between("%", "%").filter(|end| *end > 5 && is_capital(end)))
         .or_else(|| between("{", "}"))
 }
 
-/// What stands before and after the name of a request header in a variable.
+/// The prefixes and suffixes around the header name in variables for request headers.
 const HEADER_FORMS: [(&str, &str); 5] = [
     ("header.", ""),
     ("http_", ""),
@@ -118,11 +125,11 @@ const HEADER_FORMS: [(&str, &str); 5] = [
     ("req.hdr(", ")"),
     ("REQ(", ")"),
 ];
-/// The same for a query parameter.
+/// The prefixes and suffixes around the parameter name in variables for query parameters.
 const PARAMETER_FORMS: [(&str, &str); 4] =
     [("query.", ""), ("arg_", ""), ("http.request.uri.query.", ""), ("url_param(", ")")];
 
-/// The variables that mean the same as a value of a `template`.
+/// Names of variables, with the equivalent template placeholder.
 const SAME: [(&[&str], &str); 6] = [
     (
         &[

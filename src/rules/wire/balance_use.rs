@@ -1,4 +1,4 @@
-//! Reads from the bytes of a rule what it says about choosing its targets, without compiling it.
+//! Reads load balancing settings from an encoded rule, without compiling the rule.
 
 use std::collections::BTreeSet;
 
@@ -14,21 +14,24 @@ use crate::schema::message::has_text;
 /// The sticky cookie of a rule.
 #[derive(Debug)]
 pub struct StickyUse {
-    /// Its name and its path. A browser keeps one cookie for each such pair and host.
+    /// The cookie's name and path. A browser keeps one cookie for each such pair and host.
     pub cookie: (String, String),
-    /// The targets and pools that it can name.
+    /// The targets and pools that the cookie can refer to.
     pub targets: BTreeSet<String>,
 }
 
-/// The sticky cookie of the newest version of a rule. It allocates nothing for most rules without one.
+/// Returns the sticky cookie of the newest version of a rule. For most rules without one, this
+/// allocates nothing.
 pub fn sticky_use(data: &Bytes) -> Option<StickyUse> {
     let data = newest(data);
     if !has_text(rule_data(), &data, &|name| name == "cookie") {
         return None;
     }
+
     let data = proto::RuleData::decode(data).ok()?;
     let proto::Sticky { cookie, path, .. } = data.balance?.sticky?;
     let path = if path.is_empty() { "/".to_owned() } else { path };
+
     let identity = |target: proto::Target| {
         let via = if target.via == "region" { &target.region } else { "" };
         format!("{} {via} {}", target.url, target.pool)

@@ -1,7 +1,7 @@
-//! The JSON form of `GET /v1/configuration`, read back one rule at a time.
+//! Parses the JSON of `GET /v1/configuration`, one rule at a time.
 //!
-//! The tree of a document takes many times the memory of its text. Here there is one of a single
-//! rule at a time, and only what the caller keeps of each rule stays.
+//! A `Tree` takes many times the memory of its text. This module therefore builds the tree of only
+//! one rule at a time, and retains only what the caller keeps of each rule.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,8 +17,8 @@ pub use crate::wire::counted::ReadError;
 use crate::wire::counted::{RULE_VALUES, count_json};
 use crate::wire::document::{ParsedRule, read_text, rules_under};
 
-/// Reads all rules of a JSON object: by their ids, or a lone one that has its id in it. `keep`
-/// says what stays of each.
+/// Reads a JSON object that maps ids to rules, or that is a single rule with an `id` key. `keep`
+/// reduces each rule to the part that the caller needs.
 pub fn read_rules<T>(
     text: &str,
     state: &mut ReadState,
@@ -28,10 +28,12 @@ pub fn read_rules<T>(
     if !text.trim_start().starts_with('{') {
         return Err(ReadError::NotAnObject);
     }
+
     let entries = serde_json::from_str::<Entries<'_>>(text).map_err(ReadError::Syntax)?.0;
     if entries.len() > COMMIT_RULES {
         return Err(too_large(format!("one write has at most {COMMIT_RULES} rules")));
     }
+
     if !is_by_id(&entries) {
         if values > 2 * RULE_VALUES {
             return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
@@ -39,21 +41,24 @@ pub fn read_rules<T>(
         let rules = read_text(text, state).map_err(ReadError::Rules)?;
         return Ok(rules.into_iter().map(keep).collect());
     }
+
     let (mut findings, mut ids, mut kept) = (Findings::default(), BTreeSet::new(), Vec::new());
     for (id, rule) in entries {
         match rules_under(&id, rule.get(), state) {
             Ok(rules) => kept.extend(rules.into_iter().map(&keep)),
             Err(problems) => findings.absorb(problems),
         }
+
         if let Some(id) = ids.replace(id) {
             let detail = format!("there is a rule {id} in this text already");
             findings.note(&pointer_to("", &id), ProblemCode::Duplicate, detail);
         }
     }
+
     findings.finish(Some(kept)).map_err(ReadError::Rules)
 }
 
-/// Reads one rule, as it stands under its id.
+/// Reads one rule in the form that `GET /v1/configuration` has under the rule's id.
 pub fn read_rule(
     id: &str,
     text: &str,
@@ -70,7 +75,7 @@ fn too_large(detail: String) -> ReadError {
     ReadError::Rules(Problems::whole(ProblemCode::TooLarge, detail))
 }
 
-/// Whether these are rules by id: mappings, of which one at least has data.
+/// Whether the entries map ids to rules: all values are objects, and at least one has `data`.
 fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
     let has_data = |rule: &RawValue| {
         serde_json::from_str::<Entries<'_>>(rule.get())
@@ -80,8 +85,8 @@ fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
         && entries.iter().any(|(_, rule)| has_data(rule))
 }
 
-/// The entries of a JSON object as they were written: in order, repetitions included. One more
-/// than may be written at once shows that there are too many; the rest is ignored.
+/// The unparsed entries of a JSON object, in order and including duplicates. At most `COMMIT_RULES
+/// + 1` entries are kept, which is enough to detect that there are too many.
 struct Entries<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
@@ -100,10 +105,12 @@ impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
                     let Some(entry) = map.next_entry()? else { return Ok(entries) };
                     entries.push(entry);
                 }
+
                 while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
                 Ok(entries)
             }
         }
+
         deserializer.deserialize_map(Object).map(Entries)
     }
 }

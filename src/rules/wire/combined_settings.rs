@@ -1,7 +1,8 @@
-//! What applies to the requests of a host: the settings of a rule together with those of its sites, each
-//! with the rule or site that has it.
+//! The effective settings for a host's requests: those of a rule combined with those of its sites,
+//! each with its source.
 //!
-//! This is for people. Nodes combine settings in `RulePolicy::within`, and a property test compares both.
+//! The result is only displayed. Nodes combine settings in `RulePolicy::within`, and a property
+//! test compares the two.
 
 use std::sync::Arc;
 
@@ -23,20 +24,20 @@ use crate::filters::applied::{Extent, applied_filters};
 pub struct Level {
     pub id: String,
     pub rule: Arc<Rule>,
-    /// The same as a document.
+    /// The rule's data as a JSON document.
     pub data: Value,
     pub extent: Extent,
 }
 
 impl Level {
-    /// Of a stored rule; none where this release cannot read it.
+    /// Decodes a stored rule. Returns `None` if this release cannot read it.
     pub fn with_secrets(id: &str, data: &[u8]) -> Option<Level> {
         let rule = Arc::new(decode_rule_data(data).ok()?);
         let data = rule_data_to_json(data).ok()?;
         Some(Level { id: id.to_owned(), rule, data, extent: Extent::Whole })
     }
 
-    /// The same without its passwords.
+    /// Decodes a stored rule, and hides the password hashes in `data`.
     pub fn of(id: &RuleId, data: &[u8]) -> Option<Level> {
         let mut level = Level::with_secrets(id.as_str(), data)?;
         hide_json(&mut level.data);
@@ -56,15 +57,16 @@ pub struct Setting {
     pub from: String,
 }
 
-/// The settings of these levels together, the most specific first.
+/// Returns the effective settings of these levels, which are ordered most specific first.
 pub fn combined(levels: &[Level]) -> Vec<Setting> {
     let mut settings = Vec::new();
     let mut with_fields: Vec<&Level> =
         levels.iter().filter(|it| it.extent != Extent::Protection).collect();
-    // The timeouts, retries and limits of a site are meant for requests.
+    // A site's timeouts, retries and limits are for requests, so passthrough ignores them.
     if levels.first().is_some_and(|level| Passthrough::of(&level.rule).is_some()) {
         with_fields.truncate(1);
     }
+
     for field in rule_fields().filter(|field| field.inheritance != Inheritance::Never) {
         let pointer = format!("/{}", field.path.replace('.', "/"));
         for level in &with_fields {
@@ -75,6 +77,7 @@ pub fn combined(levels: &[Level]) -> Vec<Setting> {
             }
         }
     }
+
     let rules: Vec<(&Rule, Extent)> = levels.iter().map(|it| (&*it.rule, it.extent)).collect();
     let mut applied: Vec<_> = applied_filters(&rules).collect();
     applied.sort_by_key(|one| one.kind.order());
@@ -85,6 +88,7 @@ pub fn combined(levels: &[Level]) -> Vec<Setting> {
             settings.push(setting("filters", entry, level));
         }
     }
+
     settings
 }
 
@@ -92,16 +96,19 @@ fn setting(name: &str, value: Value, level: &Level) -> Setting {
     Setting { name: name.to_owned(), value, from: level.id.clone() }
 }
 
-/// Removes the edits of these headers from the settings of a filter. Returns false if it had no others.
+/// Removes the edits of these headers from a filter's settings. Returns `false` if that removed all
+/// of its settings.
 fn remove_edits(edits: &mut Value, names: &[&str]) -> bool {
     let is_named = |it: &Value| {
         let name = it.as_str().or_else(|| it["name"].as_str());
         name.is_some_and(|name| names.contains(&name))
     };
+
     let Some(lists) = edits.as_object_mut().filter(|it| !it.is_empty()) else { return true };
     for list in lists.values_mut().filter_map(Value::as_array_mut) {
         list.retain(|it| !is_named(it));
     }
+
     lists.retain(|_, list| list.as_array().is_none_or(|list| !list.is_empty()));
     !lists.is_empty()
 }

@@ -1,8 +1,9 @@
-//! Counts what a document unfolds into before anything is built from it.
+//! Measures how large a document would become in memory, before it is parsed.
 //!
-//! Two bytes can stand for a value that takes more than a hundred in memory, so a limit on the
-//! length alone bounds nothing. Reads the whole text once, allocates next to nothing, and knows no
-//! schema. Invariant: a document that passes here takes no more memory than its limits allow.
+//! Two bytes of input can become more than a hundred in memory, so limiting the length is not
+//! enough. JSON is counted in one pass, without a schema and almost without allocating.
+//!
+//! Invariant: a document that passes these checks takes no more memory than its limits allow.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,32 +15,33 @@ use tradewind_proto::v1 as proto;
 use crate::schema::descriptor::{Content, Field, Kind, MESSAGES, MessageType};
 use crate::schema::problems::{ProblemCode, Problems};
 
-/// Values in one rule: one of 1 MiB, the most that is stored, has fewer.
+/// The most values in one rule. A rule of 1 MiB, the largest that is stored, has fewer.
 pub(crate) const RULE_VALUES: usize = 500_000;
 
-/// Bytes that the messages of one request may take once decoded: 200,000 rules of the usual size.
+/// The most memory that one decoded request may take: enough for 200,000 rules of the usual size.
 pub(crate) const DECODED_BYTES: usize = 512 << 20;
 
-/// Why there are no rules in a JSON text.
+/// Why rules could not be read from a JSON text.
 #[derive(Debug)]
 pub enum ReadError {
-    /// It is not JSON, or nested too deeply.
+    /// The text is not JSON, or is nested too deeply.
     Syntax(serde_json::Error),
-    /// It is JSON, and not an object.
+    /// The text is JSON, but not an object.
     NotAnObject,
-    /// Everything that is wrong with its rules, or that they have more values than allowed.
+    /// The rules are invalid, or have too many values.
     Rules(Problems),
 }
 
 /// The number of values in a JSON text.
 ///
 /// # Errors
-/// Where there are more than `DOCUMENT_NODES`, or more than `RULE_VALUES` in one element of the
-/// outermost list or mapping, which is where rules stand.
+/// Fails if the text has more than `DOCUMENT_NODES` values, or if one top-level element (a rule)
+/// has more than `RULE_VALUES`.
 pub(crate) fn count_json(text: &str) -> Result<usize, ReadError> {
     let count = Count { all: Cell::new(0), element: Cell::new(0), exceeded: Cell::new(None) };
     let mut reader = serde_json::Deserializer::from_str(text);
     let read = Level { count: &count, below: DOCUMENT_DEPTH }.deserialize(&mut reader);
+
     match (count.exceeded.get(), read.and_then(|()| reader.end())) {
         (Some(detail), Err(error)) => {
             let detail = format!("{detail}, counted up to line {}", error.line());
@@ -62,6 +64,7 @@ fn check_request_within(limit: usize, request: &str, bytes: &[u8]) -> Result<(),
     if take_decoded(message, bytes, DOCUMENT_DEPTH, &mut left).is_some() {
         return Ok(());
     }
+
     let detail = format!(
         "the request has too many rules, targets or conditions: decoded it takes more than \
          {} MiB; send it in parts",
@@ -70,10 +73,10 @@ fn check_request_within(limit: usize, request: &str, bytes: &[u8]) -> Result<(),
     Err(Problems::whole(ProblemCode::TooLarge, detail))
 }
 
-/// Values seen so far.
+/// The number of JSON values seen so far.
 struct Count {
     all: Cell<usize>,
-    /// Those in the current element of the outermost list or mapping.
+    /// The number of values in the current top-level element.
     element: Cell<usize>,
     exceeded: Cell<Option<&'static str>>,
 }
@@ -83,6 +86,7 @@ impl Count {
         let (all, element) = (self.all.get() + 1, self.element.get() + 1);
         self.all.set(all);
         self.element.set(element);
+
         let exceeded = match () {
             () if all > DOCUMENT_NODES => "a document has at most 8000000 values",
             () if element > RULE_VALUES => "a rule has at most 500000 values",
@@ -93,7 +97,7 @@ impl Count {
     }
 }
 
-/// Reads values that may still be nested so many levels below.
+/// A visitor that counts values, and allows `below` more levels of nesting.
 #[derive(Clone, Copy)]
 struct Level<'c> {
     count: &'c Count,
@@ -101,7 +105,7 @@ struct Level<'c> {
 }
 
 impl<'c> Level<'c> {
-    /// The level of what stands in a list or mapping at this one.
+    /// Returns the visitor for the contents of a list or mapping, one level deeper.
     fn inside<E: Error>(self) -> Result<Level<'c>, E> {
         let below = self.below.checked_sub(1).ok_or_else(|| {
             E::custom(format_args!("nested more than {DOCUMENT_DEPTH} levels deep"))
@@ -125,7 +129,7 @@ impl<'de> DeserializeSeed<'de> for Level<'_> {
     }
 }
 
-/// What has no parts counts as one value, and has been counted.
+/// Generates visitor methods that do nothing, because `deserialize` has already counted the scalar.
 macro_rules! scalars {
     ($($visit:ident: $value:ty),*) => {$(
         fn $visit<E: Error>(self, _: $value) -> Result<(), E> {
@@ -167,16 +171,17 @@ impl<'de> Visitor<'de> for Level<'_> {
     }
 }
 
-/// Takes what a message's lists and maps occupy from what is left; none where it is not enough.
-/// Everything else is part of the message that holds it.
+/// Subtracts the decoded size of a message's lists and maps from `left`, and returns `None` if it
+/// runs out. Other fields are included in the size of their message.
 fn take_decoded(
     message: &MessageType,
     bytes: &[u8],
     levels: usize,
     left: &mut usize,
 ) -> Option<()> {
-    // Deeper than any rule: decoding refuses it.
+    // Decoding refuses a message that is nested this deeply.
     let Some(levels) = levels.checked_sub(1) else { return Some(()) };
+
     for (field, content) in message.fields(bytes) {
         let Ok(field) = field else { continue };
         if field.repeated {
@@ -189,12 +194,13 @@ fn take_decoded(
     Some(())
 }
 
-/// What one element of a list or map occupies, apart from the content of texts.
+/// The memory that one element of a list or map takes, without the contents of its strings.
 fn element_bytes(field: &Field) -> usize {
     let Kind::Message(inner) = &field.kind else {
-        // A text, or the two of an entry in a hash map that may be half empty.
+        // A map entry has two strings, and its hash map may be half empty.
         return if matches!(field.kind, Kind::Map(_)) { 128 } else { size_of::<String>() };
     };
+
     match MESSAGES.at(*inner).name.as_str() {
         "Target" => size_of::<proto::Target>(),
         "Alternative" => size_of::<proto::Alternative>(),

@@ -1,8 +1,11 @@
-//! Rules from YAML, JSON and protobuf to typed rules with canonical bytes, and back.
+//! Converts rules from YAML, JSON and protobuf to typed rules with canonical bytes, and back.
 //!
-//! All forms go through one reader (`rule_schema`), so that they agree. Invariants: `data` is
-//! canonical (equal rules have equal bytes, whichever form they came in), and `decode_rule_data`
-//! of it gives `rule` again. No input makes this code panic.
+//! All formats go through the same validation (`wire::schema`), so that they agree.
+//!
+//! Invariants:
+//! - `ParsedRule::data` is canonical: equal rules have equal bytes, whatever their input format.
+//! - `decode_rule_data` of these bytes returns `ParsedRule::rule` again.
+//! - No input makes this code panic.
 
 use std::collections::BTreeMap;
 
@@ -33,28 +36,26 @@ use crate::wire::unknown_fields::refuse_later_fields;
 /// A valid rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ParsedRule {
-    /// Its id.
     pub id: RuleId,
-    /// What it decides.
     pub rule: Rule,
     /// The canonical encoding of `proto::RuleData`.
     pub data: Bytes,
-    /// Where the configuration form named one.
+    /// The rule's version, if the input states one, as `GET /v1/configuration` does.
     pub version: Option<Version>,
 }
 
-/// Reads every rule of a text: one document, several, a list, or what `GET /v1/configuration` and
-/// the commands that show rules print.
+/// Reads all rules of a text. The text may be one or more documents, a list, or the output of `GET
+/// /v1/configuration` or of a command that shows rules.
 pub fn rules_from_yaml_or_json(text: &str) -> Result<Vec<ParsedRule>, Problems> {
     read_text(text, &mut ReadState::of_new_rules())
 }
 
-/// The same with a given state.
+/// Like `rules_from_yaml_or_json`, with the caller's `ReadState`.
 pub(crate) fn read_text(text: &str, state: &mut ReadState) -> Result<Vec<ParsedRule>, Problems> {
     read_entries(entries_of(&mut parse_text(text)?), state)
 }
 
-/// Reads every rule of a file's text, which may include other files beside it.
+/// Reads all rules of a file, and loads the files that they include through `files`.
 pub fn read_file(
     text: &str,
     files: FileReader<'_>,
@@ -62,6 +63,7 @@ pub fn read_file(
 ) -> Result<Vec<ParsedRule>, Problems> {
     let mut documents = parse_text(text)?;
     let mut entries = entries_of(&mut documents);
+
     let mut findings = Findings::default();
     for Entry { at, tree, .. } in &mut entries {
         let Tree::Map(keys) = &mut **tree else { continue };
@@ -70,10 +72,11 @@ pub fn read_file(
         }
     }
     findings.finish(Some(()))?;
+
     read_entries(entries, state)
 }
 
-/// Reads what stands under this id in what `GET /v1/configuration` answers.
+/// Reads one rule in the form that `GET /v1/configuration` has under the rule's id.
 pub(crate) fn rules_under(
     id: &str,
     text: &str,
@@ -90,6 +93,7 @@ fn read_entries(
     let mut findings = Findings::default();
     let mut rules = Vec::new();
     let mut pointers = BTreeMap::new();
+
     for mut entry in entries {
         let at = entry.id_pointer();
         let mut found = Findings::default();
@@ -98,6 +102,7 @@ fn read_entries(
             let is_listed = findings.count() < PROBLEMS;
             findings.absorb(if is_listed { explained(&entry, problems, state) } else { problems });
         }
+
         let Some(parsed) = parsed else { continue };
         if pointers.insert(parsed.id.clone(), at.clone()).is_some() {
             let detail = format!("there is a rule {} in this text already", parsed.id);
@@ -105,23 +110,27 @@ fn read_entries(
         }
         rules.push(parsed);
     }
+
     let claims: Vec<_> = rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)).collect();
     for conflict in PortConflict::among(claims.iter()) {
         let detail = format!("{conflict}; {}", PortConflict::REMEDY);
         findings.note(&pointers[&conflict.other], ProblemCode::Conflict, detail);
     }
+
     findings.finish(Some(rules))
 }
 
-/// The problems of a rule with hints, and without those that only follow from others.
+/// Adds hints to a rule's problems, and drops the problems that only follow from others.
 fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Problems {
-    // What exceeds a limit may take long to read, and a list that is cut off cannot be compared.
+    // An oversized rule may be slow to read again, and a truncated list of problems cannot be
+    // compared.
     let is_excessive = |problems: &Problems| {
         problems.more() > 0 || problems.list().iter().any(|it| it.code == ProblemCode::TooLarge)
     };
     if is_excessive(&problems) || state.is_exceeded() || entry.tree.size() > RULE_BYTES {
         return problems;
     }
+
     let mut read = |mut tree: Tree| {
         let found = state.trial(tree.size(), |state| {
             let mut findings = Findings::default();
@@ -129,17 +138,19 @@ fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Pr
             read_entry(&mut entry, state, &mut findings);
             findings.finish(Some(())).err()
         })?;
+
         if found.as_ref().is_some_and(is_excessive) {
             state.end_trials();
         }
         Some(found.map_or(Vec::new(), |problems| problems.list().to_vec()))
     };
+
     let (tree, message) = (entry.tree.clone(), descriptor::rule());
     hints::Document { tree, at: &entry.at, message, read: &mut read }.explain(problems)
 }
 
-/// Reads the `data` of a rule that was accepted before, from what a node or an orchestrator shows;
-/// pointers begin with `/data`.
+/// Reads the `data` of an already accepted rule, as a node or an orchestrator shows it. The
+/// pointers of problems begin with `/data`.
 pub fn rule_data_from_json(id: &str, data: &Value) -> Result<ParsedRule, Problems> {
     read_rule(id, Tree::from(data), &mut ReadState::of_accepted_rule())
 }
@@ -149,12 +160,13 @@ pub fn accepted_rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problem
     next_rule_from_proto(rule, &mut ReadState::of_accepted_rule())
 }
 
-/// Reads a new rule from its message; pointers are those of the JSON form.
+/// Reads a new rule from its protobuf message. The pointers of problems refer to the JSON form.
 pub fn rule_from_proto(rule: proto::Rule) -> Result<ParsedRule, Problems> {
     next_rule_from_proto(rule, &mut ReadState::of_new_rules())
 }
 
-/// Reads one of several rules that arrive together and share the memory for expressions.
+/// Reads one rule of a batch. All rules of the batch share the memory limit for expressions in
+/// `state`.
 pub fn next_rule_from_proto(
     rule: proto::Rule,
     state: &mut ReadState,
@@ -165,21 +177,25 @@ pub fn next_rule_from_proto(
         findings.note("/data", ProblemCode::Missing, "is required");
         return findings.finish(None);
     };
+
     read_rule(&rule.id, data_tree(&data.encode_to_vec())?, state)
 }
 
-/// Reads the bytes of a rule as the ledger holds them. What this release does not do is a problem,
-/// fields of later releases included. Of a rule in a rollout it is the old version.
+/// Decodes and validates a rule from the ledger. For a rule in a rollout, returns the old version.
+///
+/// Anything that this release does not support is a problem, including fields of later releases.
 pub fn decode_rule_data(bytes: &[u8]) -> Result<Rule, Problems> {
     let mut tree = stored_tree(bytes)?;
     let mut findings = Findings::default();
     refuse_later_fields(&shown(bytes), &mut findings);
+
     let mut state = ReadState::of_accepted_rule();
     let read = read_data(&mut tree, String::from("/data"), &mut state, &mut findings);
     findings.finish(read)
 }
 
-/// The hosts of a rule as the ledger holds it; in a rollout those of both versions. Reads nothing else.
+/// The hosts of a rule from the ledger, including both versions during a rollout. The rest of the
+/// rule is not validated.
 pub fn hosts_of(bytes: &Bytes) -> Vec<HostPattern> {
     let next = rollout_proto::decode(bytes).ok().flatten().map(|staged| staged.rollout.next);
     let versions = [Some(bytes), next.as_ref()].into_iter().flatten();
@@ -188,7 +204,8 @@ pub fn hosts_of(bytes: &Bytes) -> Vec<HostPattern> {
     hosts.filter_map(|host| text::host_pattern(&host).ok()).collect()
 }
 
-/// Whether reading these bytes compiles expressions: milliseconds for each, however short it is.
+/// Whether an encoded rule has regular expressions. Reading the rule compiles them, which takes
+/// milliseconds even for a short one.
 pub fn has_expressions(bytes: &Bytes) -> bool {
     let next = rollout_proto::decode(bytes).ok().flatten().map(|staged| staged.rollout.next);
     [Some(bytes), next.as_ref()]
@@ -197,20 +214,21 @@ pub fn has_expressions(bytes: &Bytes) -> bool {
         .any(|bytes| message::has_text(rule_data(), bytes, &|field| EXPRESSIONS.contains(&field)))
 }
 
-/// The hosts that a rule puts in maintenance, `*` for all; none where it does something else.
+/// The hosts of a maintenance rule, with `*` for all hosts. Returns `None` for other rules.
 pub fn maintenance_hosts(bytes: &[u8]) -> Option<Vec<String>> {
-    // Most rules are recognised by their outermost fields, without decoding.
+    // The top-level fields rule out most rules without decoding them.
     let bytes = &*shown(bytes);
     let fields = rule_data().fields(bytes);
     let mut names = fields.filter_map(|(field, _)| Some(field.ok()?.name.as_str()));
     if !names.any(|name| name == "maintenance") {
         return None;
     }
+
     let hosts = decode(bytes).ok()?.r#match.unwrap_or_default().hosts;
     Some(if hosts.is_empty() { vec!["*".to_owned()] } else { hosts })
 }
 
-/// Whether these bytes may be a rule for a host; cheap, and never wrong where it says no.
+/// Whether an encoded rule may match this host. The check is cheap and has no false negatives.
 pub fn may_be_for_host(bytes: &[u8], host: &str) -> bool {
     let Ok(data) = decode(bytes) else { return false };
     let hosts = data.r#match.map(|matching| matching.hosts).unwrap_or_default();
@@ -222,17 +240,17 @@ pub fn may_be_for_host(bytes: &[u8], host: &str) -> bool {
         })
 }
 
-/// The bytes of a rule in the JSON form: only what was given.
+/// Converts an encoded rule to JSON, without adding defaults.
 pub fn rule_data_to_json(bytes: &[u8]) -> Result<Value, Problems> {
     Ok(Value::from(stored_tree(bytes)?))
 }
 
-/// The bytes of a rule as a message.
+/// Decodes the bytes of a rule into its protobuf message.
 pub fn rule_to_proto(id: &RuleId, bytes: &[u8]) -> Result<proto::Rule, Problems> {
     Ok(proto::Rule { id: id.to_string(), data: Some(decode(bytes)?) })
 }
 
-/// The bytes of a rule as a YAML document that can be applied again.
+/// Converts an encoded rule to a YAML document that can be applied again.
 pub fn rule_to_yaml(id: &RuleId, bytes: &[u8]) -> Result<String, Problems> {
     let document = Tree::Map(vec![
         (String::from("id"), Tree::text(id.as_str())),
@@ -243,10 +261,10 @@ pub fn rule_to_yaml(id: &RuleId, bytes: &[u8]) -> Result<String, Problems> {
     })
 }
 
-/// A rule in a text, and where it stands.
+/// An unvalidated rule in a text, with its JSON pointer.
 struct Entry<'a> {
     at: String,
-    /// The key it stands under in the configuration form.
+    /// The rule's key, if the document maps ids to rules.
     id: Option<&'a str>,
     tree: &'a mut Tree,
 }
@@ -261,11 +279,13 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The rules of the documents; a lone rule stands at the root, others below their index.
+/// Splits documents into rules. A single rule gets the root as its pointer, and other rules get
+/// their index or key.
 fn entries_of(documents: &mut [Tree]) -> Vec<Entry<'_>> {
     let mut entries = Vec::new();
     let mut index = 0;
     let is_lone = documents.len() == 1;
+
     for document in documents {
         let by_id = matches!(document, Tree::Map(rules) if is_configuration(rules));
         match document {
@@ -286,6 +306,7 @@ fn entries_of(documents: &mut [Tree]) -> Vec<Entry<'_>> {
             _ => {}
         }
     }
+
     entries
 }
 
@@ -293,7 +314,7 @@ fn entries_of(documents: &mut [Tree]) -> Vec<Entry<'_>> {
 fn is_configuration(entries: &[(String, Tree)]) -> bool {
     let has_data =
         |tree: &Tree| matches!(tree, Tree::Map(keys) if keys.iter().any(|(key, _)| key == "data"));
-    // A lone rule has an id, which is a text; the data of one holds nothing of that name.
+    // A single rule fails both tests: its `id` is a text, and its `data` has no key `data`.
     entries.iter().all(|(_, tree)| matches!(tree, Tree::Map(_)))
         && entries.iter().any(|(_, tree)| has_data(tree))
 }
@@ -311,9 +332,10 @@ fn read_entry(
     let at = entry.at.clone();
     let mut section = Section::open_beside(entry.tree, at, keys, &SHOWN_BESIDE, findings)?;
     if section.has("overlay") && !section.has("data") {
-        // A node shows its temporary rules, too; they are not to be written elsewhere.
+        // A node also shows its temporary rules, which must not be written elsewhere.
         return None;
     }
+
     let id = match entry.id {
         Some(id) => findings.take(&section.at, read_id(id)),
         None => {
@@ -324,6 +346,7 @@ fn read_entry(
     let version = section
         .tree("version")
         .and_then(|tree| findings.take(&section.pointer_to("version"), read_version(tree)));
+
     section.require("data", findings);
     let at = section.pointer_to("data");
     let data = section.tree_mut("data")?;
@@ -339,8 +362,8 @@ fn read_rule(id: &str, mut data: Tree, state: &mut ReadState) -> Result<ParsedRu
     findings.finish(parsed)
 }
 
-/// Reads the data of a rule whose id was read before. If the rule equals the stored one, the problems
-/// that only new rules have are tolerated.
+/// Reads the data of a rule whose id was already parsed. A rule that equals the stored rule is
+/// exempt from the checks for new rules.
 fn read_parts(
     id: Option<RuleId>,
     data: &mut Tree,
@@ -351,14 +374,18 @@ fn read_parts(
     let Some(is_stored) = state.is_stored.clone() else {
         return parse_parts(id, data, at, state, findings);
     };
+
     let mut found = Findings::default();
     let parsed = parse_parts(id.clone(), data, at.clone(), state, &mut found);
     let Err(problems) = found.finish(Some(())) else { return parsed };
+
+    // The rule is invalid as a new rule, but may already be stored with the same data.
     let unchanged = state.again_as_accepted(|state| {
         let mut found = Findings::default();
         let parsed = parse_parts(id, data, at, state, &mut found);
         found.finish(parsed).ok().filter(|rule| is_stored(&rule.id, &rule.data))
     });
+
     match &unchanged {
         Some(rule) => state.tolerated.push((rule.id.clone(), problems)),
         None => findings.absorb(problems),
@@ -379,6 +406,7 @@ fn parse_parts(
         let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", data.len());
         findings.note(&at, ProblemCode::TooLarge, detail);
     }
+
     let id = id?;
     check_drain_id(&id, &rule.action, &at, findings);
     Some(ParsedRule { id, rule, data, version: None })
@@ -405,7 +433,7 @@ fn read_version(tree: &Tree) -> Result<Version, Flaw> {
         .ok_or_else(|| Flaw::new(format!("{} is not a version: 1, 2, 3 …", tree.describe())))
 }
 
-/// What is stored of a rule as a document.
+/// Decodes the stored bytes of a rule into a document.
 fn stored_tree(bytes: &[u8]) -> Result<Tree, Problems> {
     if bytes.len() > RULE_BYTES {
         let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", bytes.len());
@@ -414,7 +442,6 @@ fn stored_tree(bytes: &[u8]) -> Result<Tree, Problems> {
     data_tree(&shown(bytes))
 }
 
-/// An encoded `RuleData` as a document.
 fn data_tree(bytes: &[u8]) -> Result<Tree, Problems> {
     message::decode(rule_data(), bytes).map_err(no_rule)
 }
@@ -428,10 +455,10 @@ fn no_rule(error: impl std::fmt::Display) -> Problems {
     Problems::whole(ProblemCode::Syntax, format!("no rule in these bytes: {error}"))
 }
 
-/// The fields that are compiled.
+/// The fields that hold regular expressions.
 const EXPRESSIONS: [&str; 2] = ["regex", "hostRegex"];
 
-/// What commands and nodes print beside a rule: how it came about, not what it is.
+/// The metadata keys that commands and nodes print beside a rule's data.
 pub(crate) const SHOWN_BESIDE: [&str; 11] = [
     "version",
     "revision",

@@ -1,4 +1,4 @@
-//! What the rules do with one request, as the JSON document of `GET /v1/explain`.
+//! The JSON document of `GET /v1/explain`, which describes how the rules handle one request.
 //!
 //! An `Option<Option<_>>` is written as absent, `null` or a value. Invariant: documents of other
 //! releases can be read. Missing fields have defaults, unknown keys are ignored, and states and

@@ -1,7 +1,9 @@
-//! The facts about the fields of rules: their format, their inheritance, and their effect with `passthrough`.
+//! The properties of each rule field: the rule format that introduced it, its inheritance from
+//! sites, and its effect with `passthrough`.
 //!
-//! A filter states these in its `Kind`. Any other field that `TABLE` lacks has the format of the field that
-//! contains it. A new field has a newer one, so a test fails until it has a row.
+//! A filter declares these properties in its `Kind`. Any other field without a row in `TABLE` has
+//! the format of its parent field. A new field needs a newer format, so a test fails until it has a
+//! row.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -11,8 +13,11 @@ use crate::filters::KINDS;
 use crate::filters::WithPassthrough::{self, Applies, Refused};
 use crate::schema::descriptor::rule_data;
 
-/// The format that introduced some fields, the path to their message, their names, and their facts. A
-/// message that has several paths is listed under one. Settings are shown in this order.
+/// The properties of fields outside `filters`, in the order in which settings are shown.
+///
+/// Each row has the format that introduced the fields, the path to their message, their names,
+/// their inheritance and their effect with passthrough. A message with several paths is listed
+/// under only one of them.
 const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (0, "match.", "any", Never, Refused),
     (17, "match.", "ports", Never, Applies),
@@ -48,7 +53,8 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (18, "redirect.", "keepPort", Never, Refused),
 ];
 
-/// The fields that are newer than their filter, whose `Kind` has their other facts.
+/// Fields that were added to an existing filter: the format, the path and the names. The filter's
+/// `Kind` has their other properties.
 const OF_FILTERS: &[(u32, &str, &str)] = &[
     (1, "filters[].", "when"),
     (1, "filters[].responseHeaders.", "security"),
@@ -68,39 +74,42 @@ const OF_FILTERS: &[(u32, &str, &str)] = &[
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Feature {
     pub format: u32,
-    /// Among the features of one format, messages name that with the highest rank.
+    /// Breaks ties between features of the same format: error messages name the highest rank.
     pub(super) rank: usize,
-    /// The path to its message, such as `retry.`.
+    /// The path to the message that has the field, such as `retry.`.
     pub(super) parent: &'static str,
     pub(super) name: &'static str,
 }
 
-/// The listed fields and the filters, by the names of their message and of the field.
+/// The `Feature` of each filter and each listed field, by message name and field name.
 pub static FEATURES: LazyLock<BTreeMap<(&str, &str), Feature>> = LazyLock::new(|| {
     let filters = KINDS.iter().map(|kind| (kind.format, "filters[].", kind.name));
     let fields = TABLE.iter().map(|&(format, parent, names, ..)| (format, parent, names));
+
     let mut features = BTreeMap::new();
     for (format, parent, names) in filters.chain(fields).chain(OF_FILTERS.iter().copied()) {
         let mut keys = parent.split_terminator('.').map(|key| key.trim_end_matches("[]"));
         let message = keys.try_fold(rule_data(), |message, key| message.field(key)?.message());
         let message = message.expect("the tables above name fields of rule.proto");
+
         for name in names.split(' ') {
             let rank = usize::MAX - features.len();
             features.insert((message.name.as_str(), name), Feature { format, rank, parent, name });
         }
     }
+
     features
 });
 
 /// A field outside `filters`.
 pub(super) struct RuleField {
-    /// Such as `retry.hedge`.
+    /// The field's dotted path, such as `retry.hedge`.
     pub(super) path: String,
     pub(super) inheritance: Inheritance,
     pub(super) with_passthrough: WithPassthrough,
 }
 
-/// The fields of `TABLE` that a rule has at most once.
+/// The fields of `TABLE` that are not inside a list.
 pub(super) fn rule_fields() -> impl Iterator<Item = RuleField> {
     let rows = TABLE.iter().filter(|(_, parent, ..)| !parent.contains("[]"));
     rows.flat_map(|&(_, parent, names, inheritance, with_passthrough)| {
@@ -110,7 +119,7 @@ pub(super) fn rule_fields() -> impl Iterator<Item = RuleField> {
 }
 
 impl Feature {
-    /// Its name in messages, such as `retry.hedge` or `accessLog`.
+    /// The feature's name in error messages, such as `retry.hedge` or `accessLog`.
     pub fn text(&self) -> String {
         format!("{}{}", self.parent.trim_start_matches("filters[]."), self.name)
     }

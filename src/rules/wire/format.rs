@@ -1,7 +1,8 @@
-//! The rule format that a node needs in order to know all fields of a rule.
+//! Determines the rule format that a node must support to understand a rule.
 //!
-//! Nodes report the format of their release (`RULE_FORMAT`). The formats of fields are in `fields`. A new
-//! kind of value in a known field gets a line in `of_value`: earlier releases reject a rule with it, too.
+//! Nodes report the format of their release (`RULE_FORMAT`). The module `fields` lists the format
+//! of each field. A new kind of value in an existing field needs a line in `of_value`, because
+//! earlier releases reject that too.
 
 use tradewind_model::limits::DOCUMENT_DEPTH;
 use tradewind_model::rule::extensions::VIA_FALLBACK;
@@ -12,15 +13,16 @@ use super::fields::{FEATURES, Feature};
 use crate::filters;
 use crate::schema::descriptor::{Content, MessageType, rule_data};
 
-/// The format in which templates see the groups of their filter's `when`.
+/// The first rule format in which templates can use the groups of their filter's `when`.
 const GROUPS_OF_WHEN: u32 = 11;
 
 /// The feature with the highest format in one version of a rule.
 pub fn newest_feature(data: &[u8]) -> Feature {
-    // Only a rule with a named group is read for this.
+    // The byte search avoids decoding rules that have no named group.
     let uses_groups = data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
         && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when());
     let of_groups = uses_groups.then(|| feature(GROUPS_OF_WHEN, "a template with a group of when"));
+
     of_message(rule_data(), data, DOCUMENT_DEPTH).max(of_groups).unwrap_or_default()
 }
 
@@ -42,7 +44,7 @@ fn of_message(message: &'static MessageType, bytes: &[u8], levels: usize) -> Opt
     features.max()
 }
 
-/// The kind of a value, if that is newer than its field.
+/// Returns the feature that a value needs, if this kind of value is newer than its field.
 fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
     Some(match (message, field) {
         ("Cors", "origins") if filters::is_app_origin(text) => feature(3, "the origin of an app"),

@@ -1,14 +1,15 @@
-//! Files that stand beside rules: `file` of an error page becomes its `html`.
+//! Inlines the files that rules refer to: an error page's `file` becomes its `html`.
 //!
-//! Only for rules that are read from a file: what is stored and sent has the text itself.
+//! This applies only to rules that are read from a file. Stored and transmitted rules contain the
+//! text itself.
 
 use crate::schema::problems::{Findings, ProblemCode, quoted};
 use crate::schema::tree::Tree;
 
-/// Gives the text of a file by its path, or says why there is none.
+/// Returns the contents of the file at a path, or an error message.
 pub(crate) type FileReader<'r> = &'r dyn Fn(&str) -> Result<String, String>;
 
-/// Puts the texts of files in the places that name them, in the data of a rule at this pointer.
+/// Replaces each error page's `file` with the file's contents. `at` is the JSON pointer to `data`.
 pub(crate) fn include(data: &mut Tree, at: &str, read: FileReader<'_>, findings: &mut Findings) {
     for (filter, at) in items(data, "filters", at) {
         let Some(errors) = entry(filter, "errors") else { continue };
@@ -18,6 +19,7 @@ pub(crate) fn include(data: &mut Tree, at: &str, read: FileReader<'_>, findings:
                 continue;
             };
             let Tree::Text(path) = value else { continue };
+
             match read(path) {
                 Ok(text) => (*key, *value) = (String::from("html"), Tree::Text(text)),
                 Err(why) => {

@@ -1,7 +1,7 @@
-//! The lines of a file at which the problems of its rules stand.
+//! Maps the problems of a rules file to line numbers.
 //!
-//! Reads the text once more, which only one with problems costs. Where it cannot be read so, a
-//! problem has no line.
+//! The text is parsed a second time, but only if it has problems. If that fails, the problems are
+//! reported without line numbers.
 
 use std::fmt;
 
@@ -13,26 +13,28 @@ use tradewind_model::text::file_text::copied;
 use crate::schema::problems::Problems;
 use crate::schema::tree::pointer_keys;
 
-/// All problems of a file, a line for each: `rules.yaml:7: /data/match: …`.
+/// Formats each problem of a file as a line such as `rules.yaml:7: /data/match: …`.
 pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<String> {
     let documents: Vec<Spanned<Part>> = serde_saphyr::from_multiple(text).unwrap_or_default();
     let listed = problems.list().iter().map(|problem| {
-        // A fault of the whole text says itself where it is.
+        // A problem with the whole text, such as a syntax error, states its own position.
         let line = Some(&problem.pointer).filter(|pointer| !pointer.is_empty());
         match line.and_then(|pointer| line_of(&documents, pointer)) {
             Some(line) => format!("{name}:{line}: {problem}"),
             None => format!("{name}: {problem}"),
         }
     });
+
     let mut lines: Vec<String> = listed.collect();
     lines.extend((problems.more() > 0).then(|| format!("{name}: … and {} more", problems.more())));
-    // It looks like a space, so that the other problems are hard to understand.
+
+    // A pasted no-break space looks like a space, so the problems that it causes need this hint.
     let hidden = copied(text).filter(|hint| !lines.iter().any(|line| line.contains(hint)));
     lines.extend(hidden.map(|hint| format!("{name}: {hint}")));
     lines
 }
 
-/// A part of a document, with the places of what is in it.
+/// The structure of a document, with the source position of each key and list item.
 enum Part {
     Leaf,
     List(Vec<Spanned<Part>>),
@@ -44,7 +46,7 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
     let mut keys = pointer_keys(pointer);
     let first = match documents {
         [lone] => lone,
-        // Rules are numbered through all documents, except those that stand under their ids.
+        // Rules are numbered across all documents, except for rules that are keyed by id.
         _ => {
             let rules = documents.iter().filter(|document| !document.value.has_rules_by_id());
             let mut rules = rules.flat_map(|document| match &document.value {
@@ -54,6 +56,7 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
             rules.nth(keys.next()?.parse().ok()?)?
         }
     };
+
     let (mut line, mut part) = (first.referenced.line(), &first.value);
     for key in keys {
         match part {
@@ -65,13 +68,14 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
                 (line, part) = (item.referenced.line(), &item.value);
             }
             Part::Map(entries) => {
-                // Of a key that appears twice, the last one is the one too many.
+                // For a duplicate key, the problem is at its last occurrence.
                 let found = entries.iter().rev().find(|(name, _)| name.value == key);
                 let Some((name, value)) = found else { break };
                 (line, part) = (name.referenced.line(), value);
             }
         }
     }
+
     (line > 0).then_some(line)
 }
 

@@ -1,4 +1,4 @@
-//! Rules as documents: YAML, JSON and protobuf to typed rules with canonical bytes, and back.
+//! Converts rules from YAML, JSON and protobuf to typed rules with canonical bytes, and back.
 
 pub mod balance_use;
 pub mod by_id;

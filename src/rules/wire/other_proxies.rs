@@ -1,9 +1,9 @@
-//! Recognises configurations of other proxies where rules are expected, and says how to move them.
+//! Recognises another proxy's configuration where rules are expected, and gives migration advice.
 //!
-//! By words that each of them needs and no rule has. Translates nothing: docs/guides/migrating.md
-//! has the terms.
+//! Detection relies on keywords that each proxy needs and that no rule has. Nothing is translated
+//! here; see docs/guides/migrating.md.
 
-/// A proxy whose configuration a text is.
+/// Another proxy whose configuration format can be recognised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtherProxy {
     Nginx,
@@ -14,7 +14,7 @@ pub enum OtherProxy {
 }
 
 impl OtherProxy {
-    /// The proxy that a text is for, if it is one of these.
+    /// Detects which proxy a configuration text is written for.
     pub fn of(text: &str) -> Option<OtherProxy> {
         let lines = || text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
         let begins = |words: &[&str]| {
@@ -24,9 +24,11 @@ impl OtherProxy {
             })
         };
         let has_line = |wanted: fn(&str) -> bool| lines().any(wanted);
+
         if has_line(|line| line.starts_with("apiVersion:") || line.starts_with("\"apiVersion\"")) {
             return Some(OtherProxy::Kubernetes);
         }
+
         let is_traefik = |line: &str| {
             line.contains("traefik.http.")
                 || matches!(line, "routers:" | "entryPoints:" | "certificatesResolvers:")
@@ -35,6 +37,7 @@ impl OtherProxy {
         if has_line(is_traefik) {
             return Some(OtherProxy::Traefik);
         }
+
         if begins(&["frontend", "backend", "listen"]) && begins(&["bind", "server", "use_backend"])
         {
             let has_blocks = has_line(|line| line.ends_with('{') || line.ends_with(';'));
@@ -42,17 +45,18 @@ impl OtherProxy {
                 return Some(OtherProxy::HaProxy);
             }
         }
+
         if has_line(|line| line.contains(';'))
             && begins(&["server", "location", "upstream", "proxy_pass", "server_name"])
         {
             return Some(OtherProxy::Nginx);
         }
+
         let is_caddy =
             begins(&["reverse_proxy", "handle", "handle_path", "file_server", "php_fastcgi"]);
         (is_caddy && has_line(|line| line.ends_with('{'))).then_some(OtherProxy::Caddy)
     }
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             OtherProxy::Nginx => "nginx",
@@ -63,7 +67,8 @@ impl OtherProxy {
         }
     }
 
-    /// What becomes of its parts; none where `tradewind import` translates them.
+    /// Advice on translating this proxy's configuration by hand. Returns `None` if `tradewind
+    /// import` can translate it.
     pub fn translation(self) -> Option<&'static str> {
         Some(match self {
             OtherProxy::Nginx => {

@@ -1,4 +1,4 @@
-//! Reads from the bytes of rules what the control plane knows about pools and `home`.
+//! Extracts pools and `home` from encoded rules, for the control plane.
 //!
 //! Nothing here compiles an expression. Most rules have none of these fields, and are recognised
 //! without being decoded.
@@ -16,31 +16,33 @@ use super::protection::newest;
 use super::rollout_proto::{shown, versions};
 use crate::schema::descriptor::{Content, rule_data};
 
-/// The targets of a rule that uses pools, or that stands for a service without endpoints.
+/// A summary of the targets of a rule that uses pools, or that represents a service without
+/// endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolUse {
-    /// Its pools, each with whether the entry has a weight.
+    /// The rule's pools, each with whether its weight is above 0.
     pub pools: Vec<(PoolName, bool)>,
-    /// The number of its targets with a `url`.
+    /// The number of targets with a `url`.
     pub own: usize,
-    /// Whether one of those has a weight.
+    /// Whether any target with a `url` has a weight above 0.
     pub has_own_weight: bool,
-    /// Whether it is a translated rule that gets only copies of requests.
+    /// Whether this is an imported rule that receives only mirrored requests.
     pub is_mirror: bool,
-    /// Whether its requests wait for a target, so that its pools may be scaled to zero.
+    /// Whether the rule has `waitForTarget`, so that its pools may be scaled to zero.
     pub waits_for_target: bool,
 }
 
-/// What the host of such a rule ends with. The token of every `sync` allows it.
+/// The host suffix of imported rules that receive only mirrored requests. The token of every `sync`
+/// allows these hosts.
 pub const MIRROR_HOST_SUFFIX: &str = ".mirror.owner.invalid";
 
 /// A rule with `home`, reduced to what is compared with the rules of other regions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomeRule {
     pub region: String,
-    /// Equal for rules that take the same requests at the same nodes.
+    /// A digest that is equal for rules which match the same requests on the same nodes.
     pub requests: [u8; 32],
-    /// Equal for rules that differ only in `home`.
+    /// A digest that is equal for rules which differ only in `home`.
     pub settings: [u8; 32],
 }
 
@@ -54,12 +56,12 @@ pub struct PoolTarget {
     pub added_by: String,
 }
 
-/// Whether a rule adds to a pool.
+/// Whether a rule adds targets to a pool.
 pub fn is_pool(data: &[u8]) -> bool {
     has_field(&shown(data), "pool")
 }
 
-/// What a rule adds to a pool, if it is a valid pool rule.
+/// The pool name and targets of a valid pool rule.
 pub fn pool(data: &[u8]) -> Option<Pool> {
     if !is_pool(data) {
         return None;
@@ -75,12 +77,14 @@ pub fn named_pools(version: &[u8]) -> Vec<String> {
     if !has_field(version, "pool") && !uses_pools(version) {
         return Vec::new();
     }
+
     let data = proto::RuleData::decode(version).unwrap_or_default();
     let used = data.targets.into_iter().map(|target| target.pool).filter(|name| !name.is_empty());
     data.pool.map(|pool| pool.name).into_iter().chain(used).collect()
 }
 
-/// The first field for pools that a version of the rule has. Earlier releases reject all of them.
+/// The name of the first pool-related field in any version of the rule. Releases from before pools
+/// reject all of these fields.
 pub fn pool_field(data: &Bytes) -> Option<&'static str> {
     versions(data).iter().find_map(|version| {
         let outer = ["pool", "home"].into_iter().find(|name| has_field(version, name));
@@ -88,8 +92,8 @@ pub fn pool_field(data: &Bytes) -> Option<&'static str> {
     })
 }
 
-/// The targets of each version of a rule that uses pools or has the placeholder for a service without
-/// endpoints. A rule has two versions during a rollout.
+/// Returns a `PoolUse` for each version of a rule that uses pools, or that has the placeholder for
+/// a service without endpoints. A rule has two versions during a rollout.
 pub fn pool_uses(data: &Bytes) -> Vec<PoolUse> {
     versions(data).iter().filter_map(|version| pool_use(version)).collect()
 }
@@ -99,10 +103,12 @@ fn pool_use(data: &[u8]) -> Option<PoolUse> {
     if !uses_pools(data) && !has_target_with(data, "url", is_placeholder) {
         return None;
     }
+
     let data = proto::RuleData::decode(data).ok().filter(|data| data.pool.is_none())?;
     let has_weight = |target: &proto::Target| target.weight != Some(0);
     let (own, entries): (Vec<_>, Vec<_>) = data.targets.iter().partition(|it| it.pool.is_empty());
     let entry = |target: &proto::Target| Some((PoolName::parse(&target.pool)?, has_weight(target)));
+
     Some(PoolUse {
         pools: entries.into_iter().filter_map(entry).collect(),
         is_mirror: data
@@ -116,12 +122,13 @@ fn pool_use(data: &[u8]) -> Option<PoolUse> {
     })
 }
 
-/// The newest version of a rule, if it has `home`.
+/// Summarises the newest version of a rule, if it has `home`.
 pub fn home_rule(data: &Bytes) -> Option<HomeRule> {
     let data = newest(data);
     if !has_field(&data, "home") {
         return None;
     }
+
     let mut data = proto::RuleData::decode(data).ok()?;
     let region = std::mem::take(&mut data.home);
     let requests = proto::RuleData {
@@ -132,12 +139,13 @@ pub fn home_rule(data: &Bytes) -> Option<HomeRule> {
         ready: data.ready.as_ref().map(|_| Default::default()),
         ..proto::RuleData::default()
     };
+
     let digest = |data: &proto::RuleData| *blake3::hash(&data.encode_to_vec()).as_bytes();
     Some(HomeRule { region, requests: digest(&requests), settings: digest(&comparable(data)) })
 }
 
-/// Whether two rules are the same route, written by two sources: they differ only in `home`, or they
-/// are equal and use pools. Such rules are no conflict.
+/// Whether two rules are the same route, written by two sources: they differ only in `home`, or
+/// they are equal and use pools. Such rules do not conflict.
 pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
     let (one, other) = (newest(one), newest(other));
     if one == other {
@@ -146,11 +154,12 @@ pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
     if !has_field(&one, "home") && !has_field(&other, "home") && !uses_pools(&one) {
         return false;
     }
+
     let read = |data: Bytes| proto::RuleData::decode(data).ok().map(comparable);
     read(one).is_some_and(|one| Some(one) == read(other))
 }
 
-/// The targets that a joined rule has from its pools, each with the rule that added it.
+/// The targets that a rule gained by being joined with its pools, each with the rule that added it.
 pub fn pool_targets(joined: &Rule) -> Vec<PoolTarget> {
     let row = |(index, target): (usize, &Target)| {
         let (pool, added_by) = joined.added_by(index)?;
@@ -164,8 +173,8 @@ pub fn pool_targets(joined: &Rule) -> Vec<PoolTarget> {
     joined.targets().iter().enumerate().filter_map(row).collect()
 }
 
-/// A rule without what differs between the copies of one route. Each source writes its own rule for an
-/// auth service, so the ids in `forwardAuth` differ, too.
+/// Clears the fields that differ between copies of one route: `home` and `forwardAuth.rule`. The
+/// latter differs because each source writes its own rule for an auth service.
 fn comparable(mut data: proto::RuleData) -> proto::RuleData {
     data.home.clear();
     for auth in data.filters.iter_mut().filter_map(|filter| filter.forward_auth.as_mut()) {

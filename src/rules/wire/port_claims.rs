@@ -14,11 +14,11 @@ use super::pools::is_same_route;
 use super::protection::{has_tcp, newest, ports_of};
 use super::rollout_proto::versions;
 
-/// What one version of a rule wants of named ports.
+/// The named ports that one version of a rule uses.
 #[derive(Clone, Debug)]
 pub struct PortClaim {
     pub id: RuleId,
-    /// Without the ordinary ports.
+    /// The names of the ports, without `default`.
     pub ports: Vec<String>,
     pub nodes: NodeSelector,
     share: Share,
@@ -26,9 +26,10 @@ pub struct PortClaim {
     pub data: Bytes,
 }
 
+/// How much of a port's traffic a rule takes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Share {
-    /// A site or maintenance, which applies to the other rules.
+    /// A site or a maintenance rule, which only affects the other rules of the port.
     Nothing,
     Part,
     Whole,
@@ -38,16 +39,17 @@ enum Share {
 #[derive(Clone, Debug)]
 pub struct PortConflict {
     pub port: String,
-    /// The TCP rule.
+    /// The TCP rule that takes the whole port.
     pub owner: RuleId,
     pub other: RuleId,
 }
 
 impl PortClaim {
-    /// None if this version names no port.
+    /// Reads the claim of one version of a rule. Returns `None` if it names no port.
     pub fn of(id: &RuleId, version: &Bytes) -> Option<PortClaim> {
         let Ports::Named(mut ports) = ports_of(version) else { return None };
         ports.retain(|name| name != DEFAULT_PORT);
+
         let rule = proto::RuleData::decode(&version[..]).ok()?;
         let share = if rule.site.is_some() || rule.maintenance.is_some() {
             Share::Nothing
@@ -56,6 +58,7 @@ impl PortClaim {
         } else {
             Share::Part
         };
+
         let nodes = rule.nodes.unwrap_or_default();
         let nodes =
             NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
@@ -69,13 +72,13 @@ impl PortClaim {
         })
     }
 
-    /// Those of all versions of a rule, which has two in a rollout.
+    /// The claims of all versions of a rule. A rollout has two versions.
     pub fn of_versions(id: &RuleId, data: &Bytes) -> Vec<PortClaim> {
         versions(data).iter().filter_map(|version| PortClaim::of(id, version)).collect()
     }
 
-    /// Whether this TCP rule leaves nothing to another rule of its port. Several clusters may write the
-    /// same route, each for its own region.
+    /// Whether this TCP rule conflicts with another rule on its port. Copies of one route do not
+    /// conflict, because several clusters may write it, each for its own region.
     fn excludes(&self, other: &PortClaim) -> bool {
         let has_other_home =
             !self.home.is_empty() && !other.home.is_empty() && self.home != other.home;
@@ -83,6 +86,7 @@ impl PortClaim {
             other.share == Share::Whole
                 && (has_other_home || is_same_route(&self.data, &other.data))
         };
+
         self.id != other.id
             && other.share != Share::Nothing
             && self.nodes.overlaps(&other.nodes)
@@ -91,19 +95,20 @@ impl PortClaim {
 }
 
 impl PortConflict {
-    /// What to do about it.
+    /// Advice on resolving a port conflict.
     pub const REMEDY: &str = "give one of them another port, or other `nodes`";
 
-    /// All conflicts among these claims.
     pub fn among<'c>(claims: impl Iterator<Item = &'c PortClaim>) -> Vec<PortConflict> {
         let mut by_port: BTreeMap<&String, Vec<&PortClaim>> = BTreeMap::new();
         for claim in claims {
             claim.ports.iter().for_each(|port| by_port.entry(port).or_default().push(claim));
         }
+
         let mut found = Vec::new();
         for (port, mut claims) in by_port {
             claims.sort_by_key(|claim| claim.share != Share::Whole);
             let owners = claims.partition_point(|claim| claim.share == Share::Whole);
+
             for (index, other) in claims.iter().enumerate() {
                 let owner = claims[..index.min(owners)].iter().find(|owner| owner.excludes(other));
                 found.extend(owner.map(|it| PortConflict {
@@ -113,11 +118,14 @@ impl PortConflict {
                 }));
             }
         }
+
         found
     }
 
-    /// The first conflict that a write adds to those of the `held` claims, which are read only if the write
-    /// names a port. A rule in `written` without data is deleted.
+    /// Returns the first new conflict that a write would cause.
+    ///
+    /// `held` returns the stored claims, and is called only if the write names a port. `None` in
+    /// `written` deletes a rule.
     pub fn of_write(
         written: &BTreeMap<&RuleId, Option<&Bytes>>,
         held: impl FnOnce() -> Vec<PortClaim>,
@@ -127,11 +135,13 @@ impl PortConflict {
         if new.is_empty() {
             return None;
         }
+
         let held = held();
         let known = PortConflict::among(held.iter());
         let is_known = |port: &String, id: &RuleId| {
             known.iter().any(|it| it.port == *port && (it.owner == *id || it.other == *id))
         };
+
         let kept = held.iter().filter(|claim| !written.contains_key(&claim.id));
         let mut after = PortConflict::among(kept.chain(&new)).into_iter();
         after.find(|it| !is_known(&it.port, &it.owner) || !is_known(&it.port, &it.other))

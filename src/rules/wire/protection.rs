@@ -1,4 +1,5 @@
-//! Reads outlines from the bytes of rules, without validating them and without compiling expressions.
+//! Extracts outlines (the part of a rule that the control plane reads) from encoded rules, without
+//! validating them or compiling expressions.
 
 use std::collections::BTreeSet;
 
@@ -21,16 +22,18 @@ use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
 
-/// The numbers in `Filter` for kinds that never protect, so that a node need not know them.
+/// The field numbers of `Filter` that are reserved for filters which never protect. A node can
+/// therefore tell that an unknown filter in this range refuses no requests.
 pub(super) const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
 
-/// Reads rules as they are stored. Of a rule in a rollout it reads the old version, if there is one.
+/// Reads the outlines of stored rules. During a rollout it reads the old version, if there is one.
 pub struct StoredRules;
 
-/// Which certificates of their CAs the `clientCertificate` filters of a rule refuse.
+/// The restrictions by which a rule's `clientCertificate` filters refuse certificates of trusted
+/// CAs.
 #[derive(Default)]
 pub struct CertificateLimits {
-    /// How many lists of `names` and `commonNames` they have.
+    /// The number of non-empty `names` and `commonNames` lists.
     pub name_lists: usize,
     /// The revoked serial numbers and fingerprints, without leading zeros.
     pub revoked: BTreeSet<String>,
@@ -55,6 +58,7 @@ impl OutlineReader for StoredRules {
         if decoded.pool.is_some() {
             return None;
         }
+
         let proto::Match { hosts, ports, .. } = decoded.r#match.unwrap_or_default();
         let nodes = decoded.nodes.unwrap_or_default();
         let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
@@ -69,6 +73,7 @@ impl OutlineReader for StoredRules {
         let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
         let mut claims =
             decoded.filters.iter().flat_map(|one| &one.jwt).flat_map(|it| it.claims.keys());
+
         let outline = Outline {
             hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
             alternatives: alternatives.map(Encoded::copy).collect(),
@@ -89,22 +94,18 @@ impl OutlineReader for StoredRules {
     }
 }
 
-/// Whether one version of a rule is a site.
 pub fn is_site(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).has("site")
 }
 
-/// Whether one version of a rule has a `cache` filter.
 pub fn has_cache(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("cache"))
 }
 
-/// Whether one version of a rule has the filter `passthrough`.
 pub fn has_passthrough(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("passthrough"))
 }
 
-/// Whether one version of a rule has the filter `tcp`.
 pub fn has_tcp(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("tcp"))
 }
@@ -167,7 +168,8 @@ pub fn serves_https(data: &[u8]) -> bool {
     is_route && (alternatives.is_empty() || alternatives.iter().any(|it| it.scheme != "http"))
 }
 
-/// The rule format below which a node takes one of the filters for protection, because it does not know it.
+/// The highest format among the rule's filters outside `UNPROTECTING_FILTERS`. A node with a lower
+/// format does not know one of these filters, and assumes that it protects.
 pub fn format_of_closing_filters(data: &[u8]) -> u32 {
     let data = shown(data);
     let fields = Encoded::rule(&data).all("filters").flat_map(Encoded::messages);
@@ -178,8 +180,10 @@ pub fn format_of_closing_filters(data: &[u8]) -> u32 {
         .unwrap_or_default()
 }
 
-/// The rule format below which a node is no worse off after a change, because the `held` version was of no
-/// use to it either. It is 0 if the change adds protection, or if the rule matches by `peerAddress`.
+/// Returns the format that the stored version (`held`) already needs. Nodes below that format
+/// cannot use the rule anyway, so they need not block the update to `new`.
+///
+/// Returns 0, which exempts no node, if the update adds protection or matches by `peerAddress`.
 pub fn format_already_lacking(id: &RuleId, held: &Bytes, new: &Bytes) -> u32 {
     let held = newest(held);
     let change = RuleChange {
@@ -187,6 +191,7 @@ pub fn format_already_lacking(id: &RuleId, held: &Bytes, new: &Bytes) -> u32 {
         before: StoredRules.outline(&held),
         after: StoredRules.outline(new),
     };
+
     if change.tightened().is_some()
         || names_peer(new)
         || format_of_closing_filters(new) > format_of_closing_filters(&held)
@@ -194,19 +199,20 @@ pub fn format_already_lacking(id: &RuleId, held: &Bytes, new: &Bytes) -> u32 {
         return 0;
     }
 
-    // The pool of a TCP rule has the older format while its pods are replaced.
+    // A TCP rule's pool is empty while its pods are replaced, and then only appears to need an
+    // older format.
     if is_pool(new) && pool(&held).is_some_and(|it| it.targets.is_empty()) {
         return filters::kinds::tcp::KIND.format;
     }
     newest_feature(&held).format
 }
 
-/// The newest version of a rule: in a rollout the one that takes over.
+/// The newest version of a rule, which during a rollout is the version being rolled out.
 pub fn newest(data: &Bytes) -> Bytes {
     rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next)
 }
 
-/// Whether a filter applies to some clients whatever the host and the path are.
+/// Whether a filter applies to at least some clients regardless of host and path.
 fn applies_to_all_urls(filter: &proto::Filter) -> bool {
     let ignores_url = |when: &proto::Alternative| {
         when.path.is_none()
@@ -223,7 +229,7 @@ fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
     })
 }
 
-/// Whether it is `access` that only blocks some addresses, so that anybody else gets in.
+/// Whether this is an `access` filter that only blocks some addresses and admits everyone else.
 fn only_denies_some(filter: Encoded<'_>) -> bool {
     let is_some =
         |networks: &[String]| !networks.is_empty() && !networks.iter().any(|it| it.ends_with("/0"));
@@ -238,7 +244,7 @@ impl<'b> Encoded<'b> {
         Encoded { message: rule_data(), bytes }
     }
 
-    /// Its fields that hold messages.
+    /// Iterates over the fields that hold nested messages.
     fn messages(self) -> impl Iterator<Item = (&'static Field, Encoded<'b>)> {
         self.message.fields(self.bytes).filter_map(|(field, content)| {
             let (field, Content::Bytes(bytes)) = (field.ok()?, content) else { return None };
@@ -251,7 +257,7 @@ impl<'b> Encoded<'b> {
         self.messages().filter(move |(field, _)| field.name == name).map(|(_, inner)| inner)
     }
 
-    /// Whether it has a field. A flag that is false is not stored.
+    /// Whether the field is present. A flag that is false is not encoded.
     fn has(self, name: &str) -> bool {
         self.message.fields(self.bytes).any(|(field, _)| field.is_ok_and(|it| it.name == name))
     }

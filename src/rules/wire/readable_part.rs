@@ -1,8 +1,8 @@
-//! What can be read of a rule that this node cannot use: which requests it takes, and which of them
-//! its filters may refuse.
+//! Recovers what it can from a rule that this node rejects: which requests the rule matches, and
+//! which of them its filters may refuse.
 //!
-//! Invariant: what cannot be read is left out in such a way that more requests are covered, never fewer.
-//! That works for the fields of later releases as long as they keep to the rules at the top of
+//! Invariant: dropping an unreadable part may widen these sets of requests, but never narrows them.
+//! This holds for the fields of later releases as long as they follow the conventions at the top of
 //! `rule.proto`.
 
 use std::collections::BTreeSet;
@@ -21,59 +21,66 @@ use crate::schema::read_state::ReadState;
 use crate::schema::tree::Tree;
 use crate::schema::{message, text};
 
-/// The readable part of a rule.
+/// The part of a rejected rule that this node can read.
 #[derive(Debug)]
 pub struct ReadablePart {
-    /// A rule with its ports, hosts, alternatives and nodes. It is a site or a maintenance rule if the real
-    /// one is, and has a fixed response otherwise.
+    /// A substitute rule with the real rule's ports, hosts, alternatives and nodes. It is a site or
+    /// a maintenance rule if the real rule is, and otherwise has a fixed response.
     pub rule: Rule,
     /// Whether all of `match` was read.
     is_exact: bool,
-    /// The requests that its protecting filters may refuse; empty if it has no such filter.
+    /// The requests that the rule's protecting filters may refuse. Empty if there is no such
+    /// filter.
     pub refusable: Vec<Alternative>,
-    /// Its protecting filters, if all of them were read.
+    /// The rule's protecting filters, or `None` if any of them is unreadable.
     pub filters: Option<Vec<Filter>>,
 }
 
-/// A rule as a document, and the pointers of the fields that the document lacks.
+/// A decoded rule, and the pointer and number of each unknown field that decoding skipped.
 struct Stored {
     tree: Tree,
     unknown: BTreeSet<(String, u64)>,
 }
 
 impl ReadablePart {
-    /// Reads the bytes of one version of a rule; `None` if they are no `RuleData` at all.
+    /// Reads one encoded version of a rule. Returns `None` if the bytes are not a `RuleData`
+    /// message.
     pub fn read(bytes: &[u8]) -> Option<ReadablePart> {
         let tree = message::decode(rule_data(), bytes).ok()?;
         let stored = Stored { tree, unknown: later_fields(bytes).into_iter().collect() };
+
         let mut kinds = ["site", "maintenance"].into_iter();
         let kind = kinds.find(|kind| stored.tree.get(kind).is_some()).unwrap_or("respond");
         let mut rule = read_rule(vec![(kind, Tree::Map(Vec::new()))])?;
+
         let exact = stored.part(&["match"]).and_then(read_part);
         let is_exact = exact.is_some();
         (rule.hosts, rule.alternatives) = match exact {
             Some(exact) => (exact.hosts, exact.alternatives),
             None => (stored.hosts(), stored.alternatives("/match/any")),
         };
+
         if let Ports::Named(ports) = ports_of(bytes) {
             rule.filters.extend(RuleExtensions { ports, ..RuleExtensions::NONE }.into_entry());
         }
         let nodes = stored.part(&["nodes"]).and_then(read_part);
         rule.nodes = nodes.map_or_else(NodeSelector::default, |read| read.nodes);
         rule.home = stored.part(&["home"]).and_then(read_part).and_then(|read| read.home);
+
         let entries = (0..stored.list("/filters").len()).map(|index| format!("/filters/{index}"));
         let protecting: Vec<String> = entries.filter(|at| stored.may_protect(at)).collect();
         let refusable = protecting.iter().flat_map(|at| stored.refusable(at)).collect();
         Some(ReadablePart { rule, is_exact, refusable, filters: stored.filters(&protecting) })
     }
 
-    /// Whether it is known to take the same requests as another version.
+    /// Whether this rule is known to match the same requests as the version `other`.
     pub fn matches_as(&self, other: &Rule) -> bool {
         let kind = |rule: &Rule| match rule.action {
             Action::Site => 0,
             Action::Maintenance(_) => 1,
             _ => 2,
         };
+
         self.is_exact
             && Ports::of(&self.rule) == Ports::of(other)
             && self.rule.hosts == other.hosts
@@ -81,20 +88,21 @@ impl ReadablePart {
             && kind(&self.rule) == kind(other)
     }
 
-    /// Whether it is known which other rules have precedence over it.
+    /// Whether the rule's precedence among other rules is known: its `match` was read in full, and
+    /// it is neither a site nor a maintenance rule.
     pub fn has_precedence_of_rule(&self) -> bool {
         self.is_exact && !matches!(self.rule.action, Action::Site | Action::Maintenance(_))
     }
 }
 
 impl Stored {
-    /// These fields of the rule, unless something in them is unknown.
+    /// Returns these top-level fields, or `None` if any of them contains an unknown field.
     fn part<'k>(&self, keys: &[&'k str]) -> Option<Vec<(&'k str, Tree)>> {
         let given = keys.iter().filter_map(|key| Some((*key, self.tree.get(key)?.clone())));
         keys.iter().all(|key| self.is_known(&format!("/{key}"))).then(|| given.collect())
     }
 
-    /// The host patterns, of which one that cannot be read is replaced by a wider one.
+    /// The rule's host patterns. An unreadable pattern is replaced by a wider one.
     fn hosts(&self) -> Vec<HostPattern> {
         let read = |host: &Tree| {
             let Tree::Text(host) = host else { return None };
@@ -107,13 +115,14 @@ impl Stored {
         self.list("/match/hosts").iter().map(read).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// The alternatives of a list, each with those of its conditions that can be read. An empty list
-    /// stands for all requests.
+    /// Reads the alternatives in the list at `at`, and drops their unreadable conditions. An empty
+    /// list matches all requests.
     fn alternatives(&self, at: &str) -> Vec<Alternative> {
         let read = |(index, alternative): (usize, &Tree)| {
             let Tree::Map(conditions) = alternative else { return Alternative::default() };
             let mut conditions = conditions.clone();
             conditions.retain(|(key, _)| self.is_known(&format!("{at}/{index}/{key}")));
+
             let without_invalid = || {
                 let is_valid =
                     |one: &&(String, Tree)| read_alternative(&[(*one).clone()]).is_some();
@@ -121,17 +130,19 @@ impl Stored {
             };
             read_alternative(&conditions).or_else(without_invalid).unwrap_or_default()
         };
+
         match self.list(at) {
             [] => vec![Alternative::default()],
             list => list.iter().enumerate().map(read).collect(),
         }
     }
 
-    /// Whether an entry of `filters` protects. One of an unknown kind does, unless its number says no.
+    /// Whether an entry of `filters` may protect. An unknown filter is assumed to, unless its field
+    /// number is in `UNPROTECTING_FILTERS`.
     fn may_protect(&self, at: &str) -> bool {
         let settings = |kind: &'static Kind| Some((kind, self.tree.at(at)?.get(kind.name)?));
         match KINDS.iter().find_map(settings) {
-            // Its hosts must not go to a wildcard rule.
+            // The hosts of a passthrough rule must not fall through to a wildcard rule.
             Some((Kind { name: "passthrough", .. }, _)) => true,
             Some((kind, settings)) => kind.protection(settings.get("dryRun").is_some()).is_some(),
             None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
@@ -149,10 +160,11 @@ impl Stored {
         self.alternatives(&when)
     }
 
-    /// These entries of `filters`, if they can be read completely.
+    /// Reads the filters at these pointers. Returns `None` unless all can be read completely.
     fn filters(&self, pointers: &[String]) -> Option<Vec<Filter>> {
         let entry = |at: &String| self.tree.at(at).filter(|_| self.is_known(at)).cloned();
         let entries = pointers.iter().map(entry).collect::<Option<Vec<Tree>>>()?;
+
         // The key of a rate limit may use what `match` captures.
         let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
         let part = matching.into_iter().chain([("filters", Tree::List(entries))]);
@@ -186,7 +198,7 @@ fn read_alternative(conditions: &[(String, Tree)]) -> Option<Alternative> {
     read_part(vec![("match", any)])?.alternatives.pop()
 }
 
-/// Reads some fields as those of a rule with a fixed response.
+/// Validates some fields on their own, by completing them to a rule with a fixed response.
 fn read_part(mut fields: Vec<(&str, Tree)>) -> Option<Rule> {
     fields.push(("respond", Tree::Map(Vec::new())));
     read_rule(fields)

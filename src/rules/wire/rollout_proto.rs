@@ -1,8 +1,9 @@
-//! The data of a rule while a new version takes over in stages, and its figures in summaries.
+//! The encoding of a rule during a rollout, in which a new version takes over in stages.
 //!
-//! A rollout stands as one more field behind the old version, so that releases without rollouts
-//! ignore it or refuse the rule, and keep that version. Invariant: what `encode` made is split into
-//! the same bytes again.
+//! The rollout is appended to the old version as one more field. Releases without rollouts ignore
+//! that field or refuse the rule, and in both cases keep the old version.
+//!
+//! Invariant: `decode` returns the same bytes for each version that `encode` received.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -21,21 +22,21 @@ use super::document::rule_data_to_json;
 use super::unknown_fields::has_later_fields;
 use crate::schema::quantity::parse_duration;
 
-/// The data of a rule in two versions.
+/// The old and the new version of a rule during a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StagedData {
-    /// None where there was no such rule before.
+    /// The old version, or `None` if the rollout creates the rule.
     pub old: Option<Bytes>,
     /// The new version, and the nodes that use it.
     pub rollout: Rollout,
 }
 
-/// The field behind those of `RuleData`.
+/// The rollout's fields, which are appended to the encoded `RuleData`.
 #[derive(Clone, PartialEq, Message)]
 struct Behind {
     #[prost(message, optional, tag = "13")]
     rollout: Option<proto::Rollout>,
-    // Beside the message: releases without these fields refuse a rollout with more than they know.
+    // These fields are outside `Rollout`, because earlier releases refuse unknown fields inside it.
     #[prost(string, tag = "101")]
     unclear: String,
     #[prost(uint64, tag = "102")]
@@ -46,34 +47,38 @@ const FIELD: u32 = 13;
 const CONTINUE: &str = "continue";
 const REVERT: &str = "revert";
 
-/// The data of a rule in two versions as one.
+/// Encodes both versions as the data of one rule.
 pub fn encode(staged: &StagedData) -> Bytes {
     let mut bytes = staged.old.as_ref().map_or_else(Vec::new, |old| old.to_vec());
+
     let (unclear, after) = match staged.rollout.unclear {
         Unclear::Wait => ("", Duration::ZERO),
         Unclear::Continue(after) => (CONTINUE, after),
         Unclear::Revert(after) => (REVERT, after),
     };
     let unclear_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
+
     let (rollout, unclear) = (Some(staged.rollout.to_wire()), unclear.to_owned());
     bytes.extend(Behind { rollout, unclear, unclear_ms }.encode_to_vec());
     Bytes::from(bytes)
 }
 
-/// Both versions of a rule, if a new one takes over in stages.
+/// Decodes both versions of a rule. Returns `None` if the rule is not in a rollout.
 ///
 /// # Errors
-/// What is stored of the rollout belongs to a later release, or is malformed.
+/// Fails if the rollout is malformed, or has fields of a later release.
 pub fn decode(bytes: &Bytes) -> Result<Option<StagedData>, WireError> {
     let Some(end) = end_of_old(bytes) else { return Ok(None) };
+
     let behind = Behind::decode(&bytes[end..]).map_err(|_| WireError::Undecodable("rollout"))?;
     let message = field::required(behind.rollout, "rollout")?;
     if has_later_fields("Rollout", &message_bytes(&bytes[end..])) {
         return Err(WireError::Invalid("rollout"));
     }
+
     let old = (end > 0).then(|| bytes.slice(..end));
     let after = Duration::from_millis(behind.unclear_ms);
-    // What a later release may say here is safe to wait for.
+    // An unknown value from a later release is treated as `wait`, which is safe.
     let unclear = unclear_after(&behind.unclear, after).unwrap_or_default();
     Ok(Some(StagedData {
         old,
@@ -81,7 +86,7 @@ pub fn decode(bytes: &Bytes) -> Result<Option<StagedData>, WireError> {
     }))
 }
 
-/// Reads `wait`, `continue=30m` or `revert=30m`: what becomes of a stage about which too little is known.
+/// Parses the action for a stage with inconclusive results: `wait`, `continue=30m` or `revert=30m`.
 pub fn read_unclear(text: &str) -> Option<Unclear> {
     let (word, after) = text.split_once('=').unwrap_or((text, ""));
     match word {
@@ -98,7 +103,7 @@ fn unclear_after(word: &str, after: Duration) -> Option<Unclear> {
     }
 }
 
-/// Each version in the data of a rule, the newest last; also of a rollout of a later release.
+/// Returns each version of a rule, newest last. This also works for a rollout of a later release.
 pub fn versions(bytes: &Bytes) -> Vec<Bytes> {
     let Some(end) = end_of_old(bytes) else { return vec![bytes.clone()] };
     let rollout = Behind::decode(&bytes[end..]).ok().and_then(|behind| behind.rollout);
@@ -110,8 +115,8 @@ pub fn old_version(bytes: &Bytes) -> Option<Bytes> {
     end_of_old(bytes).filter(|end| *end > 0).map(|end| bytes.slice(..end))
 }
 
-/// The version that a reader means who knows nothing of rollouts: the old one, or the new one where
-/// there was none before.
+/// The version for callers that ignore rollouts: the old version, or the new one if the rollout
+/// creates the rule.
 pub fn shown(bytes: &[u8]) -> Cow<'_, [u8]> {
     match end_of_old(bytes) {
         None => Cow::Borrowed(bytes),
@@ -123,7 +128,7 @@ pub fn shown(bytes: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// A body from a history, to be written again: without the rollout that it was in.
+/// Removes the rollout from a body in a rule's history, so that the body can be written again.
 pub fn without_rollout(body: Body) -> Body {
     match body {
         Body::Live(data) => match shown(&data) {
@@ -134,7 +139,7 @@ pub fn without_rollout(body: Body) -> Body {
     }
 }
 
-/// A rollout for people and programs, beside the old version of its rule.
+/// The JSON form of a rollout, which is shown beside the old version of its rule.
 pub fn rollout_json(rollout: &Rollout) -> Value {
     json!({
         "id": rollout.id,
@@ -148,12 +153,12 @@ pub fn rollout_json(rollout: &Rollout) -> Value {
     })
 }
 
-/// The rollout in the data of a rule; none if the rule has only one version.
+/// The rollout in a rule's data, or `None` if there is no readable rollout.
 pub fn rollout_of(data: &Bytes) -> Option<Rollout> {
     decode(data).ok().flatten().map(|staged| staged.rollout)
 }
 
-/// Where the rollout begins.
+/// The offset at which the rollout's field begins, or `None` without a rollout.
 fn end_of_old(bytes: &[u8]) -> Option<usize> {
     let mut rest = bytes;
     while !rest.is_empty() {
@@ -167,7 +172,7 @@ fn end_of_old(bytes: &[u8]) -> Option<usize> {
     None
 }
 
-/// The content of a field with a length, which was decoded before.
+/// The payload of a length-delimited field that is known to decode.
 fn message_bytes(field: &[u8]) -> Vec<u8> {
     let mut rest = field;
     let length = decode_key(&mut rest).and_then(|_| prost::encoding::decode_varint(&mut rest));

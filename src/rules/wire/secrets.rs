@@ -1,6 +1,7 @@
-//! Hides password hashes, and the headers and texts of health checks, from those who may not write the rule.
+//! Hides a rule's secrets from clients that may not write the rule. The secrets are password
+//! hashes, and the header values and `send` texts of health checks.
 //!
-//! What stands in their place is refused in a write, so that a printed rule cannot replace a password.
+//! A write refuses the placeholder `…`, so that a redacted rule cannot overwrite a password.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +13,8 @@ use tradewind_proto::v1 as proto;
 use super::rollout_proto;
 use crate::filters::kinds::passwords::HIDDEN;
 
-/// Replaces each secret in a rule by `…`, except in the versions that `sees` accepts with
-/// the id of the rule and their data.
+/// Replaces each secret in a rule with `…`. A version stays unchanged if `sees` returns `true` for
+/// the rule's id and that version's data.
 pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool) {
     let Some(proto::Rule { id, data }) = &mut stored.rule else { return };
     if let Some(data) = data
@@ -22,6 +23,7 @@ pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool)
     {
         hide_in(data);
     }
+
     if let Some(rollout) = &mut stored.rollout
         && !sees(id, &rollout.next)
     {
@@ -29,7 +31,7 @@ pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool)
     }
 }
 
-/// Replaces the secrets in a rule as JSON, or in a value that contains rules.
+/// Replaces the secrets with `…` in all rules that a JSON value contains.
 pub fn hide_json(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_json),
@@ -39,9 +41,11 @@ pub fn hide_json(value: &mut Value) {
                 let lines = users.iter().map(|user| user.as_str().unwrap_or_default());
                 *users = names_only(lines).into_iter().map(Value::from).collect();
             }
+
             if let Some(Value::Object(health)) = entries.get_mut("health") {
                 health.values_mut().for_each(hide_in_check);
             }
+
             entries.values_mut().for_each(hide_json);
         }
         _ => {}
@@ -82,7 +86,7 @@ fn has_secret(data: &proto::RuleData) -> bool {
     users(data).chain(texts_of_checks(data)).next().is_some()
 }
 
-/// What the health checks of a rule send.
+/// The non-empty header values and `send` texts of a rule's health checks.
 fn texts_of_checks(data: &proto::RuleData) -> impl Iterator<Item = &String> {
     let checks = data.health.iter().flat_map(|health| health.active.iter().chain(&health.standby));
     checks
@@ -114,7 +118,8 @@ fn hide_in(data: &mut proto::RuleData) {
     }
 }
 
-/// Each name once: a user may have two passwords, and a list with equal lines is invalid.
+/// Returns `NAME:…` once for each user. A user may have two passwords, but duplicate lines would
+/// make the list invalid.
 fn names_only<'u>(users: impl Iterator<Item = &'u str>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let names = users.map(|user| user.split(':').next().unwrap_or_default());

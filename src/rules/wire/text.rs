@@ -1,7 +1,7 @@
-//! A text of rules as document trees: JSON where it is JSON, YAML otherwise.
+//! Parses a text of rules into document trees, as JSON if possible and otherwise as YAML.
 //!
-//! Knows no schema. Invariant: what a text can unfold into is bounded in bytes, values, depth and
-//! alias copies before anything looks at it.
+//! No schema is applied here. Invariant: the size, the number of values, the depth and the alias
+//! expansions of a text are limited before it is validated.
 
 use serde_saphyr::budget;
 use serde_saphyr::options::DuplicateKeyPolicy;
@@ -12,26 +12,30 @@ use crate::schema::problems::{ProblemCode, Problems};
 use crate::schema::tree::Tree;
 use crate::wire::counted::{ReadError, count_json};
 
-/// The documents of a text: at least one.
+/// Parses a text into its documents, of which there is at least one.
 pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
     if text.len() > RULE_TEXT_BYTES {
         let detail = format!("a text of rules has at most {RULE_TEXT_BYTES} bytes");
         return Err(Problems::whole(ProblemCode::TooLarge, detail));
     }
+
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if !text.trim_start().starts_with(['{', '[']) {
         return parse_yaml(text);
     }
-    // Before anything is built: values take many times the memory of their text.
+
+    // Values are counted before the tree is built, because they take many times the memory of their
+    // text.
     if let Err(ReadError::Rules(problems)) = count_json(text) {
         return Err(problems);
     }
+
     match parse_json(text) {
         Ok(document) => Ok(vec![document]),
-        // A flow mapping of YAML begins in the same way; what opens with a quoted key meant JSON.
+        // A YAML flow mapping also begins with a brace.
         Err(fault) => parse_yaml(text).map_err(|yaml_fault| {
             let first = text.trim_start_matches(|c: char| c.is_whitespace() || "[{".contains(c));
-            // A comment after the brace is none of YAML either.
+            // A quoted key or a `//` comment after the brace shows that JSON was meant.
             if !first.starts_with(['"', '/']) {
                 return yaml_fault;
             }
@@ -69,12 +73,13 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
             max_total_replayed_events: DOCUMENT_ALIASED,
             max_replay_stack_depth: DOCUMENT_DEPTH,
         },
-        // The reader of the schema reports repeated keys with their pointers.
+        // Validation reports duplicate keys later, with their pointers.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
         emit_comments: false,
         with_snippet: false,
     };
+
     let documents: Vec<Tree> =
         serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
             if let Some(cause) = copied(text) {
@@ -95,14 +100,15 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
                 None => problems,
             }
         })?;
+
     if documents.is_empty() {
         return Err(Problems::whole(ProblemCode::Missing, "there is no rule in this text"));
     }
     Ok(documents)
 }
 
-/// The word at this place where it begins with `*`: for YAML a reference to an anchor, for its writer
-/// nearly always a host pattern.
+/// Returns the word at this position if it begins with `*`. YAML reads such a word as an alias, but
+/// the author nearly always meant a host pattern.
 fn unquoted_wildcard(text: &str, (line, column): (u64, u64)) -> Option<&str> {
     let line = text.lines().nth(usize::try_from(line).ok()?.checked_sub(1)?)?;
     let skipped = usize::try_from(column).ok()?.checked_sub(1)?;

@@ -1,8 +1,8 @@
-//! Fields in the bytes of a rule that its schema does not have.
+//! Finds unknown fields in encoded rules.
 //!
-//! prost ignores such fields. That is right for messages between processes, and wrong
-//! where a person writes a rule and where a node puts one in force.
-//! Not a decoder: malformed bytes end the walk, and decoding reports them.
+//! prost ignores unknown fields. That suits messages between processes, but not a rule that a
+//! person writes or that a node activates. The search stops at malformed bytes, which decoding then
+//! reports.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use crate::schema::descriptor::{Content, Kind, MESSAGES, MessageType, rule_data}
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems};
 use crate::schema::section::pointer_to;
 
-/// A problem for each field that a request to the rule service has and its schema has not;
-/// `request` is the name of its message.
+/// Returns a problem for each unknown field in a request to the rule service. `request` is the name
+/// of the message type.
 pub fn request_unknown_fields(request: &str, bytes: &[u8]) -> Option<Problems> {
     let mut findings = Findings::default();
     for (at, number) in unknown_fields(request, "", bytes) {
@@ -24,8 +24,8 @@ pub fn request_unknown_fields(request: &str, bytes: &[u8]) -> Option<Problems> {
     findings.finish(Some(())).err()
 }
 
-/// Notes each field that a rule has from a later release. Without it the rule would do something
-/// else, such as let requests in that it keeps out.
+/// Reports each field of a later release in a rule. Ignoring such a field would change the rule's
+/// behaviour, for example by admitting requests that it should refuse.
 pub(crate) fn refuse_later_fields(rule_data: &[u8], findings: &mut Findings) {
     for (at, number) in unknown_fields("RuleData", "/data", rule_data) {
         let detail = format!("field {number} belongs to a later release");
@@ -38,14 +38,15 @@ pub(crate) fn has_later_fields(message: &str, bytes: &[u8]) -> bool {
     !unknown_fields(message, "", bytes).is_empty()
 }
 
-/// All fields of later releases in a rule, as `unknown_fields` names them.
+/// Returns every unknown field of a rule, as the pointer to its message and its field number.
 pub(super) fn later_fields(bytes: &[u8]) -> Vec<(String, u64)> {
     let mut found = Vec::new();
     walk(bytes, rule_data(), "", DOCUMENT_DEPTH, usize::MAX, &mut found);
     found
 }
 
-/// Pointer to the message and number of the first fields that the schema does not have.
+/// Returns up to `PROBLEMS` unknown fields, each as the pointer to its message and its field
+/// number.
 fn unknown_fields(message: &str, at: &str, bytes: &[u8]) -> Vec<(String, u64)> {
     let mut found = Vec::new();
     if let Some(message) = MESSAGES.named(message) {
@@ -54,7 +55,8 @@ fn unknown_fields(message: &str, at: &str, bytes: &[u8]) -> Vec<(String, u64)> {
     found
 }
 
-/// Walks one message; nothing beyond the levels that any document may have.
+/// Collects the unknown fields of a message and its nested messages. Returns `None` if it stops at
+/// the depth `levels` or after `limit` fields.
 fn walk(
     bytes: &[u8],
     message: &MessageType,
@@ -64,6 +66,7 @@ fn walk(
     found: &mut Vec<(String, u64)>,
 ) -> Option<()> {
     let levels = levels.checked_sub(1)?;
+
     let mut seen: BTreeMap<usize, usize> = BTreeMap::new();
     for (field, content) in message.fields(bytes) {
         let field = match field {
@@ -74,6 +77,7 @@ fn walk(
                 continue;
             }
         };
+
         let index = seen.entry(field.position).or_default();
         if let (Kind::Message(inner) | Kind::Map(inner), Content::Bytes(bytes)) =
             (&field.kind, content)
@@ -86,6 +90,7 @@ fn walk(
         }
         *index += 1;
     }
+
     Some(())
 }
 

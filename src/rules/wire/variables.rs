@@ -1,7 +1,7 @@
 //! Warnings about variables of other proxies, such as `$remote_addr`, in a valid rule.
 //!
-//! Such a text is used as it is written, which is hardly ever meant. Goes through the rule by its
-//! descriptors, so that a message is checked wherever it stands.
+//! Tradewind uses such a text literally, which is hardly ever intended. The check follows the
+//! descriptors, so it covers each message wherever it is nested.
 
 use crate::schema::descriptor::{MessageType, rule_data};
 use crate::schema::message;
@@ -17,22 +17,22 @@ const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme
 /// What a text is used for.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
-    /// The value of a header in a filter, which may have a template in its place.
+    /// A header value in a filter, where `template` is available instead.
     EditedHeader,
     /// The value of a header of a fixed response.
     FixedHeader,
-    /// A path that `pathTemplate` can take the place of.
+    /// A fixed path, where `pathTemplate` is available instead.
     Path,
     /// The path that is requested from an auth service.
     AuthPath,
-    /// The name of the header or the cookie that tells clients apart.
+    /// The name of the header or cookie that identifies clients.
     KeyName,
     Template,
-    /// The template that tells the clients of a rate limit apart.
+    /// The template that identifies the clients of a rate limit.
     KeyTemplate,
 }
 
-/// The warnings about a rule, from its canonical bytes; pointers begin with `/data`.
+/// Returns the warnings about variables in an encoded rule. Their pointers begin with `/data`.
 pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
     let mut warnings = Vec::new();
     if let Ok(tree) = message::decode(rule_data(), data) {
@@ -43,6 +43,7 @@ pub(crate) fn warnings(data: &[u8]) -> Vec<Problem> {
 
 fn check_mapping(message: &MessageType, tree: &Tree, at: &str, warnings: &mut Vec<Problem>) {
     let Tree::Map(entries) = tree else { return };
+
     for (key, value) in entries {
         match (message.field(key).and_then(|field| field.message()), value) {
             (Some(inner), Tree::List(items)) => {
@@ -82,12 +83,14 @@ fn warning(role: Role, text: &str, pointer: String) -> Option<Problem> {
     let is_template = matches!(role, Role::Template | Role::KeyTemplate);
     let braces = if is_template { Braces::Values } else { Braces::Text };
     let found = variable::find_in(text, braces)?;
+
     let effect = match role {
         Role::KeyTemplate if !text.contains('{') => "is fixed text, so all clients share one limit",
         Role::KeyTemplate => "is fixed text, the same for all clients",
         Role::KeyName => "is taken as the name, not as a variable",
         _ => "is sent as it is written",
     };
+
     let hint = match (role, variable::translate(text, braces)) {
         (Role::FixedHeader, _) => "a fixed response is the same for every request".to_owned(),
         (Role::Path, _) => {
@@ -104,6 +107,7 @@ fn warning(role: Role, text: &str, pointer: String) -> Option<Problem> {
         (Role::KeyTemplate, None) => key_of(found).unwrap_or_else(|| TEMPLATE_VALUES.to_owned()),
         (_, None) => TEMPLATE_VALUES.to_owned(),
     };
+
     Some(Problem {
         pointer,
         code: ProblemCode::NoEffect,
@@ -113,7 +117,7 @@ fn warning(role: Role, text: &str, pointer: String) -> Option<Problem> {
     })
 }
 
-/// The hint for a variable of nginx that stands for a header or a cookie.
+/// The hint for nginx's variables `$http_NAME` and `$cookie_NAME`.
 fn key_of(variable: Variable<'_>) -> Option<String> {
     let (kind, name) = match variable.written.split_once('_')? {
         ("$http", name) => ("header", name.replace('_', "-")),

@@ -1,8 +1,8 @@
-//! What in a valid rule has no effect, or another one than it seems to: reported when the rule is
-//! written, and never a reason to refuse it.
+//! Warnings about settings of a valid rule that have no effect, or a surprising one. They are
+//! reported when the rule is written, and never cause it to be refused.
 //!
-//! Looks at what the rule gives, not at defaults that its author may not know, and only when it
-//! is asked to: nodes read rules without it.
+//! Warnings concern what the rule states, not defaults that its author may not know. They are
+//! computed only on demand, so nodes do not run these checks when they read rules.
 
 mod authentication;
 mod balance;
@@ -17,26 +17,30 @@ use crate::schema::problems::{Problem, ProblemCode};
 use crate::schema::quantity::{parse_duration, show_duration};
 use crate::wire::variables;
 
-/// The warnings about a rule, from the canonical encoding of `proto::RuleData`; pointers begin with
-/// `/data`.
+/// Returns the warnings about an encoded `proto::RuleData`. Their pointers begin with `/data`.
 pub fn warnings(data: &[u8]) -> Vec<Problem> {
     let mut warnings = variables::warnings(data);
     let Ok(data) = proto::RuleData::decode(data) else { return Vec::new() };
+
     balance::check(&data, &mut warnings);
     unused_hedge(&data, &mut warnings);
     unknown_groups(&data, &mut warnings);
+
     let timeouts = data.timeouts.unwrap_or_default();
     let retry = data.retry.unwrap_or_default();
     unreachable_limits(&timeouts, &mut warnings);
     unrepeated_tries(&timeouts, &retry, &mut warnings);
+
     for (index, alternative) in data.r#match.iter().flat_map(|it| &it.any).enumerate() {
         get_without_head(index, &alternative.methods, &mut warnings);
     }
     authentication::check(&data.filters, &mut warnings);
+
     warnings
 }
 
-/// Health checks, caches and `curl -I` send HEAD, which another rule takes then, or none.
+/// Warns about `GET` without `HEAD`. Health checks, caches and `curl -I` send `HEAD`, which would
+/// match another rule or none.
 fn get_without_head(index: usize, methods: &[String], warnings: &mut Vec<Problem>) {
     let has = |wanted: &str| methods.iter().any(|method| method == wanted);
     if has("GET") && !has("HEAD") {
@@ -47,15 +51,17 @@ fn get_without_head(index: usize, methods: &[String], warnings: &mut Vec<Problem
     }
 }
 
-/// Limits that another one always comes before.
+/// Warns about timeouts that never expire, because another timeout always expires first.
 fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
     let [connect, per_try, request, idle, total] =
         [&timeouts.connect, &timeouts.per_try, &timeouts.request, &timeouts.idle, &timeouts.total]
             .map(|text| limit(text));
-    // What a rule without `request` has in its place.
+
+    // `request` defaults to the longer of its built-in value and `perTry`.
     let usual = Timeouts::default().request.max(per_try.unwrap_or_default());
     let by_default = Some(usual).filter(|_| timeouts.request.is_empty());
     let (requests, total) = (("request", request), ("total", total));
+
     for (name, inner, outer) in [
         ("connect", connect, &[("request", request.or(by_default)), total][..]),
         ("perTry", per_try, &[requests, total]),
@@ -73,11 +79,13 @@ fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
     }
 }
 
-/// A limit of one attempt where no other one follows, and the other way round.
+/// Warns about `perTry` without a retry after it expires, and about retries on 504 without
+/// `perTry`.
 fn unrepeated_tries(timeouts: &proto::Timeouts, retry: &proto::Retry, warnings: &mut Vec<Problem>) {
     let attempts = retry.attempts.unwrap_or(Retry::default().attempts);
     let repeats_silence = retry.on.iter().any(|on| on == "504");
     let is_told = warnings.iter().any(|told| told.pointer == "/data/timeouts/perTry");
+
     match (limit(&timeouts.per_try), attempts) {
         _ if is_told => {}
         (Some(_), 1) => {
@@ -97,9 +105,10 @@ fn unrepeated_tries(timeouts: &proto::Timeouts, retry: &proto::Retry, warnings: 
     }
 }
 
-/// `retry.hedge` in a rule that can never send a copy.
+/// Warns about `retry.hedge` in a rule that can never send a hedged request.
 fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
     let Some(retry) = data.retry.as_ref().filter(|retry| retry.hedge == Some(true)) else { return };
+
     let policy = data.balance.as_ref().map(|balance| balance.policy.as_str());
     let (detail, hint) = if retry.attempts == Some(1) {
         ("a copy is an attempt, and retry.attempts is 1", "allow 2 attempts")
@@ -113,10 +122,12 @@ fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
     } else {
         return;
     };
+
     warnings.push(warning("retry/hedge", detail, Some(hint)));
 }
 
-/// `groupHeaders` for targets that the rule does not have. A site has no targets of its own.
+/// Warns about `groupHeaders` for a group or pool that the rule does not have. Sites are exempt,
+/// because they have no targets of their own.
 fn unknown_groups(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
     for (index, filter) in data.filters.iter().enumerate() {
         if let Some(proto::GroupHeaders { group, pool, .. }) = &filter.group_headers
@@ -130,7 +141,7 @@ fn unknown_groups(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
     }
 }
 
-/// A limit that was given; `0s` is none.
+/// Parses a timeout. Returns `None` if it is missing or `0s`.
 fn limit(text: &str) -> Option<Duration> {
     parse_duration(text).ok().filter(|limit| !limit.is_zero())
 }

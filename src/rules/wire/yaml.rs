@@ -1,24 +1,25 @@
-//! Writes YAML in which invisible characters are escaped, so that what is shown has the same value.
+//! Writes YAML with invisible characters escaped, so that the displayed text represents the exact
+//! value.
 
 use serde_json::Value;
 use tradewind_model::text::invisible::is_invisible;
 
 use crate::schema::tree::Tree;
 
-/// The text of a JSON value.
 pub fn to_yaml(value: &Value) -> Result<String, serde_saphyr::ser::Error> {
     document_to_yaml(&Tree::from(value))
 }
 
-/// The text of a document.
 pub(crate) fn document_to_yaml(document: &Tree) -> Result<String, serde_saphyr::ser::Error> {
     let text = serde_saphyr::to_string(&marked(document))?;
     Ok(text.replace(ESCAPED_MARK, "\\U"))
 }
 
-/// A copy of the document with a mark and its number in place of each invisible character. The
-/// library escapes the mark, and therefore puts the text in double quotes, but leaves most
-/// invisible characters as they are.
+/// Copies a document, replacing each invisible character with two `MARK`s and its code point.
+///
+/// The YAML library leaves most invisible characters unescaped. It does escape `MARK`, and
+/// therefore puts the text in double quotes. `document_to_yaml` then turns the escaped marks into
+/// `\U`.
 fn marked(tree: &Tree) -> Tree {
     match tree {
         Tree::Text(text) => Tree::Text(marked_text(text)),
@@ -32,11 +33,12 @@ fn marked(tree: &Tree) -> Tree {
 }
 
 fn marked_text(text: &str) -> String {
-    // It escapes these itself, or writes a text of several lines as such.
+    // The library handles ASCII control characters itself, by escapes or a multi-line string.
     let is_marked = |c: char| is_invisible(c) && !c.is_ascii() || c == MARK;
     if !text.contains(is_marked) {
         return text.to_owned();
     }
+
     let mut marked = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         match c {
@@ -47,7 +49,7 @@ fn marked_text(text: &str) -> String {
     marked
 }
 
-/// No character, so that no other text has it.
+/// A Unicode noncharacter, which does not occur in ordinary text.
 const MARK: char = '\u{fffe}';
 const ESCAPED_MARK: &str = "\\uFFFE\\uFFFE";
 

@@ -25,7 +25,7 @@ pub const KIND: Kind = Kind {
     describe,
 };
 
-/// The share of the requests, from 0 to 1.
+/// The share of requests that fail, from 0 to 1.
 #[derive(Debug, PartialEq)]
 pub struct Abort(f64);
 

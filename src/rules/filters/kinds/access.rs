@@ -1,4 +1,4 @@
-//! `access`: which requests are let in.
+//! `access`: allows or denies requests by conditions.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(crate) const KIND: Kind = Kind {
     describe,
 };
 
-/// What `access` says.
+/// The settings of the `access` filter.
 #[derive(Debug, PartialEq)]
 struct Access {
     allow: Vec<Alternative>,
@@ -43,14 +43,14 @@ struct Access {
     refusal: Refusal,
 }
 
-/// What becomes of a request that is not let in.
+/// How a denied request is refused.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Refusal {
     Status(StatusCode),
     Close,
 }
 
-/// The same as requests are checked.
+/// An `access` filter with compiled conditions.
 #[derive(Debug)]
 struct ActiveAccess {
     allow: ProtectingConditions,
@@ -70,12 +70,14 @@ fn read(
         let detail = "needs at least one condition in allow or deny";
         findings.note(&settings.at, ProblemCode::Missing, detail);
     }
+
     let status = settings.whole("status", 400..=599, findings);
     let closes = settings.flag("close", findings).unwrap_or_default();
     if closes && settings.has("status") {
         let detail = "a connection that is closed gets no status";
         findings.note(&settings.pointer_to("status"), ProblemCode::Conflict, detail);
     }
+
     let status = status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
     let refusal = match closes {
         true => Refusal::Close,
@@ -86,6 +88,7 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let Some(Access { allow, deny, refusal }) = filter.settings() else { return };
+
     let allow = ProtectingConditions::new(allow, Sense::Certainly, Expressions::Compiled);
     let deny = ProtectingConditions::new(deny, Sense::Possibly, Expressions::Compiled);
     let access = ActiveAccess { allow, deny, refusal: *refusal };
@@ -100,24 +103,25 @@ fn describe(filter: &Filter) -> Option<String> {
     Some(denied.into_iter().chain(allowed).collect::<Vec<_>>().join("; "))
 }
 
-/// `allow` and `deny` of an access filter.
+/// The `allow` and `deny` lists of an `access` filter.
 pub(crate) fn lists(filter: &Filter) -> Option<(&[Alternative], &[Alternative])> {
     filter.settings::<Access>().map(|access| (&access.allow[..], &access.deny[..]))
 }
 
-/// The requests that an access filter denies, if it lets all others pass.
+/// Returns the `deny` list of an `access` filter that has no `allow` list.
 pub fn only_denied(filter: &Filter) -> Option<&[Alternative]> {
     let access = filter.settings::<Access>()?;
     access.allow.is_empty().then_some(&access.deny[..])
 }
 
-/// Why an `access` filter lets a request in or refuses it; `None` for other filters.
+/// Explains why an `access` filter allows or denies a request. Returns `None` for other filters.
 pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
     let Access { allow, deny, .. } = filter.parts().0.settings()?;
     let matches = |list: &str, alternatives: &[Alternative], index: usize| {
         format!("it matches `{list}[{index}]` ({})", condition_text::of(&alternatives[index]))
     };
     let read_as = condition_text::read_as;
+
     match evidence::possibly(deny, request) {
         Evidence::Met { alternative, reading } => {
             return Some(matches("deny", deny, alternative) + &read_as(reading.as_deref()));
@@ -128,6 +132,7 @@ pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
         }
         Evidence::Unmet { .. } => {}
     }
+
     Some(match evidence::certainly(allow, request) {
         Evidence::Met { alternative, .. } => matches("allow", allow, alternative),
         Evidence::Unmet { reading } => {

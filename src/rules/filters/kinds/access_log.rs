@@ -24,7 +24,6 @@ pub const KIND: Kind = Kind {
     describe,
 };
 
-/// The settings of the filter.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AccessLog {
     pub off: bool,

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::schema::problems::Flaw;
 
-/// The certificates of a text in PEM form. No message quotes the text, because it may contain a
+/// Decodes PEM certificates into DER. Errors do not quote the text, because it may contain a
 /// private key.
 pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
     let certificate = |block: &str| {
@@ -13,13 +13,14 @@ pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
         STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
     };
     let all: Option<Vec<Vec<u8>>> = pem.split("-----BEGIN ").skip(1).map(certificate).collect();
+
     all.filter(|all| !all.is_empty() && pem.trim().contains('\n')).ok_or_else(|| {
         let flaw = Flaw::new("is not a list of certificates in PEM form");
         flaw.hint("write `ca: |`, and below it the lines of the CA's file, without any key")
     })
 }
 
-/// Whether a certificate has the length that it states, which it has not if a line was lost.
+/// Whether a DER certificate has the length that it declares. This detects a lost line of PEM.
 pub(super) fn is_whole(der: &[u8]) -> bool {
     match *der {
         [0x30, 0x82, high, low, ref rest @ ..] => {

@@ -33,6 +33,7 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     let realm = settings.read("realm", some_text, findings);
+
     let user = if reading.state.allows_hidden_passwords() {
         passwords::read_shown_line
     } else if reading.state.is_new() {
@@ -46,8 +47,10 @@ fn read(
         let detail = "needs users or usersFile";
         findings.note(&settings.at, ProblemCode::Missing, detail);
     }
+
     let forwards = settings.flag("forward", findings).unwrap_or_default();
     let user_header = settings.read("userHeader", header, findings);
+
     let realm = realm.unwrap_or_else(|| "Restricted".to_owned()).replace(['"', '\\'], "");
     let user_header = user_header.and_then(|name| name.parse().ok());
     Some(Filter::Other(Arc::new(BasicAuth { realm, users, file, forwards, user_header })))
@@ -73,5 +76,5 @@ impl FilterSettings for BasicAuth {
     }
 }
 
-/// More are better in a file.
+/// The most users that a rule can list. Longer lists belong in `usersFile`.
 const USERS: usize = 1_000;

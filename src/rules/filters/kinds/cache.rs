@@ -1,6 +1,6 @@
 //! `cache`: reads the settings of the response cache.
 //!
-//! Its decisions are in `routing/cache/`, and its store and request path in `proxy/cache/`.
+//! The cache's decisions are in `routing/cache/`, and its store and request path in `proxy/cache/`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,8 @@ pub(crate) const KIND: Kind = Kind {
     describe,
 };
 
-/// The entry of `sessionCookies` which says that no cookie matters. Protobuf has no empty lists.
+/// The entry of `sessionCookies` which means that no cookie matters. It is needed because protobuf
+/// cannot distinguish an empty list from a missing one.
 const NO_COOKIE: &str = "none";
 
 fn read(
@@ -44,21 +45,25 @@ fn read(
     let ttl = settings.read("ttl", ttl, findings);
     let stale_if_error = settings.read("staleIfError", duration, findings);
     let ignore_query = settings.read_list("ignoreQuery", CONDITIONS, parameter_name, findings);
+
     let parent = match settings.read("parent", text::label, findings).as_deref() {
         None | Some("auto") => ParentChoice::Auto,
         Some("none") => ParentChoice::None,
         Some(region) => ParentChoice::Region(region.into()),
     };
+
     let session_cookies = session_cookies(settings, findings);
     let purge_from =
         settings.read_list("purgeFrom", CLIENT_ADDRESSES, conditions::network, findings);
     let stale_while_revalidate = settings.read("staleWhileRevalidate", duration, findings);
     let error_ttl = settings.read("errorTtl", duration, findings);
+
     let off = settings.flag("off", findings).unwrap_or(false);
     if off && let Some(key) = settings.other_keys(&["off"]).first() {
         let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to(key), flaw.hint("remove off, or all other settings"));
     }
+
     let basic = CacheSettings { ttl, stale_if_error, ignore_query, parent, off };
     let filter =
         CacheFilter { basic, session_cookies, purge_from, stale_while_revalidate, error_ttl };
@@ -78,6 +83,7 @@ fn describe(filter: &Filter) -> Option<String> {
         Some(ttl) => format!("caches responses, for {} if they state no time", show_duration(ttl)),
         None => "caches responses".to_owned(),
     }];
+
     if let Some(SessionCookies(names)) = &settings.session_cookies {
         let names = if names.is_empty() { NO_COOKIE.to_owned() } else { names.join(", ") };
         parts.push(format!("session cookies: {names}"));
@@ -92,6 +98,7 @@ fn describe(filter: &Filter) -> Option<String> {
         let networks: Vec<String> = settings.purge_from.iter().map(ToString::to_string).collect();
         parts.push(format!("accepts PURGE from {}", networks.join(", ")));
     }
+
     Some(parts.join("; "))
 }
 
@@ -101,14 +108,17 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     if settings.has_empty_list(key) {
         findings.add(&settings.pointer_to(key), Flaw::new("has no name").hint(hint));
     }
+
     let names = settings.read_list(key, CONDITIONS, text::cookie_name, findings);
     if names == [NO_COOKIE] {
         return Some(SessionCookies(Vec::new()));
     }
+
     if names.iter().any(|name| name == NO_COOKIE) {
         let flaw = Flaw::new("has none beside other names").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to(key), flaw.hint(hint));
     }
+
     (!names.is_empty()).then_some(SessionCookies(names))
 }
 
@@ -130,7 +140,7 @@ fn duration(text: &str) -> Result<Duration, Flaw> {
     Ok(time)
 }
 
-/// Reads the name of a query parameter, or its beginning and a `*`.
+/// Reads the name of a query parameter, or a prefix followed by `*`.
 fn parameter_name(text: &str) -> Result<String, Flaw> {
     let name = text::query_part(text)?;
     if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains(['*', '=']) {

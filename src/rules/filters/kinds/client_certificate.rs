@@ -28,7 +28,7 @@ pub const KIND: Kind = Kind {
     describe,
 };
 
-/// 20 bytes (RFC 5280, section 4.1.2.2), and a leading zero byte.
+/// A serial number has up to 20 bytes (RFC 5280, section 4.1.2.2) and a leading zero byte.
 const MAX_SERIAL_DIGITS: usize = 42;
 const FINGERPRINT_DIGITS: usize = 64;
 
@@ -54,6 +54,7 @@ fn read(
             flaw.code(ProblemCode::Missing).hint("name the hosts that need one, or a named port"),
         );
     }
+
     settings.require("ca", findings);
     let mut authorities = Vec::new();
     let keep = |pem: &str| {
@@ -61,17 +62,20 @@ fn read(
         Ok(pem.to_owned())
     };
     let ca = settings.read("ca", keep, findings);
+
     let names = read_names(settings, "names", findings);
     let common_names = read_names(settings, "commonNames", findings);
     let revoked_serials = settings.read_list("revokedSerials", CLIENT_NAMES, serial, findings);
     let revoked_fingerprints =
         settings.read_list("revokedFingerprints", CLIENT_NAMES, fingerprint, findings);
     let is_optional = settings.flag("optional", findings).unwrap_or_default();
+
     let readers = (field_name as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyFields", CONDITIONS, "field", readers, findings);
     let copied =
         FIELDS.iter().filter_map(|(name, it)| Some((*it, copied.get(*name)?.parse().ok()?)));
     let copied = copied.collect();
+
     let auth = CertificateAuth {
         authorities,
         names,
@@ -108,7 +112,7 @@ fn fingerprint(text: &str) -> Result<String, Flaw> {
     })
 }
 
-/// The digits in lower case, without the colons that tools print between them.
+/// Returns hexadecimal digits in lower case, without the colons that tools print between them.
 fn hex_digits(text: &str) -> Option<String> {
     let digits = text.replace(':', "").to_ascii_lowercase();
     digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then_some(digits)
@@ -123,6 +127,7 @@ fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
             .code(ProblemCode::TooLarge)
             .hint("list only those that issue your clients' certificates"));
     }
+
     match all.iter().position(|der| !is_whole(der)) {
         Some(at) => Err(Flaw::new(format!("certificate {} is damaged or incomplete", at + 1))
             .hint("copy all lines of the CA's file again")),
@@ -130,7 +135,7 @@ fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
     }
 }
 
-/// A common name may have any letters.
+/// Reads the name of a client. Any printable text is allowed, because it may be a common name.
 fn client_name(text: &str) -> Result<String, Flaw> {
     if text.trim().is_empty() || text.contains(char::is_control) {
         let flaw = Flaw::new("is empty or has a control character");
@@ -144,6 +149,7 @@ fn field_name(text: &str) -> Result<String, Flaw> {
     if names.contains(&text) {
         return Ok(text.to_owned());
     }
+
     let flaw = Flaw::new(format!("{} is not a field of a certificate", quoted(text)));
     Err(flaw.hint(format!("the fields are {}", names.join(", "))))
 }

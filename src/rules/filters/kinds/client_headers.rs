@@ -30,7 +30,7 @@ pub const KIND: Kind = Kind {
     },
 };
 
-/// The filter, which has no settings.
+/// The `clientHeaders` filter, which has no settings.
 #[derive(Debug, PartialEq)]
 pub struct ClientHeaders;
 
@@ -47,7 +47,8 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 }
 
 impl EditHead for ClientHeaders {
-    /// The head has no other spelling of either header, and a port only from a trusted proxy.
+    /// Sets both headers. At this stage, `head` has no other spelling of them, and has
+    /// `X-Forwarded-Port` only if a trusted proxy sent it.
     fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>) {
         head.insert(REAL_IP, request.client.clone());
         head.entry(FORWARDED_PORT).or_insert_with(|| port(request));
@@ -67,7 +68,7 @@ impl EditHead for ClientHeaders {
     }
 }
 
-/// The port in the client's URL. That of the listener differs behind a Service or a load balancer.
+/// The port in the client's URL. The listener's port differs behind a Service or a load balancer.
 fn port(request: &ReceivedRequest<'_>) -> HeaderValue {
     let host = request.value(RequestValue::Host);
     let given = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());

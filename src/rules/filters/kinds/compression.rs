@@ -32,13 +32,14 @@ pub(crate) const KIND: Kind = Kind {
     describe,
 };
 
-/// What `compression` says.
+/// The settings of the `compression` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct Compression {
-    /// In lower case; none means the usual ones.
+    /// The media types to compress, in lower case. An empty list selects the default types.
     types: Vec<String>,
+    /// The size in bytes of the smallest body that is compressed.
     least: u64,
-    /// The best first.
+    /// The allowed codings, in order of preference.
     codings: Vec<Coding>,
 }
 
@@ -79,6 +80,7 @@ impl CompressResponse for Compression {
         if !is_whole || length.is_some_and(|length| length < self.least) {
             return false;
         }
+
         // One pass costs less than a look-up for each name.
         let mut kind = None;
         for (name, value) in headers {
@@ -89,6 +91,7 @@ impl CompressResponse for Compression {
                 _ => {}
             }
         }
+
         kind.map_or(status == StatusCode::NOT_MODIFIED, |kind| self.has_type(kind.as_bytes()))
     }
 
@@ -101,6 +104,7 @@ impl Compression {
     fn has_type(&self, content_type: &[u8]) -> bool {
         let end = memchr::memchr(b';', content_type).unwrap_or(content_type.len());
         let kind = content_type[..end].trim_ascii();
+
         let is = |text: &str| kind.eq_ignore_ascii_case(text.as_bytes());
         let begins = |text: &str| {
             kind.get(..text.len()).is_some_and(|it| it.eq_ignore_ascii_case(text.as_bytes()))
@@ -109,6 +113,7 @@ impl Compression {
             let start = kind.len().saturating_sub(text.len());
             kind[start..].eq_ignore_ascii_case(text.as_bytes())
         };
+
         if !content_type.is_ascii() || is("text/event-stream") || begins("application/grpc") {
             return false;
         }
@@ -139,7 +144,7 @@ impl Normal for Coding {
     }
 }
 
-/// Reads `text/css`, or `text/*` for all of a kind.
+/// Reads a media type such as `text/css`, or a wildcard such as `text/*`.
 fn media_type(text: &str) -> Result<String, Flaw> {
     let is_token = |part: &str| part == "*" || crate::schema::text::is_token(part);
     match text.split_once('/') {
@@ -154,9 +159,9 @@ fn media_type(text: &str) -> Result<String, Flaw> {
 }
 
 const NO_TRANSFORM: &[u8] = b"no-transform";
-/// Smaller bodies hardly need fewer packets.
+/// The default of `minSize`. Compressing a smaller body hardly saves any packets.
 const LEAST: u64 = 1_024;
-/// What is compressed besides text and what ends in +json and +xml.
+/// The media types that are compressed by default, besides `text/*`, `*+json` and `*+xml`.
 const USUAL: [&str; 9] = [
     "application/javascript",
     "application/json",

@@ -1,8 +1,9 @@
 //! `cors`: lets pages of other origins use the responses (Fetch standard, section 3.2).
 //!
-//! Preflights get a response here, without a target. Every other response gets its headers, the
-//! proxy's errors included: browsers hide the status of a response without them. Those of the target are
-//! replaced, as two values for one of them count as none.
+//! The filter responds to preflights itself, without a target. It adds the CORS headers to every
+//! other response, including the proxy's errors, because browsers hide the status of a response
+//! without them. The target's own CORS headers are replaced, because browsers reject duplicate
+//! values.
 //!
 //! Invariant: a cache can give a stored response to any page. With `*` the headers are the same for every
 //! request, also for one without `Origin`; otherwise the response has `Vary: Origin`.
@@ -46,7 +47,7 @@ pub(crate) const KIND: Kind = Kind {
     describe,
 };
 
-/// What `cors` says.
+/// The settings of the `cors` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct Cors {
     origins: Vec<Origin>,
@@ -57,7 +58,7 @@ struct Cors {
     max_age: Option<Duration>,
 }
 
-/// The settings with their headers made once.
+/// A `cors` filter with precomputed header values.
 #[derive(Debug)]
 struct ActiveCors {
     settings: Cors,
@@ -78,16 +79,19 @@ fn read(
         let flaw = Flaw::new("names no origin").hint("\"*\" stands for any");
         findings.add(&settings.pointer_to("origins"), flaw);
     }
+
     let methods = settings.read_list("methods", CONDITIONS, text::method, findings);
     let headers = settings.read_list("headers", CONDITIONS, text::header_name, findings);
     let exposed_headers =
         settings.read_list("exposedHeaders", CONDITIONS, text::header_name, findings);
+
     let credentials = settings.flag("credentials", findings).unwrap_or_default();
     if credentials && origins.contains(&Origin::Any) {
         let flaw = Flaw::new("would let every site act in the name of its visitors");
         let flaw = flaw.code(ProblemCode::Conflict).hint("name the origins instead of \"*\"");
         findings.add(&settings.pointer_to("credentials"), flaw);
     }
+
     let max_age = settings.read("maxAge", max_age, findings);
     Some(Filter::Other(Arc::new(Cors {
         origins,
@@ -122,6 +126,7 @@ impl ActiveCors {
             let value = HeaderValue::try_from(names.join(", ")).ok();
             value.filter(|_| !names.is_empty())
         };
+
         ActiveCors {
             methods: list(&settings.methods),
             headers: list(&settings.headers),
@@ -136,6 +141,7 @@ impl ActiveCors {
         if self.allows_any_origin {
             return Some(HeaderValue::from_static("*"));
         }
+
         let origin = request.get(ORIGIN)?;
         let text = origin.to_str().ok()?;
         self.settings.origins.iter().any(|allowed| allowed.includes(text)).then(|| origin.clone())
@@ -143,16 +149,20 @@ impl ActiveCors {
 }
 
 impl AnswerRequest for ActiveCors {
-    /// Responds to a preflight. What this origin may do is told by `edit`, as in every response.
+    /// Responds to a preflight. `edit` adds `Access-Control-Allow-Origin` later, as for every
+    /// response.
     fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
         let sent = Preflight::headers_of(request)?;
         let method = sent.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+
         let mut response = Response::new(());
         *response.status_mut() = StatusCode::NO_CONTENT;
+
         if self.allowed(sent).is_some() {
             let fields = response.headers_mut();
             let methods = self.methods.as_ref().unwrap_or(method);
             fields.insert(ACCESS_CONTROL_ALLOW_METHODS, methods.clone());
+
             let headers = self.headers.as_ref().or(sent.get(ACCESS_CONTROL_REQUEST_HEADERS));
             if let Some(headers) = headers {
                 fields.insert(ACCESS_CONTROL_ALLOW_HEADERS, headers.clone());
@@ -161,6 +171,7 @@ impl AnswerRequest for ActiveCors {
                 fields.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(max_age.as_secs()));
             }
         }
+
         Some(Answer::Head(response))
     }
 
@@ -170,12 +181,13 @@ impl AnswerRequest for ActiveCors {
 }
 
 impl CrossOrigin for ActiveCors {
-    /// Decides as a browser does with the response (Fetch standard, section 4.8).
+    /// Checks the preflight as a browser would check its response (Fetch standard, section 4.8).
     fn allows(&self, preflight: &Preflight<'_>) -> bool {
         let Cors { methods, headers, credentials, .. } = &self.settings;
         let lists = |list: &[String], name: &str| {
             list.is_empty() || list.iter().any(|it| it == name || it == "*" && !credentials)
         };
+
         let method = preflight.method.as_str();
         self.allowed(preflight.headers).is_some()
             && (matches!(method, "GET" | "HEAD" | "POST") || lists(methods, method))
@@ -188,9 +200,11 @@ impl CrossOrigin for ActiveCors {
             ACCESS_CONTROL_EXPOSE_HEADERS => self.exposed_headers.is_some(),
             _ => false,
         });
+
         if !self.allows_any_origin {
             vary_by(head, &ORIGIN);
         }
+
         let Some(allowed) = self.allowed(request) else { return };
         head.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
         if self.settings.credentials {

@@ -1,4 +1,4 @@
-//! `errors`: own pages in place of errors. Clients that ask for JSON get that.
+//! `errors`: replaces errors with custom pages, or with JSON for clients that ask for it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) const KIND: Kind = Kind {
     name: "errors",
     format: 1,
     effect: Effect::Modifies,
-    // A filter without a page for the status leaves the error to the next one.
+    // If a filter has no page for the status, the next filter is tried.
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -28,7 +28,7 @@ pub(crate) const KIND: Kind = Kind {
     describe,
 };
 
-/// What `errors` says.
+/// The settings of the `errors` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct Errors(Vec<ErrorPage>);
 
@@ -39,7 +39,7 @@ struct ErrorPage {
     replace_targets: bool,
 }
 
-/// One status, or all of a class.
+/// One status code, or the whole class 4xx or 5xx.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Statuses {
     One(u16),
@@ -53,23 +53,28 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("pages", findings);
+
     let mut pages = Vec::new();
     for element in settings.elements("pages", ERROR_PAGES, findings) {
         let Some(mut page) = element.open(findings) else { continue };
         page.require("statuses", findings);
         page.require("html", findings);
+
         let statuses = page.read_words("statuses", CONDITIONS, statuses, findings);
         if page.has_empty_list("statuses") {
             findings.add(&page.pointer_to("statuses"), Flaw::new("names no status").hint(STATUSES));
         }
+
         let html = page.text("html", findings).unwrap_or_default().to_owned();
         if html.len() > RESPOND_BODY_BYTES {
             let detail = format!("a page has at most {RESPOND_BODY_BYTES} bytes");
             findings.note(&page.pointer_to("html"), ProblemCode::TooLarge, detail);
         }
+
         let replace_targets = page.flag("replaceTargets", findings).unwrap_or_default();
         pages.push(ErrorPage { statuses, html, replace_targets });
     }
+
     if settings.has_empty_list("pages") {
         findings.add(&settings.pointer_to("pages"), Flaw::new("has no page"));
     }
@@ -103,6 +108,7 @@ impl ReplaceError for Errors {
             Statuses::Client => (400..500).contains(&status),
             Statuses::Server => (500..600).contains(&status),
         };
+
         let page = self.0.iter().find(|page| {
             (page.replace_targets || !error.of_target) && page.statuses.iter().any(names)
         })?;

@@ -1,6 +1,6 @@
 //! `forwardAuth`: an auth service decides about each request.
 //!
-//! The service is a rule of its own: that has its targets, timeouts and health checks.
+//! The auth service is a separate rule, which defines its targets, timeouts and health checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +44,7 @@ fn read(
     settings.require("path", findings);
     let rule = settings.read("rule", rule_id, findings);
     let path = settings.read("path", text::target_path, findings);
+
     let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
@@ -51,6 +52,7 @@ fn read(
         let flaw = Flaw::new("names no cookie").hint("leave it out to pass on all cookies");
         findings.add(&settings.pointer_to("copyCookies"), flaw);
     }
+
     let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
     let remembered_by = settings
         .section("rememberBy", findings)
@@ -60,6 +62,7 @@ fn read(
         findings
             .add(&settings.pointer_to("rememberBy"), flaw.hint("add a time such as remember: 30s"));
     }
+
     let sign_in = settings.read("signInUrl", SignInUrl::parse, findings);
     Some(Filter::Other(Arc::new(ForwardAuth {
         rule: RuleId::parse(&rule?)?,
@@ -79,11 +82,13 @@ fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Optio
         let flaw = Flaw::new("needs cookies or headers").code(ProblemCode::Missing);
         findings.add(&section.at, flaw.hint("name the credentials that the auth service reads"));
     }
+
     if !section.has("identityHeader") {
         let flaw = Flaw::new("is required").code(ProblemCode::Missing);
         let hint = "name the header in which the auth service returns the user";
         findings.add(&section.pointer_to("identityHeader"), flaw.hint(hint));
     }
+
     let identity_header = section.read("identityHeader", text::header_name, findings)?;
     Some(RememberBy {
         cookies,

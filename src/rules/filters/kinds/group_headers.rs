@@ -26,10 +26,9 @@ pub const KIND: Kind = Kind {
     ..request_headers::KIND
 };
 
-/// The settings of the filter.
 #[derive(Debug, PartialEq)]
 pub struct GroupHeaders {
-    /// The `Target::group` in a rule that is joined with its pools.
+    /// The `Target::group` that the affected targets have once the rule is joined with its pools.
     group: Arc<str>,
     edits: HeaderEdits,
     template_parts: Vec<TemplatePart>,
@@ -51,6 +50,7 @@ fn read(
         "group" => settings.read("group", text::label, findings)?.into(),
         _ => settings.read("pool", text::pool_name, findings)?.group(),
     };
+
     let template_parts = Filter::RequestHeaders(edits.clone()).template_parts().cloned().collect();
     Some(Filter::Other(Arc::new(GroupHeaders { group, edits, template_parts })))
 }

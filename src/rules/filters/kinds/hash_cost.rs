@@ -10,7 +10,7 @@ pub const MIN_SHA_ROUNDS: u32 = 1_000;
 /// the length.
 pub const MAX_PASSWORD_BYTES: usize = 512;
 
-/// Everything in a hash on which the time of a check depends.
+/// The parameters of a password hash that determine how long a check takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashCost {
     pub kind: HashKind,
@@ -19,7 +19,8 @@ pub struct HashCost {
     pub work: u32,
 }
 
-/// A hash function. Those that hash the salt in their rounds have its length in bytes.
+/// A password hash function. `salt` is the salt's length in bytes, for functions that hash the salt
+/// in their rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HashKind {
     Bcrypt,
@@ -29,10 +30,11 @@ pub enum HashKind {
 }
 
 impl HashCost {
-    /// Reads the parameters of a hash; `None` if it is of no known kind or they are invalid.
+    /// Reads the parameters of a hash. Returns `None` for an unknown kind or invalid parameters.
     pub fn of(hash: &str) -> Option<HashCost> {
         let mut fields = hash.strip_prefix('$')?.split('$');
         let (id, second) = (fields.next()?, fields.next()?);
+
         match id {
             "2a" | "2b" | "2x" | "2y" => {
                 let work = second.parse().ok().filter(|cost| *cost >= MIN_BCRYPT_COST)?;
@@ -47,6 +49,7 @@ impl HashCost {
                     Some(rounds) => (rounds.parse().ok()?, fields.next()?),
                     None => (DEFAULT_SHA_ROUNDS, second),
                 };
+
                 let salt = salt.len().min(MAX_SHA_SALT_BYTES);
                 let kind =
                     if id == "5" { HashKind::Sha256 { salt } } else { HashKind::Sha512 { salt } };
@@ -68,7 +71,7 @@ impl HashCost {
 
 const MIN_BCRYPT_COST: u32 = 4;
 const DEFAULT_SHA_ROUNDS: u32 = 5_000;
-/// The functions ignore the rest of a longer salt.
+/// The longest salt of apr1. Like SHA crypt, it ignores the rest of a longer salt.
 const MAX_APR1_SALT_BYTES: usize = 8;
 const MAX_SHA_SALT_BYTES: usize = 16;
 

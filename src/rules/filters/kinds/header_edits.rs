@@ -1,5 +1,4 @@
-//! Edits of header fields, which requests and responses share: what they may be, and how they are
-//! applied.
+//! Reads and applies header edits, for both requests and responses.
 //!
 //! Invariant: no edit touches a field that frames a message or belongs to one connection.
 
@@ -31,12 +30,14 @@ pub(crate) fn read(
     let set = edited_headers(settings, "set", matching, findings);
     let add = edited_headers(settings, "add", matching, findings);
     let remove = settings.read_list("remove", HEADER_EDITS, header_name, findings);
+
     for (index, (name, _)) in set.iter().enumerate() {
         if set[..index].iter().any(|(earlier, _)| earlier == name) {
             let detail = format!("{} is set twice", quoted(name));
             findings.note(&settings.pointer_to("set"), ProblemCode::Duplicate, detail);
         }
     }
+
     let security = settings.flag("security", findings).unwrap_or_default();
     HeaderEdits { set, add, remove, security }
 }
@@ -53,6 +54,7 @@ pub(crate) fn fixed_headers(
         let Some(mut header) = header else { continue };
         header.require("name", findings);
         header.require("value", findings);
+
         let name = header.read("name", header_name, findings);
         let value = header.read("value", text::header_value, findings);
         headers.extend(name.zip(value));
@@ -60,7 +62,7 @@ pub(crate) fn fixed_headers(
     headers
 }
 
-/// Reads a list of headers whose values may be made of what the client sent.
+/// Reads a list of headers whose values may be templates.
 fn edited_headers(
     section: &mut Section<'_>,
     key: &str,
@@ -77,6 +79,7 @@ fn edited_headers(
         } else if !header.has("template") {
             header.require("value", findings);
         }
+
         let name = header.read("name", header_name, findings);
         let value = header.read("value", text::header_value, findings).map(HeaderText::Fixed);
         let parse = |text: &str| template::parse(text, matching);
@@ -86,7 +89,7 @@ fn edited_headers(
     headers
 }
 
-/// Every name that is to be edited, valid or not, with its place.
+/// Returns the JSON pointer and the name of every edited header, including invalid names.
 pub(crate) fn names<'s>(settings: &'s Section<'_>) -> Vec<(String, &'s str)> {
     let mut names = Vec::new();
     for key in ["set", "add", "remove"] {
@@ -125,8 +128,9 @@ fn header_name(name: &str) -> Result<String, Flaw> {
 #[derive(Clone, Debug)]
 pub(crate) struct ActiveEdits {
     remove: Vec<HeaderName>,
-    /// The headers whose other spellings are removed if the client has sent them. No edit of a more
-    /// specific level replaces these spellings, so `without` keeps the list.
+    /// The headers whose other spellings (such as `x_user` for `x-user`) are removed from the
+    /// client's request. `without` keeps this list, because the edits of a more specific level do
+    /// not replace those spellings.
     remove_spellings: Vec<HeaderName>,
     set: Vec<(HeaderName, ActiveText)>,
     add: Vec<(HeaderName, ActiveText)>,
@@ -150,6 +154,7 @@ impl ActiveEdits {
             };
             Some((name.parse().ok()?, text))
         };
+
         ActiveEdits {
             remove: edits.remove.iter().filter_map(|name| name.parse().ok()).collect(),
             remove_spellings: Vec::new(),
@@ -159,8 +164,8 @@ impl ActiveEdits {
         }
     }
 
-    /// The edits of requests, where `remove` and `set` also remove what a target may take for the same
-    /// header.
+    /// Compiles edits for requests. There, `remove` and `set` also remove other spellings that a
+    /// target may treat as the same header.
     pub(crate) fn of_requests(edits: &HeaderEdits) -> ActiveEdits {
         let mut active = ActiveEdits::of(edits);
         active.remove_spellings.clone_from(&active.remove);
@@ -175,6 +180,7 @@ pub(super) fn describe(edits: &HeaderEdits) -> String {
     let names = |edits: &[(String, HeaderText)]| {
         edits.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
     };
+
     let security = if edits.security { "the usual security headers" } else { "" };
     let lists = [
         ("removes", edits.remove.join(", ")),
@@ -182,12 +188,15 @@ pub(super) fn describe(edits: &HeaderEdits) -> String {
         ("adds", names(&edits.add)),
         ("adds", security.to_owned()),
     ];
+
     let given = lists.iter().filter(|(_, names)| !names.is_empty());
     given.map(|(verb, names)| format!("{verb} {names}")).collect::<Vec<_>>().join("; ")
 }
 
-/// Whether a client can get another spelling of a header to the target. The proxy drops those of the
-/// headers that it writes itself, and `remove: [x_forwarded_for]` must not remove its own header.
+/// Whether another spelling of this header could reach the target.
+///
+/// The proxy already drops other spellings of the headers that it writes itself. Also, `remove:
+/// [x_forwarded_for]` must not remove the proxy's own `X-Forwarded-For`.
 fn has_spellings_to_remove(name: &str) -> bool {
     let is_own = begins_as(name.as_bytes(), b"x-forwarded-")
         || is_read_as(name, "x-request-id")
@@ -206,6 +215,7 @@ impl EditHead for ActiveEdits {
                 head.remove(spelling);
             }
         }
+
         for (name, text) in &self.set {
             if let Some(value) = text.value(request) {
                 head.insert(name, value);
@@ -216,6 +226,7 @@ impl EditHead for ActiveEdits {
                 head.append(name, value);
             }
         }
+
         if self.security {
             add_security(head, request.scheme);
         }
@@ -237,6 +248,7 @@ impl EditHead for ActiveEdits {
                 visit(name, REMOVED);
             }
         }
+
         let only_address = [TemplatePart::Value(RequestValue::ClientAddress)];
         for (name, text) in self.set.iter().chain(&self.add) {
             match text {
@@ -254,6 +266,7 @@ impl EditHead for ActiveEdits {
         if !self.names().iter().any(|name| names.contains(name)) {
             return None;
         }
+
         let mut rest = self.clone();
         rest.remove.retain(|name| !names.contains(name));
         rest.set.retain(|(name, _)| !names.contains(name));
@@ -262,9 +275,9 @@ impl EditHead for ActiveEdits {
     }
 }
 
-/// Adds what the response does not have: the application knows better.
+/// Adds the security headers that the response lacks. The application's values take precedence.
 fn add_security(head: &mut HeaderMap, scheme: &str) {
-    // In clear text it counts for nothing (RFC 6797, section 7.2).
+    // HSTS, the first entry, is valid only over TLS (RFC 6797, section 7.2).
     let skipped = usize::from(scheme != "https");
     for (name, value) in &SECURITY[skipped..] {
         head.entry(name).or_insert_with(|| value.clone());
@@ -282,10 +295,10 @@ impl ActiveText {
     }
 }
 
-/// Stands for a removed header in a cache key. No header can have this value.
+/// Marks a removed header in a cache key. No header can have this value.
 const REMOVED: &[u8] = b"\0";
 
-/// The usual headers for safety; the first one only over TLS.
+/// The headers that `security: true` adds. HSTS must be first, because it is skipped without TLS.
 static SECURITY: [(HeaderName, HeaderValue); 4] = [
     (STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000")),
     (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
@@ -293,7 +306,7 @@ static SECURITY: [(HeaderName, HeaderValue); 4] = [
     (REFERRER_POLICY, HeaderValue::from_static("strict-origin-when-cross-origin")),
 ];
 
-// RFC 9110 §7.6.1 and the fields that frame a message: forwarding sets them anew.
+// Forwarding sets the hop-by-hop headers (RFC 9110, section 7.6.1) and the framing headers itself.
 const NOT_EDITABLE: [&str; 10] = [
     "connection",
     "content-length",

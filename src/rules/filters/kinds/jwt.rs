@@ -41,17 +41,21 @@ fn read(
         Some(_) => settings.read("keysFile", file_name, findings).map(KeySource::File),
         None => None,
     };
+
     let mut issuers = Vec::from_iter(settings.read("issuer", some_text, findings));
     issuers.extend(settings.read_list("issuers", CONDITIONS, some_text, findings));
     let audience = settings.read_list("audience", CONDITIONS, some_text, findings);
     let readers = (some_text as fn(&str) -> _, some_text as fn(&str) -> _);
     let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);
+
     let readers = (some_text as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyClaims", CONDITIONS, "claim", readers, findings);
     let copied = copied.into_iter().filter_map(|(claim, name)| Some((claim, name.parse().ok()?)));
     let copied: Vec<(String, HeaderName)> = copied.collect();
+
     let source = read_source(settings, findings);
-    // The client's own values of these headers are removed before the token is looked for.
+    // The headers of `copyClaims` are removed from the request before the token is read, so none of
+    // them can carry the token.
     let is_copied_to = |name: &HeaderName| {
         copied.iter().any(|(_, header)| is_read_as(header.as_str(), name.as_str()))
     };
@@ -62,6 +66,7 @@ fn read(
             flaw.hint("copy the claim to another header"),
         );
     }
+
     Some(Filter::Other(Arc::new(TokenAuth {
         keys: keys?,
         source,
@@ -118,6 +123,7 @@ fn url(text: &str) -> Result<String, Flaw> {
     if uri.as_ref().is_some_and(is_web) && text.len() <= 2_048 {
         return Ok(text.to_owned());
     }
+
     let flaw = Flaw::new(format!("{} is not a URL", quoted(text)));
     Err(flaw.hint("issuers name it as jwks_uri in /.well-known/openid-configuration"))
 }

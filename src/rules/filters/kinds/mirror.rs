@@ -37,12 +37,14 @@ fn read(
     settings.require("rule", findings);
     let rule = settings.read("rule", rule_id, findings);
     let share = settings.read("percent", Percent::parse, findings).map_or(1.0, Percent::ratio);
+
     let size = settings.read("maxBody", Size::parse, findings).map(|size| size.0);
     let omits_body = settings.flag("omitBody", findings).unwrap_or_default();
     if omits_body && size.is_some() {
         let flaw = Flaw::new("has no effect with omitBody").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to("maxBody"), flaw.hint("remove one of them"));
     }
+
     let max_body = (!omits_body).then_some(size.unwrap_or(DEFAULT_MAX_BODY));
     Some(Filter::Other(Arc::new(Mirror { rule: rule?, share, max_body })))
 }

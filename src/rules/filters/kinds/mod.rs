@@ -1,4 +1,4 @@
-//! The filters that rules can have, a file for each, and what several of them share.
+//! The kinds of filters, each in its own file, and the helpers that they share.
 
 pub mod abort;
 pub(super) mod access;

@@ -48,7 +48,8 @@ pub(super) fn answers_postgres(settings: &mut Section<'_>, findings: &mut Findin
     settings.read("startTls", protocol, findings).is_some()
 }
 
-/// `tcp` has the same type of settings, so the caller says which filter it means.
+/// Describes a `passthrough` or `tcp` filter. Both have the same type of settings, so `name`
+/// selects the kind.
 pub(super) fn describe(filter: &Filter, name: &str) -> Option<String> {
     let settings = filter.settings::<Passthrough>().filter(|it| it.carried.filter() == name)?;
     let does = match settings.carried {
@@ -56,6 +57,7 @@ pub(super) fn describe(filter: &Filter, name: &str) -> Option<String> {
         Carried::Tcp => "forwards TCP",
         Carried::TerminatedTls => "terminates TLS and forwards TCP",
     };
+
     let with = if settings.proxy_protocol { ", after a PROXY header" } else { "" };
     let also = if settings.answers_postgres { ", also for PostgreSQL" } else { "" };
     Some(format!("{does}{with}{also}"))

@@ -1,7 +1,7 @@
 //! Passwords as `htpasswd` writes them: a name, a colon and a hash.
 //!
-//! Knows bcrypt, the MD5 of Apache (`$apr1$`), and SHA-256 and SHA-512 of crypt. To check one takes from a
-//! millisecond to a second: never on a traffic thread.
+//! The supported hashes are bcrypt, Apache's MD5 (`$apr1$`), and SHA-256 and SHA-512 crypt. A check
+//! takes from a millisecond to a second, so it must never run on a traffic thread.
 
 use std::borrow::Cow;
 use std::hint::black_box;
@@ -22,7 +22,7 @@ impl Normal for User {
     }
 }
 
-/// Reads one line. Hashes of other kinds are refused, and so are those that take too long to check.
+/// Reads a `NAME:HASH` line. Refuses hashes that are unsupported or take too long to check.
 pub fn read_line(line: &str) -> Result<User, Flaw> {
     let user = read_accepted_line(line)?;
     if HashCost::of(&user.hash).is_some_and(|cost| !cost.is_allowed()) {
@@ -36,24 +36,27 @@ pub fn read_line(line: &str) -> Result<User, Flaw> {
     Ok(user)
 }
 
-/// Reads one line of a rule that an earlier release may have accepted with any cost. The other users
-/// of that rule must still get in.
+/// Reads a `NAME:HASH` line without limiting its cost. An earlier release may have accepted the
+/// rule with any cost, and the rule's other users must still be able to authenticate.
 pub(crate) fn read_accepted_line(line: &str) -> Result<User, Flaw> {
     let line = line.trim();
     let Some((name, hash)) = line.split_once(':').filter(|(name, _)| !name.is_empty()) else {
-        // It may be a password.
+        // The error does not quote the line, because it may be a password.
         return Err(Flaw::new("a user is NAME:HASH").hint(USAGE));
     };
+
     // A third field is a comment, as for nginx and Apache.
     let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
         let flaw = Flaw::new(format!("the password of {} is not shown here", quoted(name)));
         return Err(flaw.hint("read the rule with a token that may write it, or give a new hash"));
     }
+
     if !KINDS.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
         let detail = format!("the hash of {} is neither bcrypt, apr1 nor SHA crypt", quoted(name));
         return Err(Flaw::new(detail).hint(USAGE));
     }
+
     Ok(User { name: name.to_owned(), hash: hash.to_owned() })
 }
 
@@ -65,8 +68,8 @@ pub(crate) fn read_shown_line(line: &str) -> Result<User, Flaw> {
     }
 }
 
-/// Whether this is the password. `None` means that nothing was computed, because the hash is malformed
-/// or too expensive.
+/// Checks a password against a hash. Returns `None`, without computing anything, if the hash is
+/// malformed or too expensive.
 pub fn verify(password: &str, hash: &str) -> Option<bool> {
     let cost = HashCost::of(hash).filter(|cost| cost.is_allowed())?;
     match cost.kind {
@@ -92,6 +95,7 @@ pub fn compute_decoy(password: &str, cost: HashCost) {
     const SALT: [u8; 16] = [b'a'; 16];
     let password = black_box(password.as_bytes());
     let rounds = Params::new(cost.work).unwrap_or_default();
+
     match cost.kind {
         HashKind::Bcrypt => _ = black_box(bcrypt::hash_with_salt(password, cost.work, SALT)),
         HashKind::Apr1 { salt } => _ = black_box(apr1(password, &SALT[..salt])),
@@ -104,7 +108,7 @@ pub fn compute_decoy(password: &str, cost: HashCost) {
     }
 }
 
-/// Name and password of a header `Authorization: Basic …`.
+/// Parses the user name and password in an `Authorization: Basic …` header.
 pub fn credentials(header: &[u8]) -> Option<(String, String)> {
     let (scheme, rest) = header.split_at_checked(6)?;
     let encoded = rest.trim_ascii();
@@ -114,27 +118,31 @@ pub fn credentials(header: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// The hash of Apache: a thousand rounds of MD5, and its own alphabet.
+/// Computes Apache's `$apr1$` hash: 1,000 rounds of MD5, encoded with its own alphabet.
 fn apr1(password: &[u8], salt: &[u8]) -> String {
     let salt = &salt[..salt.len().min(8)];
     let second =
         Md5::new().chain_update(password).chain_update(salt).chain_update(password).finalize();
+
     let mut first = Md5::new().chain_update(password).chain_update(b"$apr1$").chain_update(salt);
     let mut left = password.len();
     while left > 0 {
         first.update(&second[..left.min(16)]);
         left = left.saturating_sub(16);
     }
+
     let mut bits = password.len();
     while bits > 0 {
         let byte = if bits & 1 == 1 { 0 } else { password[0] };
         first.update([byte]);
         bits >>= 1;
     }
+
     let mut hash = first.finalize();
     for round in 0..1_000 {
         let mut next = Md5::new();
         let (odd, by_three, by_seven) = (round & 1 == 1, round % 3 != 0, round % 7 != 0);
+
         if odd {
             next.update(password)
         } else {
@@ -151,8 +159,11 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
         } else {
             next.update(password)
         }
+
         hash = next.finalize();
     }
+
+    // The encoding takes the bytes in this shuffled order, three at a time.
     let orders = [(0, 6, 12), (1, 7, 13), (2, 8, 14), (3, 9, 15), (4, 10, 5)];
     let mut text = String::with_capacity(22);
     let mut write = |mut value: u32, digits: usize| {
@@ -161,6 +172,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
             value >>= 6;
         }
     };
+
     for (a, b, c) in orders {
         write(u32::from(hash[a]) << 16 | u32::from(hash[b]) << 8 | u32::from(hash[c]), 4);
     }
@@ -168,7 +180,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
     text
 }
 
-/// What stands for a hash that somebody may not see.
+/// The placeholder for a hash that the reader of a rule may not see.
 pub(crate) const HIDDEN: &str = "…";
 const USAGE: &str = "make a line with: tradewind password NAME";
 const KINDS: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];

@@ -1,6 +1,7 @@
-//! `rateLimit`: how many requests of a client are let in.
+//! `rateLimit`: limits the request rate of each client.
 //!
-//! What it says; `active_limit` names the bucket of each request, and `proxy/phases/rate_limit` has the buckets.
+//! This module reads the settings. `active_limit` maps each request to its bucket, and
+//! `proxy/phases/rate_limit` stores the buckets.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
     describe,
 };
 
-/// What `rateLimit` says.
+/// The settings of the `rateLimit` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct LimitSettings {
     rate: Rate,
@@ -45,7 +46,7 @@ struct LimitSettings {
     is_dry_run: bool,
 }
 
-/// So many requests in a unit of time.
+/// A number of requests per unit of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Rate {
     count: u32,
@@ -65,6 +66,7 @@ fn read(
     });
     let scope = settings.read("scope", scope, findings);
     let is_dry_run = settings.flag("dryRun", findings).unwrap_or_default();
+
     let rate = rate?;
     let burst = burst.unwrap_or(rate.count);
     let is_shared = scope == Some(Scope::Fleet);
@@ -89,6 +91,7 @@ fn read_key(
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let Some(settings) = filter.settings::<LimitSettings>() else { return };
     let LimitSettings { rate, burst, key, is_shared, is_dry_run } = settings;
+
     let window = Duration::from_secs(rate.unit.1);
     let limit =
         (rate.normal().into_owned(), RateLimit { count: rate.count, window, burst: *burst });
@@ -104,12 +107,13 @@ fn describe(filter: &Filter) -> Option<String> {
         ClientKey::Cookie(name) => format!("cookie {name}"),
         ClientKey::Template(parts) => template::show(parts),
     };
+
     let scope = if *is_shared { " across the fleet" } else { "" };
     let dry_run = if *is_dry_run { " (dry run)" } else { "" };
     Some(format!("{} per {key}{scope}{dry_run}", rate.normal()))
 }
 
-/// Whether it is a limit that tells clients apart by their addresses.
+/// Whether the filter is a rate limit that identifies clients by their address.
 pub(crate) fn is_by_address(filter: &Filter) -> bool {
     filter.settings::<LimitSettings>().is_some_and(|settings| settings.key == ClientKey::Address)
 }
@@ -132,7 +136,7 @@ impl FilterSettings for LimitSettings {
     }
 }
 
-/// Whose requests count together.
+/// Whether requests are counted on each node or across the fleet.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Scope {
     Node,
@@ -161,19 +165,23 @@ impl Normal for Scope {
 fn rate(text: &str) -> Result<Rate, Flaw> {
     let wrong = || Flaw::new(format!("{} is not a rate", quoted(text)));
     let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
+
     let Some((count, unit)) = text.split_once('/') else { return Err(wrong().hint(usage)) };
     let (count, unit) = (count.trim(), unit.trim());
+
     let known = UNITS.iter().find(|(name, _)| *name == unit);
     if let Some(unit) = known
         && let Some(count) = count.parse().ok().filter(|count| (1..=MAX_COUNT).contains(count))
     {
         return Ok(Rate { count, unit });
     }
-    // As nginx has it: 5r/m.
+
+    // The rate may be in another notation, such as nginx's `5r/m`, so suggest the equivalent.
     let digits =
         count.trim_end_matches(|letter: char| letter.is_ascii_alphabetic() || letter == ' ');
     let meant = OTHER_UNITS.iter().find(|(name, _)| *name == unit).map(|(_, meant)| *meant);
     let meant = meant.or(known.map(|(name, _)| *name)).map(|unit| format!("{digits}/{unit}"));
+
     Err(match meant.filter(|meant| meant != text && rate(meant).is_ok()) {
         Some(meant) => wrong().did_you_mean(&meant),
         None => wrong().hint(usage),
@@ -187,7 +195,7 @@ impl Normal for Rate {
 }
 
 const UNITS: [(&str, u64); 4] = [("s", 1), ("min", 60), ("h", 3_600), ("day", 86_400)];
-/// What else people write, and what it means.
+/// Invalid spellings of units, each with the unit to suggest.
 const OTHER_UNITS: [(&str, &str); 12] = [
     ("sec", "s"),
     ("second", "s"),

@@ -21,7 +21,7 @@ pub(crate) const KIND: Kind = Kind {
     name: "redirect",
     format: 1,
     effect: Effect::Responds,
-    // A redirect to the requested URL does nothing, and then the next one applies.
+    // A redirect to the requested URL does nothing, and then the next redirect applies.
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -58,7 +58,6 @@ impl AnswerRequest for Redirect {
     }
 }
 
-/// Reads the settings of a redirect.
 pub(crate) fn read_redirect(
     section: &mut Section<'_>,
     matching: &RuleMatch,
@@ -66,17 +65,21 @@ pub(crate) fn read_redirect(
 ) -> Redirect {
     section.require_any(findings);
     refuse_prefix(section, matching, findings);
+
     let templates = url_templates::read(section, matching, findings);
     let scheme = section.read("scheme", text::client_scheme, findings);
     let host = section.read("host", url_templates::fixed_host, findings);
+
     let port = section.whole("port", 1..=u32::from(u16::MAX), findings);
     let keeps_port = section.only_true("keepPort", findings).is_some();
     if keeps_port && port.is_some() {
         let detail = "only one of port, keepPort may be given";
         findings.note(&section.pointer_to("keepPort"), ProblemCode::Conflict, detail);
     }
+
     let path = section.read("path", redirect_path, findings).map(PathRewrite::Whole);
     let prefix = section.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);
+
     let status = section.whole("status", 0..=u32::MAX, findings);
     if let Some(status) = status
         && !REDIRECT_STATUSES.contains(&status)
@@ -84,6 +87,7 @@ pub(crate) fn read_redirect(
         let detail = format!("{status} is not one of 301, 302, 303, 307, 308");
         findings.note(&section.pointer_to("status"), ProblemCode::Invalid, detail);
     }
+
     Redirect {
         scheme: scheme.map(|scheme| scheme.as_str().to_owned()),
         host,

@@ -33,7 +33,7 @@ fn read(
     Some(Filter::RequestHeaders(read_edits(settings, reading, findings)))
 }
 
-/// Reads the edits, and refuses those that no request may have.
+/// Reads header edits, and refuses those that are not allowed on requests.
 pub(super) fn read_edits(
     settings: &mut Section<'_>,
     reading: &Reading<'_>,
@@ -44,13 +44,15 @@ pub(super) fn read_edits(
         let flaw = Flaw::new("these headers are for responses").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to("security"), flaw.hint("write it in responseHeaders"));
     }
-    // Without these a forwarding loop would not be noticed.
+
+    // These headers are needed to detect forwarding loops.
     for (at, name) in header_edits::names(settings) {
         if ["via", "cdn-loop"].contains(&name.to_ascii_lowercase().as_str()) {
             let detail = format!("{} on requests is set by the proxy", quoted(name));
             findings.note(&at, ProblemCode::Invalid, detail);
         }
     }
+
     edits
 }
 

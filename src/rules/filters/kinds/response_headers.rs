@@ -37,7 +37,7 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Filter::ResponseHeaders(edits) = filter {
-        // First, so that the rule can replace `Vary`.
+        // This step comes first, so that the rule's own edits can replace `Vary`.
         activation.vary_by_templates(filter);
         activation.edit_response(Arc::new(ActiveEdits::of(edits)));
     }

@@ -1,4 +1,4 @@
-//! `rewrite`: another path or Host for the target.
+//! `rewrite`: changes the path or `Host` that the target receives.
 
 use std::sync::Arc;
 
@@ -37,15 +37,18 @@ fn read(
 ) -> Option<Filter> {
     settings.require_any(findings);
     refuse_prefix(settings, reading.matching, findings);
+
     let templates = url_templates::read(settings, reading.matching, findings);
     let host = settings.read("host", url_templates::fixed_host, findings);
     let whole = settings.read("path", text::path, findings).map(PathRewrite::Whole);
     let prefix = settings.read("prefix", text::prefix, findings).map(PathRewrite::Prefix);
+
     let map_paths = settings.flag("mapPaths", findings).unwrap_or_default();
     if map_paths && !settings.has("prefix") {
         let detail = "needs `prefix`: without it there is no path to map";
         findings.note(&settings.pointer_to("mapPaths"), ProblemCode::Conflict, detail);
     }
+
     Some(Filter::Rewrite(Rewrite { host, path: whole.or(prefix), map_paths, templates }))
 }
 
@@ -60,7 +63,8 @@ fn describe(filter: &Filter) -> Option<String> {
     matches!(filter, Filter::Rewrite(_)).then(|| "rewrites the URL".to_owned())
 }
 
-/// Another path is given whole or by its prefix, and that only where there is always one.
+/// Refuses more than one setting for the path or for the host. Also refuses `prefix` unless every
+/// alternative of the rule matches a path prefix.
 pub(crate) fn refuse_prefix(section: &Section<'_>, matching: &RuleMatch, findings: &mut Findings) {
     for keys in [&["path", "prefix", "pathTemplate"][..], &["host", "hostTemplate"]] {
         let given: Vec<&str> = keys.iter().copied().filter(|key| section.has(key)).collect();
@@ -69,23 +73,25 @@ pub(crate) fn refuse_prefix(section: &Section<'_>, matching: &RuleMatch, finding
             findings.note(&section.at, ProblemCode::Conflict, detail);
         }
     }
+
     if section.has("prefix") && !matching.only_prefixes {
         let detail = "needs a prefix path in every alternative of the match";
         findings.note(&section.pointer_to("prefix"), ProblemCode::Conflict, detail);
     }
 }
 
-/// The path and query that the target sees, where the path changes; `taken` is the part of the
-/// normal path that the prefix of the rule matched.
+/// Returns the rewritten path and query, or `None` if the rewrite leaves the path alone. `taken` is
+/// the part of the normalised path that the rule's prefix matched.
 pub fn path_for(rewrite: &Rewrite, sent: &Uri, taken: &str) -> Option<String> {
     let mut path = match rewrite.path.as_ref()? {
         PathRewrite::Whole(whole) => whole.clone(),
-        // OPTIONS of the server has no prefix.
+        // `OPTIONS *` has no prefix to replace.
         PathRewrite::Prefix(_) if sent.path() == "*" => "*".to_string(),
         PathRewrite::Prefix(new) => path_prefix::replace(sent.path(), taken, new),
     };
+
     match sent.query() {
-        // One that is made for the request may have a query of its own.
+        // A path from a template may have its own query, which replaces that of the request.
         _ if path.contains('?') => path.truncate(path.trim_end_matches('?').len()),
         Some(query) => {
             path.push('?');
@@ -101,7 +107,8 @@ pub fn changes_host(rewrite: &Rewrite) -> bool {
     rewrite.host.is_some() || rewrite.templates.as_ref().is_some_and(|it| it.host.is_some())
 }
 
-/// Whether the prefix that matched is removed from the path, of which the target is told.
+/// Whether the rewrite removes the matched prefix from the path. The target then receives the
+/// prefix in `X-Forwarded-Prefix`.
 pub fn removes_prefix(rewrite: &Rewrite) -> bool {
     matches!(rewrite.path, Some(PathRewrite::Prefix(_)))
 }

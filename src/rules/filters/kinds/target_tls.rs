@@ -1,6 +1,6 @@
 //! `targetTls`: which certificates the targets of a rule may have.
 //!
-//! It applies to connections and not to requests, so it has no `when` and no stage.
+//! The filter applies to connections and not to requests, so it has no `when` and no stage.
 
 use std::sync::Arc;
 

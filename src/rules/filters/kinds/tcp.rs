@@ -1,4 +1,4 @@
-//! `tcp`: passthrough for connections without a hello, or behind TLS that the node terminates.
+//! `tcp`: forwards connections without reading a ClientHello, or after the node terminates TLS.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub const KIND: Kind = Kind {
     ..passthrough::KIND
 };
 
-/// RFC 7301, section 3.1.
+/// The longest ALPN protocol name (RFC 7301, section 3.1).
 const PROTOCOL_BYTES: usize = 255;
 
 fn read(

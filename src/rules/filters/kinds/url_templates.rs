@@ -1,7 +1,7 @@
 //! `hostTemplate` and `pathTemplate`: a host and a path that are made for each request.
 //!
-//! Reads only; the request path fills them in. Invariant: with values that are a label or a segment, they
-//! give a valid host and a valid path.
+//! This module only parses the templates, and the proxy fills them in. Invariant: if each value is
+//! a DNS label or a path segment, the templates produce a valid host and a valid path.
 
 use tradewind_model::rule::{RequestValue, TemplatePart, UrlTemplates};
 
@@ -12,7 +12,7 @@ use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::variable::{self, Braces};
 
-/// Reads both.
+/// Reads `hostTemplate` and `pathTemplate`. Returns `None` if there is neither.
 pub(crate) fn read(
     section: &mut Section<'_>,
     matching: &RuleMatch,
@@ -35,8 +35,8 @@ pub(crate) fn fixed_host(text: &str) -> Result<String, Flaw> {
     })
 }
 
-/// Reads a template that has to pass `check`. For one with variables of other proxies, the flaw
-/// proposes the template that means the same.
+/// Reads a template that has to pass `check`. If it uses variables of other proxies, the error
+/// suggests the equivalent template.
 fn checked(
     text: &str,
     matching: &RuleMatch,
@@ -44,7 +44,7 @@ fn checked(
 ) -> Result<Vec<TemplatePart>, Flaw> {
     let read = |text: &str| check(template::parse(text, matching)?, text);
     read(text).map_err(|flaw| {
-        // Without a query of its own, a path keeps that of the request.
+        // `{path}` is enough, because a template without a query keeps the request's query.
         let meant = variable::translate(&text.replace("$request_uri", "{path}"), Braces::Values);
         match meant.filter(|meant| read(meant).is_ok()) {
             Some(meant) => flaw.did_you_mean(&meant),
@@ -64,6 +64,7 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
         let flaw = Flaw::new(format!("{} has a value that is no part of a host", quoted(template)));
         return Err(flaw.hint("a host template can contain only {host} and captured parts"));
     }
+
     text::authority(&example(&parts, "a")).map_err(|flaw| wrong(template, &flaw))?;
     Ok(parts)
 }
@@ -77,7 +78,7 @@ fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
     Ok(parts)
 }
 
-/// What a template gives, where the path of the request is `path`.
+/// Fills a template with sample values, using `path` as the request's path.
 fn example(parts: &[TemplatePart], path: &str) -> String {
     let part = |part: &TemplatePart| match part {
         TemplatePart::Text(text) => text.clone(),

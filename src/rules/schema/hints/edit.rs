@@ -6,49 +6,53 @@ use super::location::Location;
 use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 
-/// A guess at what was meant.
+/// A proposed correction of a document.
 #[derive(Clone)]
 pub(super) struct Edit {
     /// The pointer to the mapping with the mistake.
     from: String,
-    /// The keys that are removed from that mapping.
+    /// The keys that are removed from the mapping at `from`.
     removed: Vec<String>,
-    /// The pointer to what receives `patch`.
+    /// The pointer to the value into which `patch` is merged.
     to: String,
     patch: Tree,
     placement: Placement,
     wording: Wording,
 }
 
-/// How a patch meets what the document has already.
+/// How a patch is merged with the existing value.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Placement {
-    /// It takes its place.
+    /// The patch replaces the existing value.
     Replace,
-    /// Mappings are merged, and lists get more items.
+    /// Mappings are merged, and list items are appended.
     Append,
-    /// Mappings are merged, and so is a list's only item into the items that are there.
+    /// Mappings are merged. If a list in the patch has one item, it is merged into the existing
+    /// items.
     IntoItems,
 }
 
-/// What the hint says.
+/// How the hint for an edit is worded.
 #[derive(Clone)]
 pub(super) enum Wording {
-    /// Nothing new: the hint that the problem has describes the edit.
+    /// The problem's existing hint already describes the edit.
     Unchanged,
-    /// These words.
     Fixed(String),
-    /// The part of the patch that a JSON pointer leads to, between two texts.
-    Around { before: String, part: String, after: String },
+    /// The hint shows the patch at the JSON pointer `part`, between `before` and `after`.
+    Around {
+        before: String,
+        part: String,
+        after: String,
+    },
 }
 
 impl Wording {
-    /// For a patch that is made of what the document says.
+    /// The wording "write …", for a patch that is built from the document's own values.
     pub(super) fn write() -> Wording {
         Wording::after("write ")
     }
 
-    /// For a patch that is an example.
+    /// The wording "for example …", for a patch with example values.
     pub(super) fn example() -> Wording {
         Wording::after("for example ")
     }
@@ -59,7 +63,7 @@ impl Wording {
 }
 
 impl Edit {
-    /// Puts another value at the location.
+    /// Creates an edit that replaces the value at the location.
     pub(super) fn replace(location: &Location, value: Tree, wording: Wording) -> Edit {
         let removal = Edit::remove(location, wording);
         match location.index {
@@ -74,7 +78,7 @@ impl Edit {
         }
     }
 
-    /// Removes the key of the location.
+    /// Creates an edit that removes the key at the location.
     pub(super) fn remove(location: &Location, wording: Wording) -> Edit {
         let at = &location.mapping().at;
         Edit {
@@ -87,18 +91,18 @@ impl Edit {
         }
     }
 
-    /// The same, and adds the entries of `patch` to the mapping at `to`.
+    /// Makes the edit also add the entries of `patch` to the mapping at `to`.
     pub(super) fn adding(self, to: &str, patch: Tree, placement: Placement) -> Edit {
         Edit { to: to.to_owned(), patch, placement, ..self }
     }
 
-    /// The same, and removes these keys beside the location, too.
+    /// Makes the edit also remove these keys from the mapping with the mistake.
     pub(super) fn removing(mut self, keys: &[String]) -> Edit {
         self.removed.extend_from_slice(keys);
         self
     }
 
-    /// The changed document; nothing if the edit would overwrite a value.
+    /// Returns an edited copy of the document, or `None` if the edit would overwrite a value.
     pub(super) fn applied(&self, document: &Tree) -> Option<Tree> {
         let mut document = document.clone();
         let Tree::Map(entries) = document.at_mut(&self.from)? else { return None };
@@ -107,7 +111,7 @@ impl Edit {
         Some(document)
     }
 
-    /// Replaces a text wherever the patch has it.
+    /// Replaces every text `written` in the patch with `meant`.
     pub(super) fn respell(&mut self, written: &str, meant: &str) {
         replace_text(&mut self.patch, written, meant);
         if matches!(self.wording, Wording::Unchanged) {
@@ -115,14 +119,15 @@ impl Edit {
         }
     }
 
-    /// The hint; nothing where that of the problem stays.
+    /// Returns the hint that describes the edit, or `None` to keep the problem's own hint.
     pub(super) fn hint(&self) -> Option<String> {
         match &self.wording {
             Wording::Unchanged => None,
             Wording::Fixed(words) => Some(words.clone()),
             Wording::Around { before, part, after } => {
                 let shown = self.patch.at(part)?.inline();
-                // Entries are added to a mapping that has its braces already.
+
+                // The braces are dropped, because the entries are added to an existing mapping.
                 let entries = shown.strip_prefix("{ ").and_then(|rest| rest.strip_suffix(" }"));
                 let shown = match entries {
                     Some(entries) if self.placement != Placement::Replace => entries,
@@ -139,6 +144,7 @@ fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
         *target = patch.clone();
         return Some(());
     }
+
     match (target, patch) {
         (Tree::Map(entries), Tree::Map(added)) => {
             for (key, value) in added {
@@ -150,7 +156,7 @@ fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
         }
         (Tree::List(items), Tree::List(added)) => match &added[..] {
             [item @ Tree::Map(entries)] if placement == Placement::IntoItems => {
-                // A setting of a filter is for the entry with that filter, not for all entries.
+                // A filter's setting belongs only in the entries that have this filter.
                 let has_key = |it: &Tree| entries.iter().any(|(key, _)| it.get(key).is_some());
                 let is_for_all = !items.iter().any(has_key);
                 for present in items.iter_mut().filter(|it| is_for_all || has_key(it)) {
@@ -161,6 +167,7 @@ fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
         },
         _ => return None,
     }
+
     Some(())
 }
 

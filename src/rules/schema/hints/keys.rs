@@ -1,7 +1,7 @@
 //! Guesses for an unknown key: another spelling, the name that another proxy has for a field, or a
 //! field of another level.
 //!
-//! Only guesses, the likeliest first; the reader decides whether one holds.
+//! The likeliest guess comes first. The caller checks each guess by validating the edited document.
 
 use super::edit::{Edit, Placement, Wording};
 use super::location::{Level, Location};
@@ -11,23 +11,22 @@ use crate::schema::descriptor::{Field, MessageType};
 use crate::schema::problems::closest;
 use crate::schema::tree::Tree;
 
-/// How many levels further in a key is looked for.
+/// How many levels of nested messages are searched for an unknown key.
 const MAX_DEPTH: usize = 3;
 
-/// Besides the outer mappings themselves, a key may be meant for these fields of theirs. Other
-/// fields of outer mappings have keys of the same name by chance: `window` in a rate limit is not
-/// meant for `retry.budget`.
+/// The fields of enclosing mappings that are also searched for an unknown key. In other fields, an
+/// equal name is a coincidence: `window` in a rate limit is not meant for `retry.budget`.
 const SHARED_FIELDS: [&str; 3] = ["match", "filters", "when"];
 
-/// A field that a key may have been meant as.
+/// A field that the author may have meant by an unknown key.
 struct Destination<'l> {
-    /// The mapping at which the route begins.
+    /// The mapping at which `route` begins.
     level: &'l Level,
-    /// The fields that lead from there to `message`.
+    /// The fields that lead from `level` to `message`.
     route: Vec<&'static Field>,
     message: &'static MessageType,
     field: &'static Field,
-    /// Whether the key is a misspelling of that of the field.
+    /// Whether the unknown key is a misspelling of the field's name.
     is_misspelt: bool,
 }
 
@@ -38,11 +37,14 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
     if vocabulary::advice(own.message, &location.key).is_some() {
         return Vec::new();
     }
+
     let mut edits = Vec::new();
     for patch in entries_in_place_of(own.message, &location.key, value) {
         let edit = Edit::remove(location, Wording::write());
         edits.push(edit.adding(&own.at, patch, Placement::Append));
     }
+
+    // Edits that keep the written value come before edits with an example value.
     let destinations = destinations(document, location);
     for destination in &destinations {
         for form in values::forms(destination.field, value) {
@@ -51,7 +53,8 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
             edits.extend(destination.edits(document, location, form, introduction));
         }
     }
-    // A key whose value is no condition is not meant as one, whatever its name.
+
+    // Conditions get no example: if the value is not a condition, the name matched by chance.
     for destination in destinations.iter().filter(|it| !it.is_guessed_condition()) {
         let Some(example) = comments::field_example(destination.message, destination.field) else {
             continue;
@@ -59,10 +62,12 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
         let introduction = if destination.is_misspelt { None } else { Some("for example") };
         edits.extend(destination.edits(document, location, example, introduction));
     }
+
     edits
 }
 
-/// The entries that a key and its value may stand for, where the key is no name of one field.
+/// Rewrites an entry whose key corresponds to no single field, such as a redirect's `url` or a
+/// header name that is used as a key.
 fn entries_in_place_of(message: &MessageType, key: &str, value: &Tree) -> Vec<Tree> {
     let is_header = key.contains('-') && value.is_scalar();
     match (message.name.as_str(), key) {
@@ -77,6 +82,7 @@ fn entries_in_place_of(message: &MessageType, key: &str, value: &Tree) -> Vec<Tr
 
 fn destinations<'l>(document: &Tree, location: &'l Location) -> Vec<Destination<'l>> {
     let (own, key) = (location.mapping(), location.key.as_str());
+
     let mut found = Vec::new();
     found.extend(Destination::of_alias(own, Vec::new(), key));
     if let Some(close) = closest(key, &own.message.keys()) {
@@ -84,26 +90,29 @@ fn destinations<'l>(document: &Tree, location: &'l Location) -> Vec<Destination<
         found.extend(destination.map(|it| Destination { is_misspelt: true, ..it }));
     }
     found.extend(further_in(document, own, key));
+
     for level in location.outer_mappings() {
         found.extend(Destination::of(level, Vec::new(), key));
         if own.message.declared().next().is_none() {
-            // Whatever stands in a message without fields is meant for the mapping around it.
+            // A message without fields has no valid keys, so its keys belong to an outer mapping.
             found.extend(Destination::of_alias(level, Vec::new(), key));
         }
         for field in SHARED_FIELDS.iter().filter_map(|name| level.message.field(name)) {
             found.extend(Destination::of(level, vec![field], key));
         }
     }
+
     for level in [own].into_iter().chain(location.outer_mappings()) {
         if let Some(filters) = level.message.field("filters") {
             found.extend(Destination::of_alias(level, vec![filters], key));
         }
     }
+
     found
 }
 
-/// The fields with this name inside a mapping: one level further in, or deeper if the name means
-/// the same everywhere. Those inside keys that the mapping has come first.
+/// Finds nested fields with this name: one level down, or deeper if the name means the same
+/// everywhere. Fields under keys that the mapping already has come first.
 fn further_in<'l>(document: &Tree, level: &'l Level, key: &str) -> Vec<Destination<'l>> {
     let mut found = Vec::new();
     let mut routes = vec![(Vec::new(), level.message)];
@@ -119,22 +128,24 @@ fn further_in<'l>(document: &Tree, level: &'l Level, key: &str) -> Vec<Destinati
         }
         routes = longer;
     }
+
     let meaning = |destination: &Destination<'_>| vocabulary::name_of(destination.message);
     let is_unique = found.windows(2).all(|pair| meaning(&pair[0]) == meaning(&pair[1]));
     found.retain(|destination| is_unique || destination.route.len() == 1);
+
     let mapping = document.at(&level.at);
     found.sort_by_key(|it| mapping.and_then(|mapping| mapping.get(&it.route[0].name)).is_none());
     found
 }
 
 impl<'l> Destination<'l> {
-    /// The field with this name at the end of the route, if there is one.
+    /// Looks up `key` in the message at the end of `route`.
     fn of(level: &'l Level, route: Vec<&'static Field>, key: &str) -> Option<Destination<'l>> {
         let message = route.last().map_or(Some(level.message), |field| field.message())?;
         Some(Destination { level, route, message, field: message.field(key)?, is_misspelt: false })
     }
 
-    /// The field that another proxy has this name for, at the end of the route.
+    /// Looks up `key` as another proxy's name for a field of the message at the end of `route`.
     fn of_alias(
         level: &'l Level,
         mut route: Vec<&'static Field>,
@@ -143,6 +154,7 @@ impl<'l> Destination<'l> {
         let mut message = route.last().map_or(Some(level.message), |field| field.message())?;
         let mut names = vocabulary::alias(message, key)?.split('.');
         let last = names.next_back()?;
+
         for name in names {
             let field = message.field(name)?;
             route.push(field);
@@ -151,9 +163,11 @@ impl<'l> Destination<'l> {
         Destination::of(level, route, last)
     }
 
-    /// The edits that put this value here. The first ones take along the unknown keys beside the
-    /// location that belong here, too: lines that are indented wrongly are one mistake. Without an
-    /// `introduction`, the hint of the problem stays.
+    /// Returns the edits that move `value` to this field. Without an `introduction`, the problem
+    /// keeps its own hint.
+    ///
+    /// The first edits also move unknown sibling keys that belong to the same message, because
+    /// several wrongly indented lines are one mistake.
     fn edits(
         &self,
         document: &Tree,
@@ -167,10 +181,12 @@ impl<'l> Destination<'l> {
         if !companions.is_empty() {
             groups.insert(0, [alone, companions].concat());
         }
+
         let mut placements = vec![Placement::Append];
         if self.has_items(document) {
             placements.insert(0, Placement::IntoItems);
         }
+
         let mut edits = Vec::new();
         for entries in groups {
             let moved: Vec<String> = entries.iter().skip(1).map(|(key, _)| key.clone()).collect();
@@ -178,6 +194,7 @@ impl<'l> Destination<'l> {
                 let value = if field.repeated { Tree::List(vec![inner]) } else { inner };
                 Tree::entry(&field.name, value)
             });
+
             for placement in &placements {
                 let wording = introduction.map_or(Wording::Unchanged, |introduction| {
                     self.wording(location, introduction, *placement)
@@ -186,13 +203,15 @@ impl<'l> Destination<'l> {
                 edits.push(removal.adding(&self.level.at, patch.clone(), *placement));
             }
         }
+
         edits
     }
 
-    /// The other unknown keys beside the location that are fields here, with their values.
+    /// Returns the location's siblings whose keys are unknown there, but valid in `self.message`.
     fn companions(&self, document: &Tree, location: &Location) -> Vec<(String, Tree)> {
         let own = location.mapping();
         let Some(Tree::Map(entries)) = document.at(&own.at) else { return Vec::new() };
+
         let companion = |(key, value): &(String, Tree)| {
             if *key == location.key || *key == self.field.name || own.message.field(key).is_some() {
                 return None;
@@ -203,7 +222,7 @@ impl<'l> Destination<'l> {
         entries.iter().filter_map(companion).collect()
     }
 
-    /// Whether only the name of the key suggests that it is a condition of a filter.
+    /// Whether the field is inside a filter's `when`, which only the key's name suggests.
     fn is_guessed_condition(&self) -> bool {
         self.route.iter().any(|field| field.name == "when")
     }
@@ -214,10 +233,11 @@ impl<'l> Destination<'l> {
         document.at(&format!("{}{}", self.level.at, pointer(&self.route[..=list]))).is_some()
     }
 
-    /// Says where the key belongs; `introduction` stands before what is to be written.
+    /// Words a hint that says where the key belongs. `introduction` precedes the suggested YAML.
     fn wording(&self, location: &Location, introduction: &str, placement: Placement) -> Wording {
         let names: Vec<&str> = self.route.iter().map(|field| field.name.as_str()).collect();
         let route = names.join(".");
+
         if placement == Placement::IntoItems {
             let is_list = self.route.last().is_some_and(|field| field.repeated);
             let entries = if is_list { "the entries of " } else { "" };
@@ -227,6 +247,7 @@ impl<'l> Destination<'l> {
                 after: " there".to_owned(),
             };
         }
+
         let location_text = if self.field.name != location.key {
             format!("it is called {}", self.field.name)
         } else if route.is_empty() {
@@ -234,6 +255,7 @@ impl<'l> Destination<'l> {
         } else {
             format!("it belongs in {route}")
         };
+
         let is_elsewhere = self.level.at != location.mapping().at;
         let after =
             if is_elsewhere { format!(" beside {}", self.level.key) } else { String::new() };

@@ -1,7 +1,6 @@
-//! Where a problem stands in a document: the mappings around it, and the messages that they stand
-//! for.
+//! The location of a problem in a document: the enclosing mappings and their message types.
 //!
-//! Follows a JSON pointer through the descriptors; it does not look at the document.
+//! A location is found by following a JSON pointer through the descriptors, without the document.
 
 use crate::schema::descriptor::{Field, MessageType};
 use crate::schema::section::pointer_to;
@@ -9,7 +8,7 @@ use crate::schema::tree::{Tree, pointer_keys};
 
 /// A key of a mapping, or an item of the list under that key.
 pub(super) struct Location {
-    /// From the root to the mapping with the key. Invariant: never empty.
+    /// The mappings from the root down to the one that has `key`. Invariant: never empty.
     levels: Vec<Level>,
     pub(super) key: String,
     pub(super) index: Option<usize>,
@@ -25,17 +24,20 @@ pub(super) struct Level {
 }
 
 impl Location {
-    /// Nothing for the root, and for what lies inside a map of names or below an unknown key.
+    /// Resolves a JSON pointer. Returns `None` for the root, for entries of a protobuf map, and for
+    /// anything below an unknown key.
     pub(super) fn of(root: &'static MessageType, pointer: &str) -> Option<Location> {
         let mut keys = pointer_keys(pointer).peekable();
         let mut levels = Vec::new();
         let (mut at, mut message) = (String::new(), root);
+
         loop {
             let key = keys.next()?;
             levels.push(Level { at: at.clone(), message, key: key.clone() });
             if keys.peek().is_none() {
                 return Some(Location { levels, key, index: None });
             }
+
             let field = message.field(&key)?;
             at = pointer_to(&at, &key);
             if field.is_list() {
@@ -54,12 +56,12 @@ impl Location {
         self.levels.last().expect("a location has at least the root around it")
     }
 
-    /// The mappings around that one, from the innermost to the root.
+    /// The mappings that enclose `mapping()`, from the innermost to the root.
     pub(super) fn outer_mappings(&self) -> impl Iterator<Item = &Level> {
         self.levels.iter().rev().skip(1)
     }
 
-    /// Whether the key is one of the document itself.
+    /// Whether the key is at the top level of the document.
     pub(super) fn is_at_root(&self) -> bool {
         self.levels.len() == 1
     }
@@ -69,7 +71,6 @@ impl Location {
         self.mapping().message.field(&self.key)
     }
 
-    /// What stands at the location.
     pub(super) fn value<'t>(&self, document: &'t Tree) -> Option<&'t Tree> {
         let under_key = document.at(&self.mapping().at)?.get(&self.key)?;
         match self.index {

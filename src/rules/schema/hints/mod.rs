@@ -1,11 +1,14 @@
-//! Hints for mistakes in the structure of a document: a value of the wrong type, and a key that is
-//! unknown or stands at the wrong level.
+//! Hints for mistakes in the structure of a document: a value of the wrong type, or a key that is
+//! unknown or at the wrong level.
 //!
-//! `keys` and `values` guess what was meant, from the descriptors and from the tables in
-//! `vocabulary`. Each guess is an edit of the document, which is then read again. Invariants: a
-//! guess becomes a hint only if it removes its problem and causes no new one, and the other
-//! problems that it removes are not reported, because they were consequences of the same mistake.
-//! Valid documents never get here.
+//! `keys` and `values` guess what was meant, using the descriptors and the tables in `vocabulary`.
+//! Each guess is an edit of the document, which is then validated again. Valid documents never
+//! reach this module.
+//!
+//! Invariants:
+//! - A guess becomes a hint only if it removes its problem and causes no new one.
+//! - Other problems that the guess removes are not reported, because they come from the same
+//!   mistake.
 
 mod edit;
 mod keys;
@@ -20,20 +23,20 @@ use crate::schema::descriptor::MessageType;
 use crate::schema::problems::{Problem, ProblemCode, Problems};
 use crate::schema::tree::Tree;
 
-/// Reads a document and returns its problems, or nothing if no more reading can be afforded.
+/// Validates a document and returns its problems, or `None` if the work limit for hints is reached.
 pub(crate) type Reader<'r> = &'r mut dyn FnMut(Tree) -> Option<Vec<Problem>>;
 
 /// A document whose problems get hints.
 pub(crate) struct Document<'d> {
     pub(crate) tree: Tree,
-    /// The JSON pointer with which those of its problems begin.
+    /// The JSON pointer to the document, which is a prefix of each problem's pointer.
     pub(crate) at: &'d str,
     pub(crate) message: &'static MessageType,
     pub(crate) read: Reader<'d>,
 }
 
 impl Document<'_> {
-    /// The problems of the document, one for each mistake, with hints.
+    /// Adds hints to the problems, and keeps only one problem for each mistake.
     pub(crate) fn explain(mut self, problems: Problems) -> Problems {
         let mut open = problems.list().to_vec();
         let mut corrected: Vec<(&Problem, Option<String>)> = Vec::new();
@@ -46,7 +49,9 @@ impl Document<'_> {
                 corrected.push((problem, hint));
             }
         }
-        // An unknown key that could not be corrected is probably the one that is missing beside it.
+
+        // A missing key is not reported beside an uncorrected unknown key, which was probably meant
+        // as the missing one.
         let unknown = open.iter().filter(|it| it.code == ProblemCode::UnknownKey);
         let mut unclear: Vec<&str> = unknown.map(|it| parent(&it.pointer)).collect();
         // A mapping whose keys all belong elsewhere is to be removed, not completed.
@@ -54,6 +59,7 @@ impl Document<'_> {
         unclear.extend(corrected.iter().map(|(it, _)| parent(&it.pointer)).filter(is_emptied));
         let missing = open.iter().filter(|it| it.code == ProblemCode::Missing);
         let incomplete: Vec<&str> = missing.map(|it| self.incomplete_mapping(it)).collect();
+
         problems.filter_map(|problem| {
             let hint = match corrected.iter().find(|(it, _)| *it == problem) {
                 Some((_, hint)) => hint.clone(),
@@ -69,8 +75,8 @@ impl Document<'_> {
         })
     }
 
-    /// Applies the first guess that holds. Returns its hint, unless that of the problem says the
-    /// same, and the problems that remain.
+    /// Applies the first guess that corrects the problem. Returns the guess's hint (`None` keeps
+    /// the problem's own hint) and the remaining problems.
     fn correct(
         &mut self,
         problem: &Problem,
@@ -82,6 +88,7 @@ impl Document<'_> {
             ProblemCode::WrongType => values::guesses(&self.tree, &location),
             _ => return None,
         };
+
         let is_new = |found: &Problem| found == problem || !open.contains(found);
         for mut edit in guesses {
             let Some(mut tree) = edit.applied(&self.tree) else { continue };
@@ -90,16 +97,18 @@ impl Document<'_> {
                 tree = edit.applied(&self.tree)?;
                 found = (self.read)(tree.clone())?;
             }
+
             if !found.iter().any(is_new) {
                 self.tree = tree;
                 return Some((edit.hint(), found));
             }
         }
+
         None
     }
 
-    /// Takes over the values that the reader proposes for those of an edit, such as `10/s` for
-    /// `10r/s`. Returns whether there were any.
+    /// Applies the corrections that validation suggests for the values of an edit, such as `10/s`
+    /// for `10r/s`. Returns whether there were any.
     fn respell<'p>(
         &self,
         edit: &mut Edit,
@@ -138,7 +147,7 @@ impl Document<'_> {
         }
     }
 
-    /// The pointer to the mapping that lacks what a problem calls missing.
+    /// The pointer to the incomplete mapping that a `Missing` problem is about.
     fn incomplete_mapping<'p>(&self, missing: &'p Problem) -> &'p str {
         match self.part(&missing.pointer) {
             Some(_) => &missing.pointer,
@@ -146,7 +155,7 @@ impl Document<'_> {
         }
     }
 
-    /// What stands at the pointer of a problem.
+    /// The value at a problem's pointer.
     fn part(&self, pointer: &str) -> Option<&Tree> {
         self.tree.at(pointer.strip_prefix(self.at)?)
     }

@@ -1,6 +1,6 @@
-//! Guesses for a value of the wrong type: the same value in the form that its field has.
+//! Guesses for a value of the wrong type, which convert it to the type of its field.
 //!
-//! Only guesses, the likeliest first; the reader decides whether one holds.
+//! The likeliest guess comes first. The caller checks each guess by validating the edited document.
 
 use super::edit::{Edit, Wording};
 use super::location::Location;
@@ -9,7 +9,8 @@ use crate::schema::descriptor::{Field, Kind, MESSAGES, MessageType};
 use crate::schema::tree::Tree;
 use crate::schema::{comments, variable};
 
-/// Larger values are not converted: each guess holds a copy. The longest list of addresses fits.
+/// The largest value that is converted, because each guess holds a copy. The longest valid list of
+/// addresses fits.
 const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// The edits that may correct the value at this location.
@@ -20,12 +21,14 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
     if is_explained(location, field, value) {
         return Vec::new();
     }
+
     let forms = if location.index.is_some() { single(field, value) } else { forms(field, value) };
-    // The settings of a filter that is only named are made up.
+    // A filter that is given only by its name gets example settings.
     let has_settings = matches!(value, Tree::Map(_)) || field.name != "filters";
     let wording = if has_settings { Wording::write() } else { Wording::example() };
     let edit = |form| Edit::replace(location, form, wording.clone());
     let mut edits: Vec<Edit> = forms.into_iter().map(edit).collect();
+
     if location.index.is_none() && (*value == Tree::Null || is_switched_off(field, value)) {
         let example = example(document, location).and_then(|example| example.hint());
         let words = match example {
@@ -36,6 +39,7 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
         };
         edits.push(Edit::remove(location, Wording::Fixed(words)));
     }
+
     if advice(location, field, value).is_none() {
         edits.extend(example(document, location));
     }
@@ -48,33 +52,36 @@ pub(super) fn general_hint(document: &Tree, location: &Location) -> Option<Strin
     if is_explained(location, field, value) {
         return None;
     }
+
     match advice(location, field, value) {
         Some(advice) => Some(advice.to_owned()),
         None => example(document, location)?.hint(),
     }
 }
 
-/// The edit that puts the example of its field at the location.
+/// Returns the edit that replaces the value at the location with the field's example.
 pub(super) fn example(document: &Tree, location: &Location) -> Option<Edit> {
     let mut example = comments::field_example(location.mapping().message, location.field()?)?;
     if location.index.is_some() {
         example = example.at("/0")?.clone();
     }
-    // Where the example has no settings, it is all that is needed.
+
+    // If the example is `{}`, it is the complete correction and not just an example.
     let is_complete = example == Tree::Map(Vec::new())
         && location.value(document).is_some_and(|it| *it == Tree::Null || flag(it) == Some(true));
     let wording = if is_complete { Wording::write() } else { Wording::example() };
     Some(Edit::replace(location, example, wording))
 }
 
-/// Whether the reader's own hint is the better one: it knows the units and words of a text field.
+/// Whether the problem already has a better hint from the parser of a text field, which knows the
+/// field's units and keywords.
 fn is_explained(location: &Location, field: &Field, value: &Tree) -> bool {
     let is_one_text =
         matches!(field.kind, Kind::Text) && (!field.repeated || location.index.is_some());
     is_one_text && matches!(value, Tree::Number(_) | Tree::Flag(_))
 }
 
-/// Whether this is `false` for a mapping that turns something on by being there.
+/// Whether the value is `false` for a mapping whose presence enables a feature.
 fn is_switched_off(field: &Field, value: &Tree) -> bool {
     field.optional && field.message().is_some() && flag(value) == Some(false)
 }
@@ -87,16 +94,18 @@ fn advice(location: &Location, field: &Field, value: &Tree) -> Option<&'static s
     vocabulary::value_advice(message, field)
 }
 
-/// What a value may have been meant as, in the form of this field. A value that has the form stays
-/// as it is.
+/// Returns the possible conversions of a value to the type of `field`. A value that already has
+/// that type is returned unchanged.
 pub(super) fn forms(field: &Field, value: &Tree) -> Vec<Tree> {
     match (&field.kind, value) {
         _ if value.size() > MAX_VALUE_BYTES => vec![value.clone()],
+
         (Kind::Map(_), Tree::Map(_)) => vec![value.clone()],
         (Kind::Map(_), Tree::List(items)) => {
             items.iter().map(pair).collect::<Option<_>>().map(Tree::Map).into_iter().collect()
         }
         (Kind::Map(_), _) => pair(value).map(|pair| Tree::Map(vec![pair])).into_iter().collect(),
+
         _ if !field.repeated => single(field, value),
         (_, Tree::List(items)) => lists(field, items),
         (_, Tree::Map(entries)) => {
@@ -116,7 +125,7 @@ pub(super) fn forms(field: &Field, value: &Tree) -> Vec<Tree> {
     }
 }
 
-/// The forms of a list: one mapping for all items, or one value for each.
+/// Converts items for a list field: either into one mapping with all items, or item by item.
 fn lists(field: &Field, items: &[Tree]) -> Vec<Tree> {
     let mut lists = Vec::new();
     if let Some(inner) = field.message()
@@ -126,12 +135,13 @@ fn lists(field: &Field, items: &[Tree]) -> Vec<Tree> {
         let together = mappings(inner, &Tree::List(items.to_vec()));
         lists.extend(together.into_iter().map(|mapping| Tree::List(vec![mapping])));
     }
+
     let each = items.iter().map(|item| single(field, item).into_iter().next());
     lists.extend(each.collect::<Option<_>>().map(Tree::List));
     lists
 }
 
-/// The forms of one value of the field's type.
+/// Returns the possible conversions of a value to one item of the field's type.
 fn single(field: &Field, value: &Tree) -> Vec<Tree> {
     let mut forms = match (&field.kind, value) {
         (Kind::Text, Tree::Text(_)) | (Kind::Number, Tree::Number(_)) => vec![value.clone()],
@@ -149,6 +159,7 @@ fn single(field: &Field, value: &Tree) -> Vec<Tree> {
         (Kind::Flag, _) => flag(value).map(Tree::Flag).into_iter().collect(),
         _ => field.message().map(|inner| mappings(inner, value)).unwrap_or_default(),
     };
+
     if let Tree::List(items) = value
         && let [only] = &items[..]
     {
@@ -157,7 +168,8 @@ fn single(field: &Field, value: &Tree) -> Vec<Tree> {
     forms
 }
 
-/// An entry of a message with the key and the form that the message has for it, if it has any.
+/// Converts an entry to the key and type of its field in `message`. Returns the entry unchanged if
+/// that is not possible.
 fn converted(message: &MessageType, (key, value): &(String, Tree)) -> (String, Tree) {
     let field = message.field(key).or_else(|| message.field(vocabulary::alias(message, key)?));
     let form = |field: &Field| Some((field.name.clone(), forms(field, value).into_iter().next()?));
@@ -178,6 +190,7 @@ pub(super) fn mappings(message: &MessageType, value: &Tree) -> Vec<Tree> {
             _ => None,
         });
     }
+
     let items = match value {
         Tree::List(items) => &items[..],
         one => std::slice::from_ref(one),
@@ -193,16 +206,17 @@ pub(super) fn mappings(message: &MessageType, value: &Tree) -> Vec<Tree> {
             found.extend(forms(field, value).into_iter().map(|it| Tree::entry(&field.name, it)));
         }
     }
+
     found
 }
 
-/// A filter that is given by its name alone.
+/// Expands a filter's bare name into the filter with example settings.
 fn named_filter(filter: &MessageType, name: &str) -> Option<Tree> {
     let field = filter.field(vocabulary::alias(filter, name).unwrap_or(name))?;
     Some(Tree::entry(&field.name, comments::field_example(filter, field)?))
 }
 
-/// The redirect to a URL, as nginx and Caddy write it: `301 https://$host$request_uri`.
+/// Converts a redirect as nginx and Caddy write it, such as `301 https://$host$request_uri`.
 fn redirect_to(text: &str) -> Option<Tree> {
     let mut entries = Vec::new();
     let (status, url) = match text.split_once(' ') {
@@ -211,37 +225,43 @@ fn redirect_to(text: &str) -> Option<Tree> {
         None => (None, text),
     };
     let (scheme, rest) = url.split_once("://")?;
+
     let is_requested = |text: &str, value: &str| {
         variable::find(text).is_some_and(|it| it.written == text && it.same == Some(value))
     };
     if !is_requested(scheme, "scheme") {
         entries.push(("scheme", Tree::text(scheme)));
     }
-    // What a redirect does not name stays as it was requested.
+
+    // A redirect keeps the requested path and query by default, so these variables are dropped.
     let rest =
         ["$request_uri", "{uri}"].iter().find_map(|it| rest.strip_suffix(it)).unwrap_or(rest);
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     if !is_requested(host, "host") {
         entries.push(("host", Tree::text(host)));
     }
+
     if variable::find(path).is_some() || (!path.is_empty() && !url.ends_with(path)) {
         return None;
     }
     if !path.is_empty() {
         entries.push(("path", Tree::text(path)));
     }
+
     if let Some(status) = status {
         let status = if status == "permanent" { "301" } else { status };
         entries.push(("status", Tree::Number(status.parse().ok()?)));
     }
+
     Some(Tree::Map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()))
 }
 
-/// A name with its value: `a: b`, `a=b`, `{ a: b }` or `{ name: a, value: b }`.
+/// Parses a name and a value from `a: b`, `a=b`, `{ a: b }` or `{ name: a, value: b }`.
 fn pair(item: &Tree) -> Option<(String, Tree)> {
     if let (Some(Tree::Text(name)), Some(value)) = (item.get("name"), item.get("value")) {
         return Some((name.clone(), value.clone()));
     }
+
     match item {
         Tree::Text(text) => {
             let (name, value) = text.split_once([':', '='])?;
@@ -252,7 +272,7 @@ fn pair(item: &Tree) -> Option<(String, Tree)> {
     }
 }
 
-/// A header as an item of `set` or `add`.
+/// Builds a `{ name, value }` item for the header lists `set` and `add`.
 pub(super) fn header(name: &str, value: &Tree) -> Tree {
     let value = match value {
         Tree::Number(number) => Tree::Text(number.to_string()),
@@ -262,7 +282,7 @@ pub(super) fn header(name: &str, value: &Tree) -> Tree {
     Tree::Map(vec![("name".to_owned(), Tree::text(name)), ("value".to_owned(), value)])
 }
 
-/// A boolean as other configurations write it.
+/// Parses a boolean, also in the spellings of other configuration formats.
 fn flag(value: &Tree) -> Option<bool> {
     match value {
         Tree::Flag(flag) => Some(*flag),

@@ -1,15 +1,16 @@
-//! What the descriptors cannot know: the names that other proxies have for fields, which field a
-//! bare value is short for, and advice on what has no field.
+//! Tables for hints: the names that other proxies use for fields, the field that a bare value is
+//! short for, and advice for keys that have no field.
 //!
-//! Only tables. Keys are compared without regard to case, `_` and `-`.
+//! Keys are compared without regard to case, `_` and `-`.
 
 use crate::schema::descriptor::{Field, MessageType};
 use crate::schema::problems::plain_key;
 
-/// Whether a text looks like a value of a field. The reader decides whether it is one.
+/// A rough test of whether a text looks like a value of a field. Validation decides later.
 type Shape = fn(&str) -> bool;
 
-/// The field of a message that a scalar or a list in its place is meant for: the first that fits.
+/// The field that is meant if a scalar or a list is written in place of a message. Each row has a
+/// message, a field and a test of the value. The first row that fits is used.
 const SHORTHANDS: &[(&str, &str, Shape)] = &[
     ("Match", "any", is_path),
     ("Match", "hosts", any),
@@ -55,7 +56,8 @@ const SHORTHANDS: &[(&str, &str, Shape)] = &[
     ("NodeSelector", "regions", any),
 ];
 
-/// A message, the keys that other proxies have there, and the field that means the same.
+/// Other proxies' names for fields. Each row has a message, the foreign keys and the equivalent
+/// field.
 const ALIASES: &[(&str, &str, &str)] = &[
     ("Rule", "name", "id"),
     ("Rule", "spec", "data"),
@@ -135,7 +137,7 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("Limits", "client_max_body_size maxBodySize maxRequestBodyBytes", "maxRequestBody"),
 ];
 
-/// A message, keys that have no field there, and what to do. `*` is every message.
+/// Advice for keys that have no field. Each row has a message (`*` for all), keys and the advice.
 const ADVICE: &[(&str, &str, &str)] = &[
     ("*", "enabled enable disabled", "there is no such switch: everything that is written applies"),
     (
@@ -273,7 +275,8 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("Target", "backup", "write priority: 1 for a target that is a standby"),
 ];
 
-/// A message, a field, and what to do where its value has the wrong type and no guess holds.
+/// Advice for values of the wrong type that no guess corrects. Each row has a message, a field and
+/// the advice.
 const VALUE_ADVICE: &[(&str, &str, &str)] = &[
     (
         "Access",
@@ -311,28 +314,29 @@ const VALUE_ADVICE: &[(&str, &str, &str)] = &[
 
 const USERS: &str = "users is a list of lines NAME:HASH; make a line with: tradewind password NAME";
 
-/// The name of a message in the tables: a condition inside `not` is an alternative like any other.
+/// The name under which the tables list a message. `Condition`, the type inside `not`, shares the
+/// rows of `Alternative`.
 pub(super) fn name_of(message: &MessageType) -> &str {
     if message.name == "Condition" { "Alternative" } else { &message.name }
 }
 
-/// The fields that a scalar or a list in place of this message may be meant for.
+/// The fields that may be meant if a scalar or a list is written in place of this message.
 pub(super) fn shorthands(message: &MessageType) -> impl Iterator<Item = (&Field, Shape)> {
     let rows = SHORTHANDS.iter().filter(|(name, _, _)| *name == name_of(message));
     rows.filter_map(|(_, key, shape)| Some((message.field(key)?, *shape)))
 }
 
-/// The field that another proxy has this key for, as keys joined by dots.
+/// Translates another proxy's key to the dotted path of the equivalent field.
 pub(super) fn alias(message: &MessageType, key: &str) -> Option<&'static str> {
     look_up(ALIASES, message, key)
 }
 
-/// What to do about this key.
+/// The advice for an unknown key in this message.
 pub(super) fn advice(message: &MessageType, key: &str) -> Option<&'static str> {
     look_up(ADVICE, message, key)
 }
 
-/// What to do about a value of the wrong type in this field.
+/// The advice for a value of the wrong type in this field.
 pub(super) fn value_advice(message: &MessageType, field: &Field) -> Option<&'static str> {
     look_up(VALUE_ADVICE, message, &field.name)
 }

@@ -1,8 +1,9 @@
-//! What the JSON Schema says beyond the descriptors: required keys, formats, words and ranges.
+//! The JSON Schema constraints that the descriptors lack: required keys, patterns, enums and
+//! ranges.
 //!
-//! The readers in `rule_schema` and `filters` decide what is valid; this repeats the part that a
-//! schema can express. A field without a row here may have any value of its type. The tests compare
-//! both.
+//! The validation in `wire::schema` and `filters` is authoritative. This module repeats the part
+//! that a schema can express, and tests compare the two. A field that is not listed here may have
+//! any value of its type.
 
 use serde_json::{Map, Value, json};
 use tradewind_model::limits::{MAX_PRIORITY, RETRY_ATTEMPTS, TARGET_WEIGHT};
@@ -21,7 +22,7 @@ const POOL_NAME: &str = "^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$";
 const TARGET_URL: &str = "^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc]|[Tt][Cc][Pp])://[^/]+/?$";
 const ERROR_STATUS: &str = "^[45][0-9][0-9]$";
 
-/// The keywords for the keys that a message needs.
+/// The JSON Schema keywords that state which keys a message requires.
 pub(super) fn of_message(message: &MessageType) -> Option<Value> {
     Some(match message.name.as_str() {
         "RuleData" => json!({
@@ -68,7 +69,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
     })
 }
 
-/// The keywords for the value of a field, or for each item of its list.
+/// The JSON Schema keywords for a field's value, or for each item if the field is a list.
 pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
     Some(match (message.name.as_str(), field.name.as_str()) {
         ("Rule", "id") | ("ForwardAuth" | "Mirror", "rule") | ("Ready", "rules") => {
@@ -140,7 +141,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
     })
 }
 
-/// Whether the list of this field may not be empty.
+/// Whether this field's list must have at least one item.
 pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
     matches!(
         (message.name.as_str(), field.name.as_str()),
@@ -158,8 +159,8 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
     )
 }
 
-/// Adds what files have other than the messages: `file` in an error page, and headers without
-/// `template` in a fixed response.
+/// Adds the two cases in which rule files differ from the protobuf messages: an error page may have
+/// `file`, and the headers of a fixed response have no `template`.
 pub(super) fn define_variants(definitions: &mut Map<String, Value>) {
     if let Some(page) = definitions.get_mut("ErrorPage") {
         page["properties"]["file"] = json!({
@@ -169,6 +170,7 @@ pub(super) fn define_variants(definitions: &mut Map<String, Value>) {
             "examples": ["errors/50x.html"],
         });
     }
+
     if let Some(header) = definitions.get("Header") {
         let properties = &header["properties"];
         let fixed = json!({
@@ -202,7 +204,8 @@ fn range(least: u32, most: u32) -> Value {
     json!({ "minimum": least, "maximum": most })
 }
 
-/// The words as they are, which editors offer, and as a pattern for the other spellings.
+/// A case-insensitive choice of words: an `enum` for completion in editors, and a pattern for the
+/// other spellings.
 fn words_in_any_case(words: &[&str]) -> Value {
     let either_case = |letter: char| match letter.to_ascii_uppercase() {
         '_' => "[-_]".to_owned(),

@@ -1,9 +1,11 @@
 //! The JSON Schema of rule files, for editors: keys and types from the descriptors, descriptions
 //! and examples from the comments of `rule.proto`, and formats from `constraints`.
 //!
-//! It is draft 7, which all common editors support. Invariant: it accepts every document that
-//! `tradewind validate` accepts. It does not reject all that `validate` rejects: the grammar of
-//! hosts, paths and expressions, and most conflicts between fields, are left to that.
+//! The schema uses draft 7, which all common editors support.
+//!
+//! Invariant: the schema accepts every document that `tradewind validate` accepts. The reverse does
+//! not hold: only `validate` checks the syntax of hosts, paths and expressions, and most conflicts
+//! between fields.
 
 mod constraints;
 
@@ -20,12 +22,14 @@ pub fn json_schema() -> Value {
     constraints::define_variants(&mut definitions);
     definitions.insert("Rule".to_owned(), entry(&["id", "data"]));
     definitions.insert("RuleUnderItsId".to_owned(), entry(&["data"]));
-    // As in `rule_document`: all values are mappings, and one of them has `data`.
+
+    // As in `wire::document`, rules are keyed by id if all values are mappings and one has `data`.
     let is_by_id = json!({
         "type": "object",
         "additionalProperties": { "type": "object" },
         "not": { "additionalProperties": { "not": { "required": ["data"] } } },
     });
+
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "Tradewind rules",
@@ -41,17 +45,19 @@ pub fn json_schema() -> Value {
     })
 }
 
-/// A rule with these keys, and with those that commands and nodes print beside them.
+/// The schema of a rule with these required keys, and with the optional metadata that commands and
+/// nodes print.
 fn entry(keys: &[&str]) -> Value {
     let rule = descriptor::rule();
     let fields = keys.iter().filter_map(|key| rule.field(key));
     let properties: Map<String, Value> =
         fields.map(|field| (field.name.clone(), property(rule, field))).collect();
+
     json!({
         "type": "object",
         "description": comments::description(rule, None),
         "properties": properties,
-        // As a pattern, so that editors do not offer them.
+        // A pattern allows the metadata keys without making editors suggest them.
         "patternProperties": { format!("^({})$", SHOWN_BESIDE.join("|")): {} },
         "additionalProperties": false,
         // A node also shows its temporary rules, which are ignored.
@@ -68,6 +74,7 @@ fn define(message: &MessageType, definitions: &mut Map<String, Value>) {
     if definitions.contains_key(&message.name) {
         return;
     }
+
     let properties: Map<String, Value> =
         message.declared().map(|field| (field.name.clone(), property(message, field))).collect();
     let mut definition = json!({
@@ -76,12 +83,14 @@ fn define(message: &MessageType, definitions: &mut Map<String, Value>) {
         "properties": properties,
         "additionalProperties": false,
     });
+
     if let Some(field) = message.plain_list() {
-        // The list itself, or the mapping that the JSON form of protobuf has for it.
+        // Both the plain list and protobuf's wrapper message are valid.
         definition = extended(definition, Some(property(message, field)));
         definition["type"] = json!(["array", "object"]);
         definition["required"] = json!([field.name]);
     }
+
     definitions
         .insert(message.name.clone(), extended(definition, constraints::of_message(message)));
     for inner in message.declared().filter_map(Field::message) {
@@ -91,7 +100,7 @@ fn define(message: &MessageType, definitions: &mut Map<String, Value>) {
 
 fn property(message: &MessageType, field: &Field) -> Value {
     let one = match (field.message(), &field.kind) {
-        // In draft 7, whatever stands beside a `$ref` is ignored.
+        // Draft 7 ignores keywords beside a `$ref`, so the reference is wrapped in `allOf`.
         (Some(inner), _) => json!({ "allOf": [reference(&inner.name)] }),
         (_, Kind::Map(_)) => {
             json!({ "type": "object", "additionalProperties": { "type": "string" } })
@@ -101,20 +110,23 @@ fn property(message: &MessageType, field: &Field) -> Value {
         _ => json!({ "type": "string" }),
     };
     let one = extended(one, constraints::of_value(message, field));
+
     let mut property = if field.is_list() { json!({ "type": "array", "items": one }) } else { one };
     if constraints::needs_items(message, field) {
         property["minItems"] = json!(1);
     }
+
     property["description"] = json!(comments::description(message, Some(field)));
-    // Editors offer the keys of a mapping and the values of a boolean by themselves.
+    // Mappings and booleans need no example, because editors complete them anyway.
     if field.message().is_none() && !matches!(field.kind, Kind::Flag) {
         let example = comments::field_example(message, field);
         property = extended(property, example.map(|it| json!({ "examples": [Value::from(it)] })));
     }
+
     property
 }
 
-/// A schema with the keywords of another one in addition, or in place of its own.
+/// Adds the keywords of `more` to a schema, overwriting existing ones.
 fn extended(mut schema: Value, more: Option<Value>) -> Value {
     if let (Value::Object(keywords), Some(Value::Object(more))) = (&mut schema, more) {
         keywords.extend(more);

@@ -1,8 +1,8 @@
-//! `targets`, `redirect`, `respond` and `maintenance`: what answers a request, and `site`, which does not.
-//! `readiness` reads `ready` and `drain`.
+//! Reads a rule's action: `targets`, `redirect`, `respond`, `maintenance` or `site`. The module
+//! `readiness` reads the actions `ready` and `drain`.
 //!
-//! Reads only. Invariant: exactly one of them, and no target address twice, or twice in one region where
-//! only nodes of the region connect to it.
+//! Invariants: a rule has exactly one action, and no target address appears twice. An address with
+//! `via: region` may appear once for each region.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,16 +31,16 @@ use crate::wire::schema::{balance, policies, pools, readiness};
 pub(in crate::wire) const ACTIONS: [&str; 7] =
     ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
 
-/// What a list of targets has besides its `Target`s.
+/// The information in `targets` that `Target` does not hold.
 #[derive(Default)]
 pub(super) struct TargetExtras {
-    /// The pools that it names.
+    /// The entries that name a pool.
     pub(super) entries: Vec<PoolEntry>,
     /// The targets with `via: fallback`.
     pub(super) fallbacks: BTreeSet<TargetAddress>,
 }
 
-/// Reads the one of them that is given; nothing where there is not exactly one.
+/// Reads the rule's action. Returns `None` unless there is exactly one.
 pub(super) fn read(
     data: &mut Section<'_>,
     matching: &RuleMatch,
@@ -52,7 +52,8 @@ pub(super) fn read(
         let targets = target_list(data, None, &mut extras.fallbacks, findings);
         return Some(Action::Pool(Pool { name: name?, targets }));
     }
-    // All that is given is read, so that the faults inside are found, too.
+
+    // Every action that is present is read, so that the problems inside it are reported too.
     let actions = [
         targets(data, extras, findings).map(Action::Forward),
         redirect(data, matching, findings).map(Action::Redirect),
@@ -63,6 +64,7 @@ pub(super) fn read(
         readiness::ready(data, findings).map(Action::Ready),
         readiness::drain(data, findings).map(Action::Drain),
     ];
+
     data.choice(&ACTIONS, findings)?;
     actions.into_iter().flatten().next()
 }
@@ -78,11 +80,13 @@ fn targets(
         findings.add(&data.pointer_to("targets"), flaw.hint(hint));
         return None;
     }
+
     let targets = target_list(data, Some(&mut *entries), fallbacks, findings);
     (!targets.is_empty() || !entries.is_empty()).then_some(targets)
 }
 
-/// The targets that have a `url`. Without `entries` the list is that of a pool, and names no pool.
+/// Reads the targets that have a `url`, and appends references to pools to `entries`. For a pool's
+/// own list, which cannot name pools, `entries` is `None`.
 fn target_list(
     data: &mut Section<'_>,
     mut entries: Option<&mut Vec<PoolEntry>>,
@@ -90,13 +94,14 @@ fn target_list(
     findings: &mut Findings,
 ) -> Vec<Target> {
     if let Some(Tree::List(items)) = data.tree_mut("targets") {
-        // A URL alone stands for a target without other settings.
+        // A bare URL is short for `{ url: URL }`.
         for item in
             items.iter_mut().filter(|it| matches!(it, Tree::Text(url) if url.contains("://")))
         {
             *item = Tree::Map(vec![("url".to_owned(), item.clone())]);
         }
     }
+
     let mut targets = Vec::new();
     let mut seen: BTreeSet<TargetAddress> = BTreeSet::new();
     for element in data.elements("targets", TARGETS_PER_RULE, findings) {
@@ -111,6 +116,7 @@ fn target_list(
         if section.has("pool") {
             continue;
         }
+
         let known_problems = findings.count();
         let Some(target) = target(&mut section, fallbacks, findings) else { continue };
         // With a problem in `via` or `region`, it is not known which address is meant.
@@ -122,6 +128,7 @@ fn target_list(
             findings.note(&section.pointer_to("url"), ProblemCode::Duplicate, detail);
         }
     }
+
     targets
 }
 
@@ -140,6 +147,7 @@ fn target(
     let protocol = section.read("protocol", protocol, findings);
     let idle_timeout = section.read("idleTimeout", policies::deadline, findings);
     let (priority, leaving) = balance::rank(section, findings);
+
     let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
     let via = section.read("via", |text| via(text, has_region), findings);
     if via.is_some() && !has_region {
@@ -147,12 +155,14 @@ fn target(
         let hint = "add region: NAME, as the nodes that reach it have in --region";
         findings.add(&section.pointer_to("via"), flaw.hint(hint));
     }
+
     let mut address = address?;
     match via {
         Some(VIA_FALLBACK) => _ = fallbacks.insert(address.clone()),
         Some(_) => address.via = Some(region.as_str().into()),
         None => {}
     }
+
     if address.scheme != Scheme::Https && section.has("serverName") {
         let flaw = Flaw::new(format!("{address} does not use TLS"));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");
@@ -163,6 +173,7 @@ fn target(
         let flaw = flaw.code(ProblemCode::Conflict).hint("leave it out");
         findings.add(&section.pointer_to("protocol"), flaw);
     }
+
     Some(Target {
         address,
         server_name,
@@ -177,7 +188,7 @@ fn target(
     })
 }
 
-/// The one protocol that a target can be kept to, by its name in ALPN (RFC 7301, section 6).
+/// Reads `protocol`, which can only be the ALPN name `http/1.1` (RFC 7301, section 6).
 fn protocol(text: &str) -> Result<&'static str, Flaw> {
     const HTTP1: &str = "http/1.1";
     if text.eq_ignore_ascii_case(HTTP1) {
@@ -187,11 +198,12 @@ fn protocol(text: &str) -> Result<&'static str, Flaw> {
     Err(flaw.hint("leave it out for HTTP/2 where the target speaks it"))
 }
 
-/// How requests of other regions reach a target.
+/// Reads `via`, which selects how nodes of other regions reach a target.
 fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
     if let Some(value) = ["region", VIA_FALLBACK].into_iter().find(|value| *value == text) {
         return Ok(value);
     }
+
     let flaw = Flaw::new(format!("{} is not region or fallback", quoted(text)));
     let form = match text::label(text) {
         _ if has_region => String::from("via: region"),
@@ -203,7 +215,8 @@ fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
     )))
 }
 
-/// Names only: no address is ever sent as one (RFC 6066, section 3).
+/// Reads `serverName`. IP addresses are refused, because SNI allows only names (RFC 6066, section
+/// 3).
 fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
     if text == NAME_OF_HOST {
         return Ok(text.into());
@@ -211,6 +224,7 @@ fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
     if let text::Host::Name(name) = text::Host::parse(text)? {
         return Ok(name.into());
     }
+
     let flaw = Flaw::new(format!("{} is an address, not a name", quoted(text)));
     Err(flaw.hint("without serverName the certificate has to be for the url's host"))
 }
@@ -235,7 +249,7 @@ fn redirect(
     Some(filters::read_redirect(&mut section, matching, findings))
 }
 
-/// A response under this key, with this default of its status.
+/// Reads the fixed response under `key`, with `default` as its default status.
 fn fixed_response(
     data: &mut Section<'_>,
     (key, default): (&str, u16),
@@ -245,6 +259,7 @@ fn fixed_response(
     let status = section.whole("status", 200..=599, findings);
     let headers = filters::fixed_headers(&mut section, "headers", findings);
     let body = section.text("body", findings).unwrap_or_default().to_owned();
+
     if body.len() > RESPOND_BODY_BYTES {
         let detail = format!("a body has at most {RESPOND_BODY_BYTES} bytes");
         findings.note(&section.pointer_to("body"), ProblemCode::TooLarge, detail);
@@ -255,6 +270,7 @@ fn fixed_response(
         let detail = format!("an answer with status {status} has no body");
         findings.note(&section.pointer_to("body"), ProblemCode::Conflict, detail);
     }
+
     Some(Respond {
         status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(default),
         headers,

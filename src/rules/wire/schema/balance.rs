@@ -1,7 +1,7 @@
-//! `balance`, and the fields of a target that say when it is used: `priority` and `leaving`.
+//! Reads `balance`, and the fields `priority` and `leaving` of targets.
 //!
-//! Reads only. Invariant: every entry of `balance.regions` applies to some node, and lets it use a
-//! target unless the rule has pools.
+//! Invariant: every entry of `balance.regions` applies to some node. Unless the rule has pools, the
+//! entry also allows that node at least one target.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::wire::schema::policies::deadline;
 /// Browsers ignore longer attributes of a cookie (RFC 6265bis, section 5.6).
 const COOKIE_PATH_BYTES: usize = 1024;
 
-/// Reads `balance`: the policy, and what else is given.
+/// Reads the policy and the options in `balance`.
 pub(super) fn read(
     data: &mut Section<'_>,
     extensions: &mut RuleExtensions,
@@ -33,6 +33,7 @@ pub(super) fn read(
     let Some(mut section) = data.section("balance", findings) else {
         return (Balance::default(), None);
     };
+
     let balance = policy(&mut section, findings);
     let options = BalanceOptions {
         regions: regions(&mut section, findings),
@@ -51,6 +52,7 @@ pub(super) fn read(
         let hint = "leave it out, or choose by load with policy: least_requests";
         findings.add(&section.pointer_to("boundedLoad"), flaw.hint(hint));
     }
+
     (balance, (options != BalanceOptions::default()).then(|| Box::new(options)))
 }
 
@@ -72,14 +74,17 @@ pub(super) fn check_regions(
         data.tree("targets"),
         Some(Tree::List(items)) if items.iter().any(|item| item.get("pool").is_some())
     );
+
     for (index, entry) in entries.iter().enumerate() {
         let earlier = &entries[..index];
         let is_new = |region: &&String| RegionPreference::of_node(earlier, region).is_none();
         let from: Vec<&String> = entry.from.iter().filter(is_new).collect();
+
         let allows = |node: &str, target: &Target| entry.step(node, &target.region).is_some();
         let lacks_target = |node: &&&String| !targets.iter().any(|target| allows(node, target));
         let is_shadowed = earlier.iter().any(|earlier| earlier.from.is_empty())
             || from.is_empty() && !entry.from.is_empty();
+
         let flaw = if is_shadowed {
             Flaw::new("never applies, because earlier entries apply to all of its nodes")
                 .hint("the first entry for a node applies: move this one up")
@@ -92,6 +97,7 @@ pub(super) fn check_regions(
         } else {
             continue;
         };
+
         let at = format!("{}/regions/{index}", data.pointer_to("balance"));
         findings.add(&at, flaw.code(ProblemCode::Conflict));
     }
@@ -109,13 +115,14 @@ fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
         let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
         findings.add(&section.pointer_to("hash"), flaw);
     }
+
     match policy {
         None => Balance::default(),
         Some(Policy::Latency) => Balance::Latency,
         Some(Policy::LeastRequests) => Balance::LeastRequests,
         Some(Policy::RoundRobin) => Balance::RoundRobin,
         Some(Policy::First) => Balance::First,
-        // Without a key there is a finding, and the rule is refused.
+        // A missing key was already reported, so the default is never used.
         Some(Policy::Hash) => hash.map_or_else(Balance::default, Balance::Hash),
     }
 }
@@ -140,6 +147,7 @@ impl Policy {
             if ["ip_hash", "source"].contains(&text) {
                 return flaw.hint("write policy: hash, hash: { clientIp: true }");
             }
+
             let others = [
                 ("least_conn", "least_requests"),
                 ("p2c", "least_requests"),
@@ -172,6 +180,7 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
     for element in balance.elements("regions", SELECTORS, findings) {
         let Some(mut entry) = element.open(findings) else { continue };
         let from = entry.read_list("from", SELECTORS, node_region, findings);
+
         entry.require("use", findings);
         if entry.has_empty_list("use") {
             let flaw = Flaw::new("has no step").hint("write it such as [[own], [any]]");
@@ -180,6 +189,7 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
         let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
         entries.push(RegionPreference { from, steps });
     }
+
     entries
 }
 
@@ -210,12 +220,14 @@ fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> 
     let max_age = section.read("maxAge", max_age, findings);
     let path = section.read("path", cookie_path, findings).unwrap_or_else(|| String::from("/"));
     let same_site = section.read("sameSite", same_site, findings).unwrap_or(SameSite::Lax);
+
     let cookie = cookie?;
     if cookie.to_ascii_lowercase().starts_with("__host-") && path != "/" {
         let flaw = Flaw::new("browsers accept a cookie named __Host-… only with the path /");
         let flaw = flaw.code(ProblemCode::Conflict).hint("leave path out");
         findings.add(&section.pointer_to("path"), flaw);
     }
+
     Some(Sticky { cookie, max_age, path, same_site })
 }
 

@@ -15,7 +15,7 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
-/// Reads `health`, of which the later fields belong to the extensions.
+/// Reads `health`. The fields that `Health` lacks are stored in `extensions`.
 pub(super) fn read(
     data: &mut Section<'_>,
     extensions: &mut RuleExtensions,
@@ -46,6 +46,7 @@ fn check(
         "grpc" => grpc_service(&mut section, findings).map(Probe::Grpc),
         _ => section.only_true(key, findings).map(|()| Probe::Tcp),
     });
+
     let interval = section.read("interval", deadline, findings);
     let timeout = section.read("timeout", deadline, findings);
     let host = section.read("host", text::authority, findings);
@@ -65,6 +66,7 @@ fn check(
         let detail = format!("is longer than interval ({})", show_duration(interval));
         findings.note(&section.pointer_to("timeout"), ProblemCode::Conflict, detail);
     }
+
     Some((ActiveHealth { probe: probe?, interval, timeout, host }, options))
 }
 
@@ -91,7 +93,8 @@ fn refuse_useless_fields(check: &Section<'_>, probe: &Probe, findings: &mut Find
     }
 }
 
-/// A rule that was printed for a reader must not replace the real values.
+/// Refuses the placeholder `…`, so that writing back a redacted rule cannot replace the real
+/// values.
 fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &mut Findings) {
     let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
     for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
@@ -111,6 +114,7 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
         let flaw = Flaw::new("names no status").hint("leave it out for 2xx and 3xx");
         findings.add(&active.pointer_to("statuses"), flaw);
     }
+
     CheckOptions {
         port: port.and_then(|port| port.try_into().ok()),
         scheme,
@@ -142,11 +146,12 @@ fn header_name(text: &str) -> Result<String, Flaw> {
     }
 }
 
-/// The message quotes no value, because it may be a secret.
+/// Reads the value of a check's header. Errors do not quote it, because it may be a secret.
 fn header_value(text: &str) -> Result<String, Flaw> {
     if text == HIDDEN {
         return Ok(HIDDEN.to_owned());
     }
+
     text::bounded_value(text)?;
     text::header_value(text).map_err(|_| {
         Flaw::new("a header has only visible ASCII characters, with spaces between them")
@@ -174,6 +179,7 @@ fn statuses(text: &str) -> Result<Statuses, Flaw> {
             text.strip_suffix("xx").map_or(text.to_owned(), |class| class.to_owned() + digits);
         digits.parse().ok().filter(|code| digits.len() == 3 && (200..600).contains(code))
     };
+
     code("00").zip(code("99")).map(|(first, last)| Statuses(first, last)).ok_or_else(|| {
         let flaw = Flaw::new(format!("{} is not a status from 200 to 599", quoted(text)));
         flaw.hint("list single statuses and classes, such as [2xx, 401]")
@@ -196,13 +202,14 @@ fn grpc_service(active: &mut Section<'_>, findings: &mut Findings) -> Option<Str
     }
 }
 
-/// A full name of protobuf: identifiers with dots between them.
+/// Reads a fully qualified gRPC service name: identifiers separated by dots.
 fn service_name(text: &str) -> Result<String, Flaw> {
     let is_identifier = |part: &str| {
         let mut bytes = part.bytes();
         bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || first == b'_')
             && bytes.all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
+
     if text.len() <= LABEL_BYTES && text.split('.').all(is_identifier) {
         Ok(text.to_owned())
     } else {
@@ -217,6 +224,7 @@ fn outlier(health: &mut Section<'_>, findings: &mut Findings) -> Outlier {
     let consecutive = section.whole("consecutive", 1..=1_000, findings);
     let eject_for = section.read("ejectFor", deadline, findings);
     let max_ejected = section.read("maxEjected", Percent::parse, findings);
+
     Outlier {
         consecutive: consecutive.unwrap_or(defaults.consecutive),
         eject_for: eject_for.unwrap_or(defaults.eject_for),

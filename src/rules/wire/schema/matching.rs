@@ -1,7 +1,6 @@
-//! `match`: which requests a rule takes.
+//! Reads `match`, which selects the requests of a rule.
 //!
-//! Reads only; the order of precedence belongs to the route table. Invariant: there is always an
-//! alternative.
+//! The route table decides precedence. Invariant: the result has at least one alternative.
 
 use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
 use tradewind_model::rule::ports::{DEFAULT_PORT, PORT_NAME_FORM, PORTS_PER_RULE, is_port_name};
@@ -15,7 +14,7 @@ use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 use crate::schema::{conditions, never_matches, text};
 
-/// What `match` says.
+/// The validated contents of `match`.
 #[derive(Default)]
 pub(super) struct Matching {
     pub(super) ports: Vec<String>,
@@ -24,7 +23,6 @@ pub(super) struct Matching {
     pub(super) for_filters: RuleMatch,
 }
 
-/// Reads `match`.
 pub(super) fn read(
     data: &mut Section<'_>,
     state: &mut ReadState,
@@ -41,12 +39,14 @@ pub(super) fn read(
             text::host_pattern(text)
         };
         matching.hosts = section.read_list("hosts", HOSTS_PER_RULE, host, findings);
+
         matching.ports = section.read_words("ports", PORTS_PER_RULE, port_name, findings);
         if section.has_empty_list("ports") {
             let flaw = Flaw::new("names no port, so the rule would apply at the ordinary ports");
             findings
                 .add(&section.pointer_to("ports"), flaw.hint("name its ports, or leave it out"));
         }
+
         for element in section.elements("any", ALTERNATIVES_PER_RULE, findings) {
             let Some(mut section) = element.open(findings) else { continue };
             let alternative = conditions::alternative(&mut section, state, findings);
@@ -54,11 +54,13 @@ pub(super) fn read(
         }
         matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
     }
+
     let has_own_ports =
         !matching.ports.is_empty() && matching.ports.iter().all(|it| it != DEFAULT_PORT);
     matching.for_filters.has_hosts_or_own_ports = !matching.hosts.is_empty() || has_own_ports;
     matching.for_filters.only_prefixes = data.tree("match").is_some_and(may_ask_for_prefixes);
     matching.for_filters.has_problems = findings.count() > known_problems;
+
     if matching.alternatives.is_empty() {
         matching.alternatives.push(Alternative::default());
     }
@@ -73,7 +75,7 @@ fn port_name(text: &str) -> Result<String, Flaw> {
     Err(flaw.hint("start nodes with --port NAME=ADDRESS, and write that name here"))
 }
 
-/// The names of what a request has captured, whichever host and alternative it matches.
+/// The names of the groups that are captured whichever host and alternative a request matches.
 fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> {
     let mut names = captures::common_names(alternatives);
     if !hosts.is_empty() && hosts.iter().all(|host| matches!(host, HostPattern::Suffix(_))) {
@@ -82,8 +84,8 @@ fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> 
     names
 }
 
-/// Whether every alternative of this `match` asks for a prefix. A part of the wrong type has its
-/// own problem, and may be meant to.
+/// Whether every alternative of this `match` has a path prefix. A part of the wrong type is assumed
+/// to have one, because it is already reported.
 fn may_ask_for_prefixes(matching: &Tree) -> bool {
     let may_have = |tree: &Tree, key: &str, inner: &dyn Fn(&Tree) -> bool| {
         !matches!(tree, Tree::Map(_)) || tree.get(key).is_some_and(inner)

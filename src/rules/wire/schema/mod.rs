@@ -1,9 +1,10 @@
-//! The schema of a rule: from a document tree to the typed rule.
+//! Validates a document tree and converts it to a typed rule.
 //!
-//! The only reader of rules, for every interface. The descriptor of `rule.proto` says which fields
-//! there are; the code here says what they may be and what they mean, from top to bottom. `filters`
-//! reads the filters. Invariant: what was read is left in the tree in its normal form, and reads back
-//! as the same rule.
+//! Every interface reads rules through this module. The descriptor of `rule.proto` defines the
+//! fields, and the code here defines their valid values and their meaning. `filters` reads the
+//! filters.
+//!
+//! Invariant: after reading, the tree is in normal form, and reading it again yields the same rule.
 
 pub mod target_url;
 
@@ -43,7 +44,7 @@ pub fn can_name_region(region: &str) -> bool {
     text::label(region).is_ok()
 }
 
-/// Reads the data of a rule; what is returned counts only where nothing was found.
+/// Reads the data of a rule. The result is valid only if no problem was added to `findings`.
 pub(crate) fn read_data(
     tree: &mut Tree,
     at: String,
@@ -53,9 +54,11 @@ pub(crate) fn read_data(
     let mut data = Section::open(tree, at, rule_data(), findings)?;
     state.begin_rule();
     let known_problems = findings.count();
+
     let matching = matching::read(&mut data, state, findings);
     let mut reading = Reading { matching: &matching.for_filters, state };
     let mut filters = filters::read(&mut data, &mut reading, findings);
+
     let mut extras = action::TargetExtras::default();
     let action = action::read(&mut data, &matching.for_filters, &mut extras, findings);
     let action::TargetExtras { entries, fallbacks } = extras;
@@ -65,6 +68,7 @@ pub(crate) fn read_data(
     if let Some(Action::Ready(_)) = &action {
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
+
     let mut extensions =
         RuleExtensions { fallbacks, ports: matching.ports, ..RuleExtensions::NONE };
     let (balance, balance_options) = balance::read(&mut data, &mut extensions, findings);
@@ -72,6 +76,7 @@ pub(crate) fn read_data(
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
     };
+
     let health = health::read(&mut data, &mut extensions, state, findings);
     extensions.forwarding = policies::forwarding(&mut data, findings);
     let limits = policies::limits(&mut data, findings);
@@ -79,18 +84,22 @@ pub(crate) fn read_data(
     let nodes = policies::nodes(&mut data, findings);
     let home = pools::home(&mut data, findings);
     extensions.is_muted = data.flag("notify", findings) == Some(false);
+
     if let Some(Action::Forward(targets)) = &action {
         refuse_grpc_over_http1(&data, &health, targets, findings);
-        // After another problem, it is not known which regions and targets are meant.
+        // After an earlier problem, the regions and targets may be incomplete.
         if let Some(options) = &balance_options
             && findings.count() == known_problems
         {
             balance::check_regions(&data, &options.regions, targets, findings);
         }
     }
+
+    // Passthrough connections have their own default for the idle timeout.
     let passes = filters.iter().any(|filter| filter.settings::<Passthrough>().is_some());
     given.timeouts.idle = given.timeouts.idle.or(passes.then_some(IDLE_TIMEOUT));
     filters.extend(extensions.into_entry());
+
     let rule = Rule {
         hosts: matching.hosts,
         alternatives: matching.alternatives,
@@ -109,14 +118,15 @@ pub(crate) fn read_data(
             .then(|| Box::new(UsedPools { entries, ..UsedPools::default() })),
         given: (given != Given::default()).then(|| Box::new(given)),
     };
+
     if findings.count() == known_problems {
         passthrough::check(&data, &rule, findings);
     }
     Some(rule)
 }
 
-/// A rule that answers by itself has nothing to choose, to wait for, to try again, to count or to
-/// rewrite for.
+/// Refuses settings that need targets, such as balancing, timeouts, retries, limits and rewrites,
+/// in a rule without targets.
 fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Findings) {
     let answer = match action {
         // `pools::pool` has refused all other fields of a pool.
@@ -128,12 +138,14 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
         Action::Respond(_) => "respond",
         Action::Maintenance(_) => "maintenance",
     };
+
     let detail = format!("has no effect in a rule with {answer}; it needs targets");
     for key in FOR_TARGETS.into_iter().chain(["timeouts", "retry", "limits"]) {
         if data.has(key) {
             findings.note(&data.pointer_to(key), ProblemCode::Conflict, detail.as_str());
         }
     }
+
     // `check_ready` reports the filters of a `ready` rule.
     if matches!(action, Action::Ready(_)) {
         return;
@@ -143,7 +155,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
     }
 }
 
-/// A site settles what its rules have in common, and no more.
+/// Refuses the settings that a site cannot pass on to its rules, and `match.any`.
 fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
     for key in FOR_TARGETS.into_iter().chain(["notify"]) {
         if data.has(key) {
@@ -152,6 +164,7 @@ fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
                 .add(&data.pointer_to(key), flaw.hint("write it in the rules with the targets"));
         }
     }
+
     let matching = data.tree("match");
     if matches!(matching, Some(Tree::Map(entries)) if entries.iter().any(|(key, _)| key == "any")) {
         let flaw = Flaw::new("a site matches by its hosts alone").code(ProblemCode::Conflict);
@@ -160,16 +173,17 @@ fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
     }
 }
 
-/// gRPC needs HTTP/2, which a target named http does not speak.
+/// Refuses a gRPC health check of an `http://` target, because gRPC needs HTTP/2.
 fn refuse_grpc_over_http1(
     data: &Section<'_>,
     health: &Health,
     targets: &[Target],
     findings: &mut Findings,
 ) {
-    // Another port may speak HTTP/2.
+    // A check with its own port is allowed, because that port may speak HTTP/2.
     let asks = health.active.as_ref().is_some_and(|it| matches!(it.probe, Probe::Grpc(_)))
         && data.tree("health").and_then(|it| it.at("/active/port")).is_none();
+
     let has_standby_check = data.tree("health").is_some_and(|it| it.at("/standby").is_some());
     let mut checked = targets.iter().filter(|target| target.priority == 0 || !has_standby_check);
     let plain = checked.find(|target| target.address.scheme == Scheme::Http);

@@ -1,4 +1,4 @@
-//! What a rule with the filter `passthrough` or `tcp` may have: nothing that needs the content of a request.
+//! Validates rules with `passthrough` or `tcp`, which cannot have settings that need a request.
 
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::ports::Ports;
@@ -10,20 +10,23 @@ use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
 use crate::wire::fields::rule_fields;
 
-/// Reports what cannot apply to connections. The rule has had no other problem.
+/// Reports the settings that cannot apply to connections. The rule must be otherwise valid.
 pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
     let mut refuse = |at: &str, detail: &str, hint: &str| {
         let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
         findings.add(&format!("{}/{at}", data.at), flaw);
     };
+
     let carried = Passthrough::of(rule).map(|it| it.carried);
     if let Some((detail, hint)) = unfit_target(rule, carried) {
         refuse("targets", &detail, hint);
     }
+
     let Some(carried) = carried else { return };
     if let Some((detail, hint)) = unfit_match(rule, carried) {
         refuse("match", detail, hint);
     }
+
     for field in rule_fields().filter(|it| it.with_passthrough == WithPassthrough::Refused) {
         let at = &field.path.replace('.', "/");
         let (key, rest) = at.split_at(at.find('/').unwrap_or(at.len()));
@@ -33,6 +36,7 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
             refuse(at, &detail, "remove it");
         }
     }
+
     for (index, filter) in rule.listed_filters().enumerate() {
         if let Some((detail, hint)) = unfit_filter(filter, rule, carried) {
             refuse(&format!("filters/{index}/{}", describe(filter).0), &detail, hint);
@@ -40,7 +44,7 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
     }
 }
 
-/// Why no connection could select the rule, and what to do.
+/// Returns a problem's detail and hint if no connection could match the rule.
 fn unfit_match(rule: &Rule, carried: Carried) -> Option<(&'static str, &'static str)> {
     Some(match (carried, rule.hosts.is_empty()) {
         (Carried::Tls, true) => (
@@ -59,7 +63,7 @@ fn unfit_match(rule: &Rule, carried: Carried) -> Option<(&'static str, &'static 
     })
 }
 
-/// The same for a target whose scheme does not fit what it would get.
+/// Returns a problem's detail and hint if a target's scheme does not fit the rule's traffic.
 fn unfit_target(rule: &Rule, carried: Option<Carried>) -> Option<(String, &'static str)> {
     rule.targets().iter().filter(|target| target.weight > 0).find_map(|target| {
         let address = &target.address;
@@ -80,12 +84,14 @@ fn unfit_target(rule: &Rule, carried: Option<Carried>) -> Option<(String, &'stat
     })
 }
 
-/// The same for a filter that cannot stand beside `passthrough` or `tcp`.
+/// Returns a problem's detail and hint if the filter cannot be combined with `passthrough` or
+/// `tcp`.
 fn unfit_filter(filter: &Filter, rule: &Rule, carried: Carried) -> Option<(String, &'static str)> {
     let name = carried.filter();
     if filter.settings::<Passthrough>().is_some_and(|other| other.carried != carried) {
         return Some((format!("cannot be combined with {name}"), "remove one of them"));
     }
+
     match kind_of(filter)?.with_passthrough {
         WithPassthrough::Applies => None,
         WithPassthrough::ByAddress if decides_on_connections(filter) => None,

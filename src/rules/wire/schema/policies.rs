@@ -1,6 +1,6 @@
-//! `timeouts`, `retry`, `limits` and `nodes`: how a rule is carried out.
+//! Reads a rule's policies, such as `timeouts`, `retry`, `limits` and `nodes`.
 //!
-//! Reads only; what is not given keeps the default of its model type.
+//! A missing field keeps the default of its type in `model`.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -17,7 +17,6 @@ use crate::schema::quantity::{Percent, Size, parse_duration_for};
 use crate::schema::section::{Normal, Section};
 use crate::schema::{never_matches, text};
 
-/// Reads `timeouts`.
 pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> GivenTimeouts {
     let keys = ["connect", "perTry", "request", "idle", "total"];
     let Some(mut section) = data.section("timeouts", findings) else {
@@ -28,7 +27,7 @@ pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> Given
     GivenTimeouts { connect, per_try, request, idle, total }
 }
 
-/// Reads `retry`, of which the later fields belong to the extensions.
+/// Reads `retry`. The fields that `GivenRetry` lacks are stored in `extensions`.
 pub(super) fn retry(
     data: &mut Section<'_>,
     extensions: &mut RuleExtensions,
@@ -41,12 +40,15 @@ pub(super) fn retry(
         let flaw = Flaw::new("names no failure").hint("attempts: 1 says that nothing is repeated");
         findings.add(&section.pointer_to("on"), flaw);
     }
+
     extensions.hedge = section.flag("hedge", findings);
     let method = |name: &str| never_matches::method(name).and_then(|()| text::method(name));
     extensions.retry_methods = section.read_list("methods", CONDITIONS, method, findings);
+
     let names = section.read_words("grpcStatuses", CONDITIONS, grpc_status, findings);
     let codes = (1..).zip(GRPC_STATUSES).filter(|(_, name)| names.contains(name));
     extensions.grpc_statuses = codes.map(|(code, _)| code).collect();
+
     let Some(mut budget) = section.section("budget", findings) else {
         return GivenRetry { attempts, on, ..GivenRetry::default() };
     };
@@ -78,7 +80,6 @@ fn host_header(text: &str) -> Result<&'static str, Flaw> {
     })
 }
 
-/// Reads `limits`.
 pub(super) fn limits(data: &mut Section<'_>, findings: &mut Findings) -> Limits {
     let Some(mut section) = data.section("limits", findings) else { return Limits::default() };
     let max_in_flight = section.whole("maxInFlight", 1..=u32::MAX, findings);
@@ -86,7 +87,6 @@ pub(super) fn limits(data: &mut Section<'_>, findings: &mut Findings) -> Limits 
     Limits { max_in_flight, max_request_body: max_request_body.map(|size| size.0) }
 }
 
-/// Reads `buffering`.
 pub(super) fn buffering(data: &mut Section<'_>, findings: &mut Findings) -> Buffering {
     let Some(mut section) = data.section("buffering", findings) else {
         return Buffering::default();
@@ -105,7 +105,6 @@ fn buffer_size(text: &str) -> Result<Size, Flaw> {
     Err(flaw.code(ProblemCode::TooLarge))
 }
 
-/// Reads `nodes`.
 pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSelector {
     let Some(mut section) = data.section("nodes", findings) else {
         return NodeSelector::default();
@@ -117,13 +116,13 @@ pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSele
     }
 }
 
-/// A duration that something may take: more than nothing, at most a day.
+/// Reads a duration that is longer than zero and at most a day.
 pub(super) fn deadline(text: &str) -> Result<Duration, Flaw> {
     let deadline = limit(text)?;
     if deadline.is_zero() { Err(Flaw::new("has to be more than 0s")) } else { Ok(deadline) }
 }
 
-/// A duration of at most a day, where zero means that there is no limit.
+/// Reads a duration of at most a day. Zero means no limit.
 fn limit(text: &str) -> Result<Duration, Flaw> {
     let longest = Duration::from_secs(TIMEOUT_SECONDS);
     let limit = parse_duration_for(text, |limit| limit <= longest)?;
@@ -150,7 +149,7 @@ fn retry_on(text: &str) -> Result<RetryOn, Flaw> {
     }
 }
 
-/// Also reads the spellings of Envoy and Linkerd, such as `resource-exhausted`.
+/// Reads the name of a gRPC status, also as Envoy and Linkerd spell it (`resource-exhausted`).
 fn grpc_status(text: &str) -> Result<&'static str, Flaw> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     GRPC_STATUSES.into_iter().find(|known| *known == name).ok_or_else(|| {
@@ -170,15 +169,15 @@ impl Normal for RetryOn {
     }
 }
 
-/// A label, or nothing.
+/// Reads a label that may be empty.
 pub(super) fn label_value(text: &str) -> Result<String, Flaw> {
     if text.is_empty() { Ok(String::new()) } else { text::label(text) }
 }
 
-/// What `retry.on` can name besides statuses.
+/// The values of `retry.on` other than status codes.
 pub(crate) const RETRY_WORDS: [&str; 2] = ["connect_failure", "refused_stream"];
 
-/// The statuses of gRPC that are errors, from code 1 on.
+/// The gRPC error statuses in the order of their codes, starting at 1.
 pub(crate) const GRPC_STATUSES: [&str; 16] = [
     "CANCELLED",
     "UNKNOWN",

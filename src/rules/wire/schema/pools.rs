@@ -1,4 +1,4 @@
-//! `pool`, `targets[].pool` and `home`.
+//! Reads `pool`, `targets[].pool` and `home`.
 //!
 //! A pool rule has targets and nothing else. An entry of `targets` that names a pool has only the
 //! settings that apply to the pool as a whole.
@@ -20,12 +20,13 @@ pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<Po
         let hint = "write this in the rules that use the pool, with targets: [{ pool: NAME }]";
         findings.add(&data.pointer_to(key), flaw.hint(hint));
     }
+
     let mut section = data.section("pool", findings)?;
     section.require("name", findings);
     section.read("name", text::pool_name, findings)
 }
 
-/// Refuses what a target of a pool cannot have.
+/// Refuses `pool` and `group` on a target inside a pool.
 pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
     for (key, detail, hint) in [
         (
@@ -53,6 +54,7 @@ pub(super) fn add_entry(
     if target.choice(&["url", "pool"], findings).is_none() {
         return;
     }
+
     for key in target.other_keys(&["pool", "weight", "priority"]) {
         let flaw = Flaw::new("an entry with pool can have only weight and priority");
         let hint = match key {
@@ -61,10 +63,12 @@ pub(super) fn add_entry(
         };
         findings.add(&target.pointer_to(key), flaw.code(ProblemCode::Conflict).hint(hint));
     }
+
     let weight = target.whole("weight", 0..=TARGET_WEIGHT, findings).unwrap_or(1);
     let priority = target.whole("priority", 0..=MAX_PRIORITY, findings);
     let priority = priority.and_then(|priority| u8::try_from(priority).ok()).unwrap_or(0);
     let Some(name) = target.read("pool", text::pool_name, findings) else { return };
+
     if entries.iter().any(|entry| entry.name == name) {
         let detail = format!("the rule uses the pool {name} already");
         findings.note(&target.pointer_to("pool"), ProblemCode::Duplicate, detail);
@@ -76,7 +80,6 @@ pub(super) fn add_entry(
     }
 }
 
-/// Reads `home`.
 pub(super) fn home(data: &mut Section<'_>, findings: &mut Findings) -> Option<Home> {
     let region = |name: &str| text::label(name).map(|name| name.to_ascii_lowercase());
     let region = data.read("home", region, findings)?;

@@ -1,4 +1,5 @@
-//! `ready` and `drain`: the rules with which nodes tell health checkers whether to send them clients.
+//! Reads `ready` and `drain`. Through these rules, nodes report to external health checkers whether
+//! they should receive clients.
 //!
 //! A `ready` rule takes precedence over all other rules, so it may match exact paths only. A drain
 //! matches no request, and is valid only under the id of its region.
@@ -20,20 +21,22 @@ pub(super) fn ready(data: &mut Section<'_>, findings: &mut Findings) -> Option<V
     Some(ids.iter().filter_map(|id| RuleId::parse(id)).collect())
 }
 
-/// Reads `drain`.
 pub(super) fn drain(data: &mut Section<'_>, findings: &mut Findings) -> Option<Drain> {
     let mut section = data.section("drain", findings)?;
     section.require("region", findings);
     let region = section.read("region", text::label, findings);
+
     let message = section.text("message", findings).unwrap_or_default().to_owned();
     if message.len() > COMMIT_MESSAGE_BYTES {
         let detail = format!("a message has at most {COMMIT_MESSAGE_BYTES} bytes");
         findings.note(&section.pointer_to("message"), ProblemCode::TooLarge, detail);
     }
+
     Some(Drain { region: region?, message })
 }
 
-/// Refuses a `ready` rule that would take requests of applications, or has a filter without effect.
+/// Refuses a `ready` rule that could capture application traffic, or that has a filter without
+/// effect.
 pub(super) fn check_ready(
     data: &Section<'_>,
     alternatives: &[Alternative],
@@ -48,6 +51,7 @@ pub(super) fn check_ready(
         let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
         findings.add(&data.pointer_to("ready"), flaw);
     }
+
     for at in filters::pointers(data, |kind| kind.allowed_in != AllowedIn::AllRules) {
         let allowed = KINDS.iter().filter(|kind| kind.allowed_in == AllowedIn::AllRules);
         let allowed = allowed.map(|kind| kind.name).collect::<Vec<_>>().join(" and ");
@@ -68,7 +72,8 @@ pub(super) fn check_drain(data: &Section<'_>, findings: &mut Findings) {
     }
 }
 
-/// Refuses a drain under another id than that of its region. `at` is the pointer to the rule's data.
+/// Refuses a drain whose rule id is not the id reserved for its region. `at` is the pointer to the
+/// rule's data.
 pub(in crate::wire) fn check_drain_id(
     id: &RuleId,
     action: &Action,

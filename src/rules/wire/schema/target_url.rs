@@ -1,7 +1,8 @@
-//! The URL of a target: a scheme and an authority, and the addresses that none may have.
+//! Parses target URLs, and refuses addresses that must never be targets.
 //!
-//! Not the check after name resolution (the connecting side asks `never_a_target` again there),
-//! and no check for loopback, which depends on where a node listens.
+//! Names are not resolved here, so the connecting code calls `never_a_target` again after
+//! resolution. Loopback addresses are not checked, because that check depends on where a node
+//! listens.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,7 +19,7 @@ impl Normal for TargetAddress {
     }
 }
 
-/// Reads `SCHEME://HOST[:PORT]` and fills the port in.
+/// Reads `SCHEME://HOST[:PORT]`. A missing port is the scheme's default.
 pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw> {
     let wrong = |why: &str| Flaw::new(format!("{}: {why}", quoted(text)));
     let Some((scheme, rest)) = text.split_once("://") else {
@@ -32,6 +33,7 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
             flaw
         });
     };
+
     let is_tcp = scheme.eq_ignore_ascii_case("tcp");
     let scheme = match scheme.to_ascii_lowercase().as_str() {
         "http" | "tcp" => Scheme::Http,
@@ -43,7 +45,8 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
             return Err(flaw);
         }
     };
-    // A single slash after the authority is an empty path in every other URL, too.
+
+    // As in any URL, a single trailing slash is equivalent to an empty path.
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     for (mark, why) in [
         ('@', "a target URL has no user name or password"),
@@ -57,6 +60,7 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
             return Err(if mark == '/' { flaw.hint(rewrite) } else { flaw });
         }
     }
+
     let (host, port) = match split_port(authority) {
         Some((host, port)) => (Host::parse(host)?, parse_port(port)?),
         None if is_tcp => return Err(wrong("TCP has no default port").hint("add one, such as :22")),
@@ -72,7 +76,7 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
     Ok(TargetAddress { scheme, host: host.plain(), port, via: None })
 }
 
-/// Why no target may have this address, wherever it was resolved from.
+/// Returns the reason if this address is forbidden as a target, whether written or resolved.
 pub fn never_a_target(address: IpAddr) -> Option<&'static str> {
     match address {
         IpAddr::V4(address) => never_v4(address),
@@ -99,6 +103,7 @@ fn never_v6(address: Ipv6Addr) -> Option<&'static str> {
     // Mapped, compatible and NAT64 forms reach the IPv4 address in their last 32 bits.
     let carries_v4 =
         matches!(segments, [0, 0, 0, 0, 0, 0 | 0xffff, _, _] | [0x64, 0xff9b, 0, 0, 0, 0, _, _]);
+
     if address.is_unspecified() {
         Some("an unspecified address is not allowed as a target")
     } else if address.is_loopback() {
@@ -134,14 +139,15 @@ fn default_port(scheme: Scheme) -> u16 {
     }
 }
 
-/// Besides 169.254.169.254, which is link-local: Alibaba Cloud, Azure, Oracle Cloud.
+/// The metadata addresses of Alibaba Cloud, Azure and Oracle Cloud. The usual 169.254.169.254 is
+/// already refused as link-local.
 const METADATA_V4: [Ipv4Addr; 3] = [
     Ipv4Addr::new(100, 100, 100, 200),
     Ipv4Addr::new(168, 63, 129, 16),
     Ipv4Addr::new(192, 0, 0, 192),
 ];
 
-/// AWS: instance metadata and the identity agent of EKS; Google Cloud.
+/// The IPv6 addresses of AWS instance metadata, the EKS identity agent and Google Cloud metadata.
 const METADATA_V6: [Ipv6Addr; 3] = [
     Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
     Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23),

@@ -1,4 +1,4 @@
-//! Warnings about authentication that lets in more than its author is likely to expect.
+//! Warnings about authentication that admits more requests than its author is likely to expect.
 
 use tradewind_proto::v1 as proto;
 
@@ -7,18 +7,20 @@ use crate::filters;
 use crate::filters::header_spelling::is_read_as;
 use crate::schema::problems::{Problem, ProblemCode};
 
-/// Adds the warnings about these filters.
 pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
     let identity: Vec<&str> = filters.iter().flat_map(identity_headers).collect();
     let asks_service = filters.iter().any(|filter| filter.forward_auth.is_some());
+
     for (index, filter) in filters.iter().enumerate() {
         let mut warn = |field: &str, detail: &str, hint: &str| {
             let problem = warning(&format!("filters/{index}/{field}"), detail, Some(hint));
             warnings.push(Problem { code: ProblemCode::Permissive, ..problem });
         };
+
         if let Some(jwt) = &filter.jwt {
             unchecked_claims(jwt, &mut warn);
         }
+
         for (field, name) in read_before_authentication(filter) {
             if identity.iter().any(|set| is_read_as(name, set)) {
                 let detail = format!(
@@ -27,6 +29,7 @@ pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
                 warn(field, &detail, "decide by the user with jwt.claims, or in the auth service");
             }
         }
+
         let path = filter.rewrite.as_ref().map_or("", |rewrite| &rewrite.path_template);
         if asks_service && filters::has_named_value(path) && path.starts_with("/{") {
             let detail = "lets the client choose a path about which the auth service is not asked";
@@ -36,8 +39,10 @@ pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
     }
 }
 
-/// Identity providers sign the tokens of many applications, and some those of all tenants, with the
-/// same keys (RFC 8725, sections 3.8 and 3.9).
+/// Warns about a `jwt` filter that checks no issuer or no audience.
+///
+/// Identity providers use the same keys for many applications, and sometimes for all tenants (RFC
+/// 8725, sections 3.8 and 3.9).
 fn unchecked_claims(jwt: &proto::Jwt, warn: &mut impl FnMut(&str, &str, &str)) {
     if jwt.issuer.is_empty() && jwt.issuers.is_empty() && !jwt.claims.contains_key("iss") {
         let detail = "has no issuer, so it accepts tokens of every tenant that shares these keys";
@@ -50,7 +55,8 @@ fn unchecked_claims(jwt: &proto::Jwt, warn: &mut impl FnMut(&str, &str, &str)) {
     }
 }
 
-/// The headers in which a filter names the user. `Authorization` also holds the client's credentials.
+/// The headers in which a filter passes the user's identity to the target. `Authorization` is
+/// excluded, because it also holds the client's credentials.
 fn identity_headers(filter: &proto::Filter) -> impl Iterator<Item = &str> {
     let user = filter.basic_auth.iter().map(|basic| &basic.user_header);
     let copied = filter.forward_auth.iter().flat_map(|forward| &forward.copy_headers);
@@ -66,11 +72,13 @@ fn read_before_authentication(filter: &proto::Filter) -> Vec<(&'static str, &str
     let mut found = Vec::new();
     found.extend(filter.when.iter().flat_map(compared_headers).map(|name| ("when", name)));
     found.extend(access.flat_map(compared_headers).map(|name| ("access", name)));
+
     if let Some(key) = filter.rate_limit.as_ref().and_then(|limit| limit.key.as_ref()) {
         let in_template = key.template.split("{header.").skip(1);
         let names = in_template.filter_map(|rest| rest.split('}').next());
         found.extend(names.chain([key.header.as_str()]).map(|name| ("rateLimit/key", name)));
     }
+
     found.dedup();
     found
 }

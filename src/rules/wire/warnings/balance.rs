@@ -1,4 +1,4 @@
-//! Warnings about levels and health checks that do less than they seem to.
+//! Warnings about failover levels and health checks that do less than they seem to.
 
 use tradewind_model::rule::NAME_OF_HOST;
 use tradewind_proto::v1 as proto;
@@ -20,6 +20,7 @@ pub(super) fn check(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
             "the check has no host to send as the server name, so it may fail at every target";
         warnings.push(warning("health/active", detail, Some("add `host` to the check")));
     }
+
     let Some(balance) = &data.balance else { return };
     let has_levels = balance.regions.iter().any(|entry| entry.r#use.len() > 1)
         || data.targets.iter().any(|it| it.priority.unwrap_or(0) > 0 || !it.pool.is_empty());
