@@ -192,17 +192,16 @@ impl ActiveFilters {
     ) -> ActiveFilters {
         let mut active = ActiveFilters::default();
 
-        let numbered: Vec<(&Filter, &[Alternative], Option<usize>)> = filters
-            .iter()
-            .map(|filter| {
-                let (filter, when) = filter.parts();
-                let number = (!when.is_empty()).then(|| {
-                    active.conditions.push(Arc::new(When::of(filter, when)));
-                    active.conditions.len() - 1
-                });
-                (filter, when, number)
-            })
-            .collect();
+        let mut numbered = Vec::with_capacity(filters.len());
+        for filter in filters {
+            let (filter, when) = filter.parts();
+            let mut number = None;
+            if !when.is_empty() {
+                number = Some(active.conditions.len());
+                active.conditions.push(Arc::new(When::of(filter, when)));
+            }
+            numbered.push((filter, when, number));
+        }
 
         for (order, activate) in kinds.enumerate() {
             for (index, &(filter, conditions, when)) in numbered.iter().enumerate() {
@@ -251,7 +250,9 @@ impl ActiveFilters {
 
 impl EditHead for VaryBy {
     fn edit(&self, head: &mut HeaderMap, _: &ReceivedRequest<'_>) {
-        self.0.iter().for_each(|header| vary_by(head, header));
+        for header in &self.0 {
+            vary_by(head, header);
+        }
     }
 }
 

@@ -55,8 +55,9 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
         let (settings, when) = filter.parts();
         let headers = edited_headers(settings);
         if when.is_empty() && extent == Extent::Whole {
-            replaced_kinds
-                .extend((kind.inheritance == Inheritance::MostSpecific).then_some(kind.name));
+            if kind.inheritance == Inheritance::MostSpecific {
+                replaced_kinds.push(kind.name);
+            }
             edited.extend(headers.iter().map(|name| (level, (kind.inheritance, *name))));
         }
 

@@ -54,7 +54,9 @@ impl AcceptEncoding {
         let mut accepted = AcceptEncoding::default();
         for value in request.get_all(ACCEPT_ENCODING).iter().map(HeaderValue::as_bytes) {
             if value.is_ascii() {
-                value.split(|byte| *byte == b',').for_each(|entry| accepted.add(entry));
+                for entry in value.split(|byte| *byte == b',') {
+                    accepted.add(entry);
+                }
             }
         }
         accepted

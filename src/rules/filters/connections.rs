@@ -78,22 +78,25 @@ impl ConnectionCheck {
 /// Compiles conditions that hold for a connection if any of its requests may meet one of
 /// `conditions`.
 fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
-    let widened = |condition: &Alternative| {
-        let further = condition.further.as_ref().map(|it| {
-            let mut widened = FurtherConditions {
-                host: it.host.clone(),
-                not: about_connections(&it.not),
-                ..FurtherConditions::default()
-            };
-            for party in [Party::Client, Party::Peer] {
-                widened.add_networks(party, it.networks(party));
-            }
-            Box::new(widened)
-        });
-        Alternative { scheme: condition.scheme, further, ..Alternative::default() }
-    };
-    let widened: Vec<Alternative> = conditions.iter().map(widened).collect();
+    let widened: Vec<Alternative> = conditions.iter().map(widen_to_connection).collect();
     ProtectingConditions::new(&widened, Sense::Possibly, Expressions::Compiled)
+}
+
+/// Drops the parts of a condition that need a request.
+fn widen_to_connection(condition: &Alternative) -> Alternative {
+    let further = condition.further.as_ref().map(|further| {
+        let mut widened = FurtherConditions {
+            host: further.host.clone(),
+            not: about_connections(&further.not),
+            ..FurtherConditions::default()
+        };
+        for party in [Party::Client, Party::Peer] {
+            widened.add_networks(party, further.networks(party));
+        }
+        Box::new(widened)
+    });
+
+    Alternative { scheme: condition.scheme, further, ..Alternative::default() }
 }
 
 /// Compiles conditions that hold for a connection if all its requests meet one of `conditions`.
@@ -126,12 +129,17 @@ pub(crate) fn decides_on_handshakes(filter: &Filter) -> bool {
 
 fn is_about_connections(condition: &Alternative) -> bool {
     let Alternative { path, methods, headers, query, scheme: _, further } = condition;
-    path.as_ref().is_none_or(
-        |path| matches!(path, PathMatch::Prefix(it) if it.trim_end_matches('/').is_empty()),
-    ) && methods.is_empty()
+    let matches_all_paths = path.as_ref().is_none_or(
+        |path| matches!(path, PathMatch::Prefix(prefix) if prefix.trim_end_matches('/').is_empty()),
+    );
+
+    matches_all_paths
+        && methods.is_empty()
         && headers.is_empty()
         && query.is_empty()
-        && further.as_ref().is_none_or(|it| {
-            it.headers.is_empty() && it.query.is_empty() && it.not.iter().all(is_about_connections)
+        && further.as_ref().is_none_or(|further| {
+            further.headers.is_empty()
+                && further.query.is_empty()
+                && further.not.iter().all(is_about_connections)
         })
 }

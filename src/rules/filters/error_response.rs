@@ -64,8 +64,10 @@ impl ErrorResponse<'_> {
             rest = &rest[at..];
 
             let found = values.iter().find(|(name, _)| rest.starts_with(name));
-            let (taken, value) =
-                found.map_or((1, Cow::Borrowed("{")), |(name, value)| (name.len(), escaped(value)));
+            let (taken, value) = match found {
+                Some((name, value)) => (name.len(), escaped(value)),
+                None => (1, Cow::Borrowed("{")),
+            };
             body.push_str(&value);
             rest = &rest[taken..];
         }

@@ -89,7 +89,9 @@ pub(crate) fn has_named_value(template: &str) -> bool {
 pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> Vec<u8> {
     let mut text = Vec::new();
     let encode = |text: &mut Vec<u8>, value: &[u8]| {
-        percent_encode(value, CONTROLS).for_each(|piece| text.extend_from_slice(piece.as_bytes()));
+        for piece in percent_encode(value, CONTROLS) {
+            text.extend_from_slice(piece.as_bytes());
+        }
     };
 
     for part in parts {

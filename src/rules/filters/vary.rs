@@ -19,7 +19,9 @@ pub fn vary_by(head: &mut HeaderMap, header: &HeaderName) {
 
 /// Adds the request headers that the template parts read to `Vary`.
 pub fn vary_by_templates<'p>(head: &mut HeaderMap, parts: impl Iterator<Item = &'p TemplatePart>) {
-    headers_in(parts).for_each(|header| vary_by(head, &header));
+    for header in headers_in(parts) {
+        vary_by(head, &header);
+    }
 }
 
 /// The request headers that the template parts read.

@@ -164,10 +164,10 @@ fn text_condition(
             let read = |text: &str| regex(text, state, size);
             section.read("regex", read, findings).map(TextCondition::Regex)
         }
-        _ => section.flag("present", findings).map(|is_there| match is_there {
-            true => TextCondition::Present,
-            false => TextCondition::Absent,
-        }),
+        _ => {
+            let is_present = section.flag("present", findings)?;
+            Some(if is_present { TextCondition::Present } else { TextCondition::Absent })
+        }
     }
 }
 
@@ -208,19 +208,18 @@ fn checked_regex(
         return Ok(text.to_owned());
     }
 
-    let bytes = size(text).map_err(|refused| match refused.too_large {
-        true => Flaw::new(format!("{} is too large once compiled", quoted(text)))
-            .code(ProblemCode::TooLarge),
-        false => Flaw::new(format!(
-            "{} is not a valid regular expression: {}",
-            quoted(text),
-            refused.reason
-        )),
-    })?;
-
+    let bytes = size(text).map_err(|refused| regex_flaw(text, &refused))?;
     never_matches(text)?;
     state.take_regex(bytes)?;
     Ok(text.to_owned())
+}
+
+fn regex_flaw(text: &str, refused: &RegexRefused) -> Flaw {
+    if refused.too_large {
+        let flaw = Flaw::new(format!("{} is too large once compiled", quoted(text)));
+        return flaw.code(ProblemCode::TooLarge);
+    }
+    Flaw::new(format!("{} is not a valid regular expression: {}", quoted(text), refused.reason))
 }
 
 impl Normal for Network {

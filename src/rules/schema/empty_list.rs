@@ -43,7 +43,10 @@ impl EmptyList {
     /// Finds the empty lists in the data of a rule.
     pub(crate) fn all(rule: &RuleId, data: &Tree) -> impl Iterator<Item = EmptyList> {
         let retry = data.get("retry");
-        let is_empty = move |field: &&Field| matches!(retry.and_then(|it| it.get(field.key)), Some(Tree::List(it)) if it.is_empty());
+        let is_empty = move |field: &&Field| {
+            let list = retry.and_then(|retry| retry.get(field.key));
+            matches!(list, Some(Tree::List(items)) if items.is_empty())
+        };
         FIELDS.iter().filter(is_empty).map(|field| EmptyList { rule: rule.clone(), field })
     }
 

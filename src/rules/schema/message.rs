@@ -57,9 +57,10 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
                 let inner = MESSAGES.at(*inner);
                 let nothing = || (field, Value::Inner(inner, Cow::Borrowed(&[])));
                 if let Value::Inner(_, before) = &mut held.or_insert_with(nothing).1 {
-                    match before.is_empty() {
-                        true => *before = Cow::Borrowed(bytes),
-                        false => before.to_mut().extend_from_slice(bytes),
+                    if before.is_empty() {
+                        *before = Cow::Borrowed(bytes);
+                    } else {
+                        before.to_mut().extend_from_slice(bytes);
                     }
                 }
             }
@@ -125,7 +126,9 @@ pub(crate) fn has_text(
 pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let (Tree::List(items), Some(field)) = (document, message.plain_list()) {
-        items.iter().for_each(|item| put(field, item, true, &mut bytes));
+        for item in items {
+            put(field, item, true, &mut bytes);
+        }
     }
 
     let Tree::Map(entries) = document else { return bytes };
@@ -133,21 +136,12 @@ pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
         let Some((_, tree)) = entries.iter().find(|(key, _)| *key == field.name) else { continue };
         match tree {
             Tree::Map(entries) if matches!(field.kind, Kind::Map(_)) => {
-                let mut sorted: Vec<&(String, Tree)> = entries.iter().collect();
-                sorted.sort_by(|one, other| one.0.cmp(&other.0));
-
-                for (key, value) in sorted {
-                    let mut entry = Vec::new();
-                    for (number, text) in [(1, key.as_str()), (2, text_of(value))] {
-                        if !text.is_empty() {
-                            put_bytes(number, text.as_bytes(), &mut entry);
-                        }
-                    }
-                    put_bytes(field.number, &entry, &mut bytes);
-                }
+                put_map(field.number, entries, &mut bytes);
             }
             Tree::List(items) if field.repeated => {
-                items.iter().for_each(|item| put(field, item, true, &mut bytes));
+                for item in items {
+                    put(field, item, true, &mut bytes);
+                }
             }
             tree if !field.repeated => put(field, tree, field.optional, &mut bytes),
             _ => {}
@@ -155,6 +149,22 @@ pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
     }
 
     bytes
+}
+
+/// Encodes a map of strings, sorted by key so that the bytes are canonical.
+fn put_map(field_number: u32, entries: &[(String, Tree)], out: &mut Vec<u8>) {
+    let mut sorted: Vec<&(String, Tree)> = entries.iter().collect();
+    sorted.sort_by(|one, other| one.0.cmp(&other.0));
+
+    for (key, value) in sorted {
+        let mut entry = Vec::new();
+        for (number, text) in [(1, key.as_str()), (2, text_of(value))] {
+            if !text.is_empty() {
+                put_bytes(number, text.as_bytes(), &mut entry);
+            }
+        }
+        put_bytes(field_number, &entry, out);
+    }
 }
 
 /// Encodes one value. An empty or zero value is written only with `keep_empty`.

@@ -9,7 +9,8 @@ pub(super) fn without_hashes(text: String) -> String {
         return text;
     }
 
-    let (mut kept, mut rest) = (String::new(), text.as_str());
+    let mut kept = String::new();
+    let mut rest = text.as_str();
     while let Some(at) = rest.find('$') {
         let (before, word) = rest.split_at(at);
         let is_of_hash = |c: char| c.is_ascii_alphanumeric() || "$./=".contains(c);

@@ -204,7 +204,8 @@ impl Findings {
     pub(crate) fn add(&mut self, at: &str, flaw: Flaw) {
         if self.listed.len() < PROBLEMS {
             let Flaw { code, detail, hint, meant } = flaw;
-            let (pointer, detail) = (without_hashes(at.to_owned()), without_hashes(detail));
+            let pointer = without_hashes(at.to_owned());
+            let detail = without_hashes(detail);
             let hint = hint.map(without_hashes);
             self.listed.push(Problem { pointer, code, detail, hint, meant });
         } else {

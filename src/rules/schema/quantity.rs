@@ -183,7 +183,8 @@ pub fn show_share(share: f64) -> String {
 
 impl Normal for Percent {
     fn normal(&self) -> Cow<'_, str> {
-        let (whole, part) = (self.0 / 100, self.0 % 100);
+        let whole = self.0 / 100;
+        let part = self.0 % 100;
         Cow::Owned(match (part, part % 10) {
             (0, _) => format!("{whole}%"),
             (_, 0) => format!("{whole}.{}%", part / 10),

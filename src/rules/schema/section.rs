@@ -190,7 +190,8 @@ impl<'a> Section<'a> {
             return None;
         };
 
-        let (least, most) = (*range.start(), *range.end());
+        let least = *range.start();
+        let most = *range.end();
         let read = number
             .as_u64()
             .and_then(|number| u32::try_from(number).ok())
@@ -361,7 +362,8 @@ impl<'a> Section<'a> {
                     let value = parsed(tree, &|| at.clone(), parse_value, findings);
                     let (Some(read), Some(value)) = (read, value) else { continue };
 
-                    (*name, *tree) = (read.clone(), Tree::text(&value));
+                    *name = read.clone();
+                    *tree = Tree::text(&value);
                     if pairs.insert(read, value).is_some() {
                         let detail = format!("this {what} appears here twice");
                         findings.note(&at, ProblemCode::Duplicate, detail);
@@ -380,7 +382,8 @@ impl<'a> Section<'a> {
         if !self.has(key) {
             return None;
         }
-        let (message, at) = (self.message_of(key)?, self.pointer_to(key));
+        let message = self.message_of(key)?;
+        let at = self.pointer_to(key);
         Section::open(self.tree_mut(key)?, at, message, findings)
     }
 
@@ -529,14 +532,11 @@ fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) ->
         return Some(text);
     }
 
-    let flaw = wrong_type("text", tree);
-    findings.add(
-        &at(),
-        match tree {
-            Tree::Number(_) | Tree::Flag(_) => flaw.hint("put it in quotes"),
-            _ => flaw,
-        },
-    );
+    let mut flaw = wrong_type("text", tree);
+    if matches!(tree, Tree::Number(_) | Tree::Flag(_)) {
+        flaw = flaw.hint("put it in quotes");
+    }
+    findings.add(&at(), flaw);
     None
 }
 

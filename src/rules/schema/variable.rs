@@ -40,7 +40,8 @@ pub(crate) fn translate(text: &str, braces: Braces) -> Option<String> {
         Braces::Values => text.to_owned(),
     };
 
-    let (mut template, mut rest) = (String::new(), text);
+    let mut template = String::new();
+    let mut rest = text;
     while let Some((at, variable)) = next(rest, braces) {
         let value = in_template(name_of(variable.written))?;
         template.push_str(&format!("{}{{{value}}}", fixed(&rest[..at])));

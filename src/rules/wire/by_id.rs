@@ -42,7 +42,9 @@ pub fn read_rules<T>(
         return Ok(rules.into_iter().map(keep).collect());
     }
 
-    let (mut findings, mut ids, mut kept) = (Findings::default(), BTreeSet::new(), Vec::new());
+    let mut findings = Findings::default();
+    let mut ids = BTreeSet::new();
+    let mut kept = Vec::new();
     for (id, rule) in entries {
         match rules_under(&id, rule.get(), state) {
             Ok(rules) => kept.extend(rules.into_iter().map(&keep)),

@@ -83,14 +83,17 @@ struct Count {
 
 impl Count {
     fn add<E: Error>(&self) -> Result<(), E> {
-        let (all, element) = (self.all.get() + 1, self.element.get() + 1);
+        let all = self.all.get() + 1;
+        let element = self.element.get() + 1;
         self.all.set(all);
         self.element.set(element);
 
-        let exceeded = match () {
-            () if all > DOCUMENT_NODES => "a document has at most 8000000 values",
-            () if element > RULE_VALUES => "a rule has at most 500000 values",
-            () => return Ok(()),
+        let exceeded = if all > DOCUMENT_NODES {
+            "a document has at most 8000000 values"
+        } else if element > RULE_VALUES {
+            "a rule has at most 500000 values"
+        } else {
+            return Ok(());
         };
         self.exceeded.set(Some(exceeded));
         Err(E::custom(exceeded))

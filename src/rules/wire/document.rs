@@ -145,7 +145,8 @@ fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Pr
         Some(found.map_or(Vec::new(), |problems| problems.list().to_vec()))
     };
 
-    let (tree, message) = (entry.tree.clone(), descriptor::rule());
+    let tree = entry.tree.clone();
+    let message = descriptor::rule();
     hints::Document { tree, at: &entry.at, message, read: &mut read }.explain(problems)
 }
 

@@ -21,7 +21,10 @@ pub(crate) fn include(data: &mut Tree, at: &str, read: FileReader<'_>, findings:
             let Tree::Text(path) = value else { continue };
 
             match read(path) {
-                Ok(text) => (*key, *value) = (String::from("html"), Tree::Text(text)),
+                Ok(text) => {
+                    *key = String::from("html");
+                    *value = Tree::Text(text);
+                }
                 Err(why) => {
                     let detail = format!("{} cannot be read: {why}", quoted(path));
                     findings.note(&format!("{at}/file"), ProblemCode::Invalid, detail);

@@ -26,7 +26,9 @@ pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<Stri
     });
 
     let mut lines: Vec<String> = listed.collect();
-    lines.extend((problems.more() > 0).then(|| format!("{name}: … and {} more", problems.more())));
+    if problems.more() > 0 {
+        lines.push(format!("{name}: … and {} more", problems.more()));
+    }
 
     // A pasted no-break space looks like a space, so the problems that it causes need this hint.
     let hidden = copied(text).filter(|hint| !lines.iter().any(|line| line.contains(hint)));
@@ -57,7 +59,8 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
         }
     };
 
-    let (mut line, mut part) = (first.referenced.line(), &first.value);
+    let mut line = first.referenced.line();
+    let mut part = &first.value;
     for key in keys {
         match part {
             Part::Leaf => break,
@@ -65,13 +68,15 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
                 let Some(item) = key.parse().ok().and_then(|at: usize| items.get(at)) else {
                     break;
                 };
-                (line, part) = (item.referenced.line(), &item.value);
+                line = item.referenced.line();
+                part = &item.value;
             }
             Part::Map(entries) => {
                 // For a duplicate key, the problem is at its last occurrence.
                 let found = entries.iter().rev().find(|(name, _)| name.value == key);
                 let Some((name, value)) = found else { break };
-                (line, part) = (name.referenced.line(), value);
+                line = name.referenced.line();
+                part = value;
             }
         }
     }

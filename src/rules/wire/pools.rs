@@ -147,7 +147,8 @@ pub fn home_rule(data: &Bytes) -> Option<HomeRule> {
 /// Whether two rules are the same route, written by two sources: they differ only in `home`, or
 /// they are equal and use pools. Such rules do not conflict.
 pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
-    let (one, other) = (newest(one), newest(other));
+    let one = newest(one);
+    let other = newest(other);
     if one == other {
         return uses_pools(&one);
     }

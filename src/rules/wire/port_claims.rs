@@ -101,7 +101,9 @@ impl PortConflict {
     pub fn among<'c>(claims: impl Iterator<Item = &'c PortClaim>) -> Vec<PortConflict> {
         let mut by_port: BTreeMap<&String, Vec<&PortClaim>> = BTreeMap::new();
         for claim in claims {
-            claim.ports.iter().for_each(|port| by_port.entry(port).or_default().push(claim));
+            for port in &claim.ports {
+                by_port.entry(port).or_default().push(claim);
+            }
         }
 
         let mut found = Vec::new();

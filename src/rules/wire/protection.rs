@@ -54,7 +54,8 @@ impl OutlineReader for StoredRules {
 
     fn outline(&self, data: &[u8]) -> Option<Outline> {
         let data = shown(data);
-        let (rule, decoded) = (Encoded::rule(&data), proto::RuleData::decode(&*data).ok()?);
+        let rule = Encoded::rule(&data);
+        let decoded = proto::RuleData::decode(&*data).ok()?;
         if decoded.pool.is_some() {
             return None;
         }
@@ -63,13 +64,6 @@ impl OutlineReader for StoredRules {
         let nodes = decoded.nodes.unwrap_or_default();
         let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
         let of_all_urls = decoded.filters.iter().filter(|one| applies_to_all_urls(one));
-        let protection = |filter: Encoded<'_>| {
-            let (kind, settings) = protecting(filter)?;
-            let when = filter.all("when").map(Encoded::copy).collect();
-            let protection = Protection { kind, when, settings: settings.copy() };
-            let is_open = settings.has("optional") || only_denies_some(filter);
-            Some(if is_open { protection.open_to_strangers() } else { protection })
-        };
         let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
         let mut claims =
             decoded.filters.iter().flat_map(|one| &one.jwt).flat_map(|it| it.claims.keys());
@@ -84,7 +78,7 @@ impl OutlineReader for StoredRules {
             is_site: decoded.site.is_some(),
             has_limits: decoded.limits.is_some(),
             has_cache: decoded.filters.iter().any(|one| one.cache.is_some()),
-            protections: rule.all("filters").filter_map(protection).collect(),
+            protections: rule.all("filters").filter_map(protection_of).collect(),
             auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: newest_feature(&data).format,
@@ -222,6 +216,15 @@ fn applies_to_all_urls(filter: &proto::Filter) -> bool {
     filter.when.is_empty() || filter.when.iter().any(ignores_url)
 }
 
+fn protection_of(filter: Encoded<'_>) -> Option<Protection> {
+    let (kind, settings) = protecting(filter)?;
+    let when = filter.all("when").map(Encoded::copy).collect();
+    let protection = Protection { kind, when, settings: settings.copy() };
+
+    let is_open = settings.has("optional") || only_denies_some(filter);
+    Some(if is_open { protection.open_to_strangers() } else { protection })
+}
+
 /// The kind and the settings of a filter, if it refuses requests.
 fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
     filter.messages().find_map(|(field, settings)| {
@@ -247,7 +250,8 @@ impl<'b> Encoded<'b> {
     /// Iterates over the fields that hold nested messages.
     fn messages(self) -> impl Iterator<Item = (&'static Field, Encoded<'b>)> {
         self.message.fields(self.bytes).filter_map(|(field, content)| {
-            let (field, Content::Bytes(bytes)) = (field.ok()?, content) else { return None };
+            let field = field.ok()?;
+            let Content::Bytes(bytes) = content else { return None };
             Some((field, Encoded { message: field.message()?, bytes }))
         })
     }

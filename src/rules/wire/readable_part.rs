@@ -55,10 +55,13 @@ impl ReadablePart {
 
         let exact = stored.part(&["match"]).and_then(read_part);
         let is_exact = exact.is_some();
-        (rule.hosts, rule.alternatives) = match exact {
-            Some(exact) => (exact.hosts, exact.alternatives),
-            None => (stored.hosts(), stored.alternatives("/match/any")),
-        };
+        if let Some(exact) = exact {
+            rule.hosts = exact.hosts;
+            rule.alternatives = exact.alternatives;
+        } else {
+            rule.hosts = stored.hosts();
+            rule.alternatives = stored.alternatives("/match/any");
+        }
 
         if let Ports::Named(ports) = ports_of(bytes) {
             rule.filters.extend(RuleExtensions { ports, ..RuleExtensions::NONE }.into_entry());
@@ -118,23 +121,25 @@ impl Stored {
     /// Reads the alternatives in the list at `at`, and drops their unreadable conditions. An empty
     /// list matches all requests.
     fn alternatives(&self, at: &str) -> Vec<Alternative> {
-        let read = |(index, alternative): (usize, &Tree)| {
-            let Tree::Map(conditions) = alternative else { return Alternative::default() };
-            let mut conditions = conditions.clone();
-            conditions.retain(|(key, _)| self.is_known(&format!("{at}/{index}/{key}")));
-
-            let without_invalid = || {
-                let is_valid =
-                    |one: &&(String, Tree)| read_alternative(&[(*one).clone()]).is_some();
-                read_alternative(&conditions.iter().filter(is_valid).cloned().collect::<Vec<_>>())
-            };
-            read_alternative(&conditions).or_else(without_invalid).unwrap_or_default()
-        };
-
+        let read = |(index, tree)| self.alternative(at, index, tree);
         match self.list(at) {
             [] => vec![Alternative::default()],
             list => list.iter().enumerate().map(read).collect(),
         }
+    }
+
+    /// Reads item `index` of the list at `at`, without its unknown and invalid conditions.
+    fn alternative(&self, at: &str, index: usize, tree: &Tree) -> Alternative {
+        let Tree::Map(conditions) = tree else { return Alternative::default() };
+
+        let mut conditions = conditions.clone();
+        conditions.retain(|(key, _)| self.is_known(&format!("{at}/{index}/{key}")));
+        if let Some(alternative) = read_alternative(&conditions) {
+            return alternative;
+        }
+
+        conditions.retain(|condition| read_alternative(std::slice::from_ref(condition)).is_some());
+        read_alternative(&conditions).unwrap_or_default()
     }
 
     /// Whether an entry of `filters` may protect. An unknown filter is assumed to, unless its field
@@ -151,7 +156,8 @@ impl Stored {
 
     /// The requests that a protecting entry of `filters` may refuse.
     fn refusable(&self, at: &str) -> Vec<Alternative> {
-        let (when, access) = (format!("{at}/when"), format!("{at}/access"));
+        let when = format!("{at}/when");
+        let access = format!("{at}/access");
         let only_denies = self.tree.at(&access).is_some_and(|it| it.get("allow").is_none())
             && self.unknown_in(&access).next().is_none();
         if self.list(&when).is_empty() && only_denies {
@@ -162,8 +168,14 @@ impl Stored {
 
     /// Reads the filters at these pointers. Returns `None` unless all can be read completely.
     fn filters(&self, pointers: &[String]) -> Option<Vec<Filter>> {
-        let entry = |at: &String| self.tree.at(at).filter(|_| self.is_known(at)).cloned();
-        let entries = pointers.iter().map(entry).collect::<Option<Vec<Tree>>>()?;
+        let mut entries = Vec::new();
+        for at in pointers {
+            let entry = self.tree.at(at)?;
+            if !self.is_known(at) {
+                return None;
+            }
+            entries.push(entry.clone());
+        }
 
         // The key of a rate limit may use what `match` captures.
         let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
@@ -206,7 +218,8 @@ fn read_part(mut fields: Vec<(&str, Tree)>) -> Option<Rule> {
 
 fn read_rule(fields: Vec<(&str, Tree)>) -> Option<Rule> {
     let fields = fields.into_iter().map(|(key, value)| (key.to_owned(), value));
-    let (mut state, mut findings) = (ReadState::of_accepted_rule(), Findings::default());
+    let mut state = ReadState::of_accepted_rule();
+    let mut findings = Findings::default();
     let rule =
         read_data(&mut Tree::Map(fields.collect()), String::new(), &mut state, &mut findings);
     findings.finish(rule).ok()

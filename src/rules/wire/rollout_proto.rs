@@ -58,7 +58,8 @@ pub fn encode(staged: &StagedData) -> Bytes {
     };
     let unclear_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
 
-    let (rollout, unclear) = (Some(staged.rollout.to_wire()), unclear.to_owned());
+    let rollout = Some(staged.rollout.to_wire());
+    let unclear = unclear.to_owned();
     bytes.extend(Behind { rollout, unclear, unclear_ms }.encode_to_vec());
     Bytes::from(bytes)
 }

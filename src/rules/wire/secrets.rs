@@ -34,7 +34,11 @@ pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool)
 /// Replaces the secrets with `…` in all rules that a JSON value contains.
 pub fn hide_json(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(hide_json),
+        Value::Array(items) => {
+            for item in items {
+                hide_json(item);
+            }
+        }
         Value::Object(entries) => {
             let users = entries.get_mut("basicAuth").and_then(|basic| basic.get_mut("users"));
             if let Some(Value::Array(users)) = users {
@@ -43,10 +47,14 @@ pub fn hide_json(value: &mut Value) {
             }
 
             if let Some(Value::Object(health)) = entries.get_mut("health") {
-                health.values_mut().for_each(hide_in_check);
+                for check in health.values_mut() {
+                    hide_in_check(check);
+                }
             }
 
-            entries.values_mut().for_each(hide_json);
+            for nested in entries.values_mut() {
+                hide_json(nested);
+            }
         }
         _ => {}
     }
@@ -96,7 +104,9 @@ fn texts_of_checks(data: &proto::RuleData) -> impl Iterator<Item = &String> {
 
 fn hide_in_check(check: &mut Value) {
     if let Some(Value::Object(headers)) = check.get_mut("headers") {
-        headers.values_mut().filter(|value| *value != "").for_each(|value| *value = HIDDEN.into());
+        for value in headers.values_mut().filter(|value| *value != "") {
+            *value = HIDDEN.into();
+        }
     }
     if let Some(text) = check.get_mut("send") {
         *text = HIDDEN.into();

@@ -33,19 +33,25 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
     match parse_json(text) {
         Ok(document) => Ok(vec![document]),
         // A YAML flow mapping also begins with a brace.
-        Err(fault) => parse_yaml(text).map_err(|yaml_fault| {
-            let first = text.trim_start_matches(|c: char| c.is_whitespace() || "[{".contains(c));
-            // A quoted key or a `//` comment after the brace shows that JSON was meant.
-            if !first.starts_with(['"', '/']) {
-                return yaml_fault;
-            }
-            let has_comment = text.lines().any(|line| line.trim_start().starts_with("//"));
-            if has_comment {
-                fault.hint("JSON has no comments; YAML has, with #".to_owned())
-            } else {
-                fault
-            }
-        }),
+        Err(json_error) => {
+            parse_yaml(text).map_err(|yaml_error| likelier_error(text, json_error, yaml_error))
+        }
+    }
+}
+
+/// Chooses the error of the format that the author of `text` probably meant.
+fn likelier_error(text: &str, json_error: Problems, yaml_error: Problems) -> Problems {
+    // A quoted key or a `//` comment after the brace shows that JSON was meant.
+    let first = text.trim_start_matches(|c: char| c.is_whitespace() || "[{".contains(c));
+    if !first.starts_with(['"', '/']) {
+        return yaml_error;
+    }
+
+    let has_comment = text.lines().any(|line| line.trim_start().starts_with("//"));
+    if has_comment {
+        json_error.hint("JSON has no comments; YAML has, with #".to_owned())
+    } else {
+        json_error
     }
 }
 
@@ -80,31 +86,29 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
         with_snippet: false,
     };
 
-    let documents: Vec<Tree> =
-        serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-            if let Some(cause) = copied(text) {
-                return Problems::whole(ProblemCode::Syntax, cause);
-            }
-            let position = error.location().map_or((0, 0), |at| (at.line(), at.column()));
-            let shown = error.without_snippet().to_string();
-            let suffix = format!(" at line {}, column {}", position.0, position.1);
-            let problems = syntax(
-                "YAML",
-                position.0,
-                position.1,
-                shown.strip_suffix(&suffix).unwrap_or(&shown),
-            );
-            let wildcard = unquoted_wildcard(text, position);
-            match wildcard {
-                Some(word) => problems.hint(format!("put it in quotes: \"{word}\"")),
-                None => problems,
-            }
-        })?;
+    let documents: Vec<Tree> = serde_saphyr::from_multiple_with_options(text, options)
+        .map_err(|error| yaml_problems(text, &error))?;
 
     if documents.is_empty() {
         return Err(Problems::whole(ProblemCode::Missing, "there is no rule in this text"));
     }
     Ok(documents)
+}
+
+fn yaml_problems(text: &str, error: &serde_saphyr::Error) -> Problems {
+    if let Some(cause) = copied(text) {
+        return Problems::whole(ProblemCode::Syntax, cause);
+    }
+
+    let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
+    let shown = error.without_snippet().to_string();
+    let suffix = format!(" at line {}, column {}", line, column);
+    let problems = syntax("YAML", line, column, shown.strip_suffix(&suffix).unwrap_or(&shown));
+
+    match unquoted_wildcard(text, (line, column)) {
+        Some(word) => problems.hint(format!("put it in quotes: \"{word}\"")),
+        None => problems,
+    }
 }
 
 /// Returns the word at this position if it begins with `*`. YAML reads such a word as an alias, but

@@ -48,12 +48,8 @@ fn check_mapping(message: &MessageType, tree: &Tree, at: &str, warnings: &mut Ve
         match (message.field(key).and_then(|field| field.message()), value) {
             (Some(inner), Tree::List(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    check_mapping(
-                        inner,
-                        item,
-                        &format!("{}/{index}", pointer_to(at, key)),
-                        warnings,
-                    );
+                    let item_at = format!("{}/{index}", pointer_to(at, key));
+                    check_mapping(inner, item, &item_at, warnings);
                 }
             }
             (Some(inner), _) => check_mapping(inner, value, &pointer_to(at, key), warnings),

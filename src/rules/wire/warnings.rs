@@ -59,8 +59,9 @@ fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
 
     // `request` defaults to the longer of its built-in value and `perTry`.
     let usual = Timeouts::default().request.max(per_try.unwrap_or_default());
-    let by_default = Some(usual).filter(|_| timeouts.request.is_empty());
-    let (requests, total) = (("request", request), ("total", total));
+    let by_default = if timeouts.request.is_empty() { Some(usual) } else { None };
+    let requests = ("request", request);
+    let total = ("total", total);
 
     for (name, inner, outer) in [
         ("connect", connect, &[("request", request.or(by_default)), total][..]),
@@ -72,7 +73,8 @@ fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
         let ends = |(name, end): &(&'static str, Option<Duration>)| Some((*name, (*end)?));
         let first = outer.iter().filter_map(ends).min_by_key(|(_, end)| *end);
         if let Some((outer, end)) = first.filter(|(_, end)| *end <= inner) {
-            let (inner, end) = (show_duration(inner), show_duration(end));
+            let inner = show_duration(inner);
+            let end = show_duration(end);
             let detail = format!("{inner} is never reached: {outer} ends at {end}");
             warnings.push(warning(&format!("timeouts/{name}"), detail, None));
         }
@@ -82,12 +84,14 @@ fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
 /// Warns about `perTry` without a retry after it expires, and about retries on 504 without
 /// `perTry`.
 fn unrepeated_tries(timeouts: &proto::Timeouts, retry: &proto::Retry, warnings: &mut Vec<Problem>) {
+    let has_warning = warnings.iter().any(|warning| warning.pointer == "/data/timeouts/perTry");
+    if has_warning {
+        return;
+    }
+
     let attempts = retry.attempts.unwrap_or(Retry::default().attempts);
     let repeats_silence = retry.on.iter().any(|on| on == "504");
-    let is_told = warnings.iter().any(|told| told.pointer == "/data/timeouts/perTry");
-
     match (limit(&timeouts.per_try), attempts) {
-        _ if is_told => {}
         (Some(_), 1) => {
             let detail = "is the same as request: retry.attempts is 1";
             warnings.push(warning("timeouts/perTry", detail, Some("give request instead")));

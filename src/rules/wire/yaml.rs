@@ -41,9 +41,10 @@ fn marked_text(text: &str) -> String {
 
     let mut marked = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        match c {
-            c if is_marked(c) => marked.push_str(&format!("{MARK}{MARK}{:08X}", u32::from(c))),
-            c => marked.push(c),
+        if is_marked(c) {
+            marked.push_str(&format!("{MARK}{MARK}{:08X}", u32::from(c)));
+        } else {
+            marked.push(c);
         }
     }
     marked

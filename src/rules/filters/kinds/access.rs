@@ -79,9 +79,10 @@ fn read(
     }
 
     let status = status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
-    let refusal = match closes {
-        true => Refusal::Close,
-        false => Refusal::Status(status.unwrap_or(StatusCode::FORBIDDEN)),
+    let refusal = if closes {
+        Refusal::Close
+    } else {
+        Refusal::Status(status.unwrap_or(StatusCode::FORBIDDEN))
     };
     Some(Filter::Other(Arc::new(Access { allow, deny, refusal })))
 }
@@ -163,8 +164,11 @@ impl AnswerRequest for ActiveAccess {
     fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
         let is_let_in =
             !self.deny.hold(request) && (self.allow.is_empty() || self.allow.hold(request));
+        if is_let_in {
+            return None;
+        }
+
         match self.refusal {
-            _ if is_let_in => None,
             Refusal::Status(status) => Some(Answer::Refuse(status)),
             Refusal::Close => Some(Answer::Close),
         }

@@ -126,8 +126,10 @@ impl Compression {
 
 /// Whether a line of `Cache-Control` has `no-transform`.
 fn forbids_changes(directives: &[u8]) -> bool {
-    let is_it = |said: &[u8]| said.trim_ascii().eq_ignore_ascii_case(NO_TRANSFORM);
-    directives.len() >= NO_TRANSFORM.len() && directives.split(|byte| *byte == b',').any(is_it)
+    let is_no_transform =
+        |directive: &[u8]| directive.trim_ascii().eq_ignore_ascii_case(NO_TRANSFORM);
+    directives.len() >= NO_TRANSFORM.len()
+        && directives.split(|byte| *byte == b',').any(is_no_transform)
 }
 
 fn coding(text: &str) -> Result<Coding, Flaw> {

@@ -123,8 +123,10 @@ impl FilterSettings for Cors {
 impl ActiveCors {
     fn of(settings: &Cors) -> ActiveCors {
         let list = |names: &[String]| {
-            let value = HeaderValue::try_from(names.join(", ")).ok();
-            value.filter(|_| !names.is_empty())
+            if names.is_empty() {
+                return None;
+            }
+            HeaderValue::try_from(names.join(", ")).ok()
         };
 
         ActiveCors {

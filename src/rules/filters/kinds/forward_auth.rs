@@ -127,10 +127,10 @@ fn rule_id(text: &str) -> Result<String, Flaw> {
 
 fn remembered(text: &str) -> Result<Duration, Flaw> {
     let time = parse_duration_for(text, |time| time <= LONGEST)?;
-    match time > LONGEST {
-        true => Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m")),
-        false => Ok(time),
+    if time > LONGEST {
+        return Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m"));
     }
+    Ok(time)
 }
 
 const LONGEST: Duration = Duration::from_secs(300);

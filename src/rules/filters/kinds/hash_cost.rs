@@ -33,7 +33,8 @@ impl HashCost {
     /// Reads the parameters of a hash. Returns `None` for an unknown kind or invalid parameters.
     pub fn of(hash: &str) -> Option<HashCost> {
         let mut fields = hash.strip_prefix('$')?.split('$');
-        let (id, second) = (fields.next()?, fields.next()?);
+        let id = fields.next()?;
+        let second = fields.next()?;
 
         match id {
             "2a" | "2b" | "2x" | "2y" => {

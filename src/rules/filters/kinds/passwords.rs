@@ -111,8 +111,11 @@ pub fn compute_decoy(password: &str, cost: HashCost) {
 /// Parses the user name and password in an `Authorization: Basic …` header.
 pub fn credentials(header: &[u8]) -> Option<(String, String)> {
     let (scheme, rest) = header.split_at_checked(6)?;
-    let encoded = rest.trim_ascii();
-    let text = BASE64.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
+    if !scheme.eq_ignore_ascii_case(b"basic ") {
+        return None;
+    }
+
+    let text = BASE64.decode(rest.trim_ascii()).ok()?;
     let text = String::from_utf8(text).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
@@ -141,17 +144,17 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
     let mut hash = first.finalize();
     for round in 0..1_000 {
         let mut next = Md5::new();
-        let (odd, by_three, by_seven) = (round & 1 == 1, round % 3 != 0, round % 7 != 0);
+        let odd = round & 1 == 1;
 
         if odd {
             next.update(password)
         } else {
             next.update(hash)
         }
-        if by_three {
+        if round % 3 != 0 {
             next.update(salt);
         }
-        if by_seven {
+        if round % 7 != 0 {
             next.update(password);
         }
         if odd {

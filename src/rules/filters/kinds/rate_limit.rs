@@ -95,8 +95,9 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let window = Duration::from_secs(rate.unit.1);
     let limit =
         (rate.normal().into_owned(), RateLimit { count: rate.count, window, burst: *burst });
-    let (rule, how) = (activation.rule.clone(), (*is_shared, *is_dry_run));
-    activation.limit(|index| ActiveLimit::new((rule, index), limit, key.clone(), how));
+    let rule = activation.rule.clone();
+    let flags = (*is_shared, *is_dry_run);
+    activation.limit(|index| ActiveLimit::new((rule, index), limit, key.clone(), flags));
 }
 
 fn describe(filter: &Filter) -> Option<String> {
@@ -167,7 +168,8 @@ fn rate(text: &str) -> Result<Rate, Flaw> {
     let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
 
     let Some((count, unit)) = text.split_once('/') else { return Err(wrong().hint(usage)) };
-    let (count, unit) = (count.trim(), unit.trim());
+    let count = count.trim();
+    let unit = unit.trim();
 
     let known = UNITS.iter().find(|(name, _)| *name == unit);
     if let Some(unit) = known

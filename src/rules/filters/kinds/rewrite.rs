@@ -90,14 +90,12 @@ pub fn path_for(rewrite: &Rewrite, sent: &Uri, taken: &str) -> Option<String> {
         PathRewrite::Prefix(new) => path_prefix::replace(sent.path(), taken, new),
     };
 
-    match sent.query() {
+    if path.contains('?') {
         // A path from a template may have its own query, which replaces that of the request.
-        _ if path.contains('?') => path.truncate(path.trim_end_matches('?').len()),
-        Some(query) => {
-            path.push('?');
-            path.push_str(query);
-        }
-        None => {}
+        path.truncate(path.trim_end_matches('?').len());
+    } else if let Some(query) = sent.query() {
+        path.push('?');
+        path.push_str(query);
     }
     Some(path)
 }

@@ -33,11 +33,10 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     let trust = match settings.choice(&["ca", "insecureSkipVerify"], findings)? {
-        "ca" => TargetTrust::Authorities(settings.read(
-            "ca",
-            |pem| certificates(pem).map(|_| pem.into()),
-            findings,
-        )?),
+        "ca" => {
+            let checked_pem = |pem: &str| certificates(pem).map(|_| pem.into());
+            TargetTrust::Authorities(settings.read("ca", checked_pem, findings)?)
+        }
         flag => settings.only_true(flag, findings).map(|()| TargetTrust::Any)?,
     };
     Some(Filter::Other(Arc::new(trust)))

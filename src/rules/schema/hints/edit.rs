@@ -174,9 +174,15 @@ fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
 fn replace_text(tree: &mut Tree, written: &str, meant: &str) {
     match tree {
         Tree::Text(text) if text == written => meant.clone_into(text),
-        Tree::List(items) => items.iter_mut().for_each(|it| replace_text(it, written, meant)),
+        Tree::List(items) => {
+            for item in items {
+                replace_text(item, written, meant);
+            }
+        }
         Tree::Map(entries) => {
-            entries.iter_mut().for_each(|(_, it)| replace_text(it, written, meant));
+            for (_, value) in entries {
+                replace_text(value, written, meant);
+            }
         }
         _ => {}
     }

@@ -48,8 +48,8 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
     let destinations = destinations(document, location);
     for destination in &destinations {
         for form in values::forms(destination.field, value) {
-            let is_said = destination.is_misspelt && form == *value;
-            let introduction = if is_said { None } else { Some("write") };
+            let is_only_misspelt = destination.is_misspelt && form == *value;
+            let introduction = if is_only_misspelt { None } else { Some("write") };
             edits.extend(destination.edits(document, location, form, introduction));
         }
     }
@@ -81,7 +81,8 @@ fn entries_in_place_of(message: &MessageType, key: &str, value: &Tree) -> Vec<Tr
 }
 
 fn destinations<'l>(document: &Tree, location: &'l Location) -> Vec<Destination<'l>> {
-    let (own, key) = (location.mapping(), location.key.as_str());
+    let own = location.mapping();
+    let key = location.key.as_str();
 
     let mut found = Vec::new();
     found.extend(Destination::of_alias(own, Vec::new(), key));

@@ -29,7 +29,8 @@ impl Location {
     pub(super) fn of(root: &'static MessageType, pointer: &str) -> Option<Location> {
         let mut keys = pointer_keys(pointer).peekable();
         let mut levels = Vec::new();
-        let (mut at, mut message) = (String::new(), root);
+        let mut at = String::new();
+        let mut message = root;
 
         loop {
             let key = keys.next()?;

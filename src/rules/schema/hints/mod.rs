@@ -93,7 +93,8 @@ impl Document<'_> {
         for mut edit in guesses {
             let Some(mut tree) = edit.applied(&self.tree) else { continue };
             let mut found = (self.read)(tree.clone())?;
-            if self.respell(&mut edit, &tree, found.iter().filter(|it| is_new(it))) {
+            let is_respelt = self.respell(&mut edit, &tree, found.iter().filter(|it| is_new(it)));
+            if is_respelt {
                 tree = edit.applied(&self.tree)?;
                 found = (self.read)(tree.clone())?;
             }

@@ -15,9 +15,8 @@ const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// The edits that may correct the value at this location.
 pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
-    let (Some(field), Some(value)) = (location.field(), location.value(document)) else {
-        return Vec::new();
-    };
+    let Some(field) = location.field() else { return Vec::new() };
+    let Some(value) = location.value(document) else { return Vec::new() };
     if is_explained(location, field, value) {
         return Vec::new();
     }
@@ -48,7 +47,8 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
 
 /// The hint for a value that no guess corrects.
 pub(super) fn general_hint(document: &Tree, location: &Location) -> Option<String> {
-    let (field, value) = (location.field()?, location.value(document)?);
+    let field = location.field()?;
+    let value = location.value(document)?;
     if is_explained(location, field, value) {
         return None;
     }

@@ -121,7 +121,8 @@ fn target_list(
         let Some(target) = target(&mut section, fallbacks, findings) else { continue };
         // With a problem in `via` or `region`, it is not known which address is meant.
         let is_unclear = section.has("via") && findings.count() > known_problems;
-        if is_unclear || seen.insert(target.address.clone()) {
+        let is_accepted = is_unclear || seen.insert(target.address.clone());
+        if is_accepted {
             targets.push(target);
         } else {
             let detail = format!("there is a target {} already", target.address);

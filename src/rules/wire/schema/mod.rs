@@ -181,13 +181,17 @@ fn refuse_grpc_over_http1(
     findings: &mut Findings,
 ) {
     // A check with its own port is allowed, because that port may speak HTTP/2.
-    let asks = health.active.as_ref().is_some_and(|it| matches!(it.probe, Probe::Grpc(_)))
-        && data.tree("health").and_then(|it| it.at("/active/port")).is_none();
+    let checks_with_grpc =
+        health.active.as_ref().is_some_and(|active| matches!(active.probe, Probe::Grpc(_)))
+            && data.tree("health").and_then(|health| health.at("/active/port")).is_none();
+    if !checks_with_grpc {
+        return;
+    }
 
     let has_standby_check = data.tree("health").is_some_and(|it| it.at("/standby").is_some());
     let mut checked = targets.iter().filter(|target| target.priority == 0 || !has_standby_check);
     let plain = checked.find(|target| target.address.scheme == Scheme::Http);
-    if let Some(target) = plain.filter(|_| asks) {
+    if let Some(target) = plain {
         let flaw = Flaw::new(format!("{} does not speak HTTP/2", target.address));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write h2c:// or https://");
         findings.add(&format!("{}/active/grpc", data.pointer_to("health")), flaw);
